@@ -16,7 +16,7 @@ const FILES: [&str; 10] = [
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Asked when it runs: a target directory may have come from another checkout.
+    // Read at run time, because the target directory may have come from another checkout.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     for file in FILES {
         println!("cargo::rerun-if-changed={}", root.join(file).display());
@@ -30,17 +30,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::SmallBuffers")
-        // Kept by servers as it came.
+        // Servers store this message unchanged.
         .type_attribute(
             "dsi.v1.SignerChange",
             "#[derive(serde::Serialize, serde::Deserialize)]",
         )
-        // In the audit file and in JSON output, under the names of its fields.
+        // This message is written to the audit file and to JSON output, under its field names.
         .type_attribute(
             "dsi.v1.Container",
             "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
         )
-        // One goes to thousands of managers: its copies share what is long.
+        // These messages go to thousands of managers. With `Bytes`, the copies share their large fields.
         .bytes(".dsi.v1.PolicyDelta")
         .bytes(".dsi.v1.SectionDelta")
         .bytes(".dsi.v1.Peers.nodes")

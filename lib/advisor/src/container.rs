@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! A container as advice sees it, and the `<workload>` that keeps selecting it when it is recreated or upgraded.
+//! A container as the advisor sees it, and the `<workload>` that keeps selecting it when it is recreated or upgraded.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use dsi_engine::{
 };
 use dsp_schema::{RuleBody, analysis::Compiled};
 
-/// The conventional labels that identify a pod's workload and do not change with its revision, sorted for its zone's name.
-/// A selector has all of these that its pod has, so no other selector made here can tie with it.
+/// The conventional labels that identify a pod's workload and do not change with its revision, in the order used for the zone's
+/// name. A selector includes all of these that the pod has, so no other generated selector can tie with it.
 const WORKLOAD_LABELS: [&str; 9] = [
     "app.kubernetes.io/instance",
     "app.kubernetes.io/name",
@@ -24,7 +24,7 @@ const WORKLOAD_LABELS: [&str; 9] = [
     "tier",
 ];
 
-/// The words that Docker and podman put before the underscore of a name that they make up.
+/// The words that Docker and podman put before the underscore of a generated container name.
 const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry awesome beautiful blissful bold boring brave \
     busy charming clever compassionate competent condescending confident cool cranky crazy dazzling determined distracted \
     dreamy eager ecstatic elastic elated elegant eloquent epic exciting fervent festive flamboyant focused friendly frosty \
@@ -34,23 +34,23 @@ const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry a
     reverent romantic sad serene sharp silly sleepy stoic strange stupefied suspicious sweet tender thirsty trusting \
     unruffled upbeat vibrant vigilant vigorous wizardly wonderful xenodochial youthful zealous zen";
 
-/// What is known about a container. Its texts are not trusted.
+/// What is known about a container. The strings are not trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Container {
-    /// Its names and image.
+    /// The container's names and image.
     pub names: v1::Container,
-    /// Its image's ID and digests. Events do not have them.
+    /// The image's ID and digests. Audit events do not include them.
     pub digests: Vec<String>,
-    /// Its pod's labels. Events do not have them.
+    /// The pod's labels. Audit events do not include them.
     pub labels: BTreeMap<String, String>,
-    /// Whether it is known to be in no Compose project, whatever its name suggests.
+    /// Whether the container is known to be in no Compose project, whatever its name suggests.
     pub is_standalone: bool,
 }
 
-/// A selector, and what to call its zone.
+/// A container selector, and a name for its zone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Workload {
-    /// It may need escaping.
+    /// The proposed zone name, which may need escaping.
     pub(crate) name: String,
     /// The `<workload>` element. Its values need no escaping.
     pub(crate) element: String,
@@ -61,13 +61,13 @@ impl Container {
         !self.names.namespace.is_empty()
     }
 
-    /// Where a policy's container selectors put it.
+    /// The zone in which a policy's container selectors place this container.
     pub(crate) fn placement(&self, policy: &Compiled) -> Placement {
         let image = Image::from_validated(policy.image(), *policy.policy().meta());
         self.with_view(|view| image.place(view))
     }
 
-    /// The selector that decides its zone, if that is a catch-all such as `image="*"`.
+    /// The selector that decides the container's zone, if that selector is a catch-all such as `image="*"`.
     pub(crate) fn catch_all<'a>(&self, policy: &'a Compiled) -> Option<Selector<'a>> {
         let selectors = (policy.document().rules.iter()).filter_map(|rule| match &rule.body {
             RuleBody::Container { selector, .. } => Some(selector.view()),
@@ -99,12 +99,13 @@ impl Container {
         })
     }
 
-    /// Its image's name, without a tag or digest; empty if it has none.
+    /// The image name without a tag or digest; empty if the container has no image.
     pub(crate) fn image_name(&self) -> &str {
         Reference::split(self.names.short_image()).name
     }
 
-    /// The selector of its pod's workload, its Compose service, its name or its image, whichever comes first and lasts.
+    /// A selector for the container, from the first of these that is stable: its pod's workload, its Compose service,
+    /// its name, its image.
     pub(crate) fn workload(&self) -> Option<Workload> {
         let made = |name: &str, attributes: String| Workload {
             name: name.to_owned(),
@@ -150,7 +151,7 @@ impl Container {
         })
     }
 
-    /// Whether its runtime has made up its name, which then changes each time.
+    /// Whether the runtime generated the container's name, which then differs each time the container is created.
     fn has_generated_name(&self) -> bool {
         let v1::Container { id, name, .. } = &self.names;
         let is_surname = |word: &str| {
@@ -168,7 +169,8 @@ impl Container {
     }
 }
 
-/// `shop-web-` of Compose's `shop-web-1` and `shop-web-run-HEX`. Older releases and podman-compose use underscores.
+/// The prefix `shop-web-` of Compose's names `shop-web-1` and `shop-web-run-HEX`. Older releases and podman-compose
+/// use underscores.
 fn compose_prefix(name: &str) -> Option<&str> {
     let (rest, last) = name.rsplit_once(['-', '_'])?;
     let separator = &name[rest.len()..=rest.len()];
@@ -180,7 +182,7 @@ fn compose_prefix(name: &str) -> Option<&str> {
     (service.contains(separator)).then(|| &name[..=service.len()])
 }
 
-/// Whether a text can stand in a selector as it is.
+/// Whether a string can be used in a selector without escaping.
 fn is_plain(text: &str, more: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c) || more.contains(c);
     text.starts_with(|c: char| c.is_ascii_alphanumeric())

@@ -37,11 +37,11 @@ pub struct Context {
     pub newest: Option<NamedPolicy>,
     /// The policies that events name, by version, or why one is unavailable.
     pub versions: BTreeMap<u64, Result<NamedPolicy, String>>,
-    /// Cluster's nodes by SnID.
+    /// The names of the cluster's nodes, by SnID.
     pub nodes: BTreeMap<u32, String>,
-    /// The phases that they are in, as far as that is known.
+    /// The current phase of each node, where known.
     pub phases: BTreeMap<u32, Phase>,
-    /// Seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub now: u64,
 }
 
@@ -50,7 +50,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let found = policies.versions.get(&refusal.policy_version);
     let by = found.and_then(|found| found.as_ref().ok());
     let newest = policies.newest.as_ref();
-    // Numbers are named as they were then, or as they are now if that is not known any more.
+    // Use the names from the policy that made the decision, or from the newest policy if that one is unavailable.
     let names = by.or(newest).map(|asked| asked.policy.names());
     let node = |snid: u32| {
         let named = names.and_then(|names| names.node(snid));
@@ -152,7 +152,7 @@ fn original_decision(
         remark = remark.or_else(|| said.as_ref().and_then(odd));
         decided_by = match said {
             Some(said) if !said.allowed => Some(said),
-            // The kernel's own answer counts; foresight asks about less than it knew.
+            // Report the kernel's decision, because the kernel had more information than the policy analysis has.
             _ if refusal.rule != 0 => Some(Decision {
                 policy: by.name.clone(),
                 mode: by.policy.document().mode.name(),
@@ -247,7 +247,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
     (who, whom)
 }
 
-/// What a policy says to a question, then.
+/// Evaluates a query under a policy at the given time and phase.
 fn say(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
     let alone = asked.policy.answer_at(question, when);
     let question = &asked.policy.in_its_terms(question);
@@ -280,7 +280,7 @@ fn say(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
     }
 }
 
-/// What is odd if the policy does not say of it what the kernel did.
+/// A remark on the likely cause if the policy allows an access that the kernel denied.
 fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
     if !said.allowed {
         return None;
@@ -304,7 +304,7 @@ fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
     ))
 }
 
-/// Why there is no rule, with the rule that stands in the way.
+/// Explains why no rule can be proposed, and names the rule that prevents it.
 fn stands_in_the_way(asked: &NamedPolicy, question: &Question, error: &ProposalError) -> String {
     match error {
         ProposalError::Obstacle(Obstacle::OfSome) => {
@@ -331,7 +331,7 @@ fn stands_in_the_way(asked: &NamedPolicy, question: &Question, error: &ProposalE
     }
 }
 
-/// How the process of an end can be found.
+/// A hint on how to find the process at one end of a denial.
 fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
     let node = end.node.as_ref()?;
     let flag = match refusal.protocol.as_str() {
@@ -349,7 +349,7 @@ fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Shop, that speaks for itself on node 1 alone and serves port 443 but for one network; rules by their order.
+    /// Only node 1 may host the zone `shop`, which serves port 443 to all but one network. Rules are numbered in order.
     const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <contexts><context ScID="10" name="shop"/><context ScID="20" name="till"/></contexts>
   <nodes><node SnID="1" name="munster"/></nodes>
@@ -464,7 +464,8 @@ mod tests {
                     assert!(text.contains(&format!("[{}]", reason.name())), "{text}");
                     let rules = is_for_the_rules(&refusal);
                     assert_eq!(explained.reason.is_policy, rules, "{text}");
-                    // Where rules settle it, there is a rule, or why there is none; elsewhere never one.
+                    // A denial that the rules caused gets a proposed rule, or a reason why there is none. Other
+                    // denials get neither.
                     let answered = explained.allow.is_some() || explained.no_rule.is_some();
                     let passes = explained.now.as_ref().is_some_and(|now| now.allowed);
                     assert_eq!(answered || passes, rules, "{text}");
@@ -640,7 +641,7 @@ mod tests {
             why.contains("`dsictl policy can till execute shop --unit UNIT`"),
             "{why}"
         );
-        // The twin, that nobody has one for.
+        // Control case: no transition exists for this parent zone, so one is proposed.
         executed.sscid = 2;
         let allow = explain_by(&policy, executed).allow.unwrap();
         assert!(

@@ -21,28 +21,28 @@ use crate::{
     time::now,
 };
 
-/// Most flows that are told apart.
+/// The maximum number of distinct flows that are counted.
 const MAX_FLOWS: usize = 1_000_000;
-/// Most answers that are remembered so that they need not be asked for again.
+/// The maximum number of cached query results.
 const MAX_KNOWN: usize = 100_000;
 
 /// The effect of a policy change on all recorded flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Impact {
-    /// Flows of which a rule can decide, each counted once.
+    /// The number of distinct flows that a rule can decide.
     pub flows: u64,
-    /// Those that the policy before refuses and the one after lets pass.
+    /// Flows that the old policy denies and the new policy allows.
     pub now_allowed: u64,
-    /// The other way round: they were refused by yet another policy.
+    /// Flows that the old policy allows and the new policy denies. A third policy caused their recorded denials.
     pub now_denied: u64,
-    /// Whether there were more flows than are told apart.
+    /// Whether there were more distinct flows than can be counted.
     pub more: bool,
     #[serde(flatten)]
     events: Coverage,
 }
 
 impl Impact {
-    /// For people.
+    /// Writes the summary as text.
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let more = if self.more { " or more" } else { "" };
         write!(out, "recorded denials: {}{more} flows", self.flows)?;
@@ -66,7 +66,7 @@ impl Impact {
     }
 }
 
-/// What the two policies decide of a question, and which of the changes are about it.
+/// How the two policies decide a query, and which changes affect that query.
 #[derive(Clone)]
 struct Met {
     changes: Vec<usize>,
@@ -79,9 +79,9 @@ pub struct ImpactCounter<'p> {
     before: &'p Compiled,
     after: &'p Compiled,
     changes: &'p [Change],
-    /// When it is asked: what has an end may hold yet.
+    /// The time at which queries are evaluated. A rule with an expiry time may still apply then.
     now: When,
-    /// Flows of each change.
+    /// The number of flows that each change affects.
     hits: Vec<u64>,
     recorded: Impact,
     seen: HashSet<u64>,
@@ -90,7 +90,7 @@ pub struct ImpactCounter<'p> {
 }
 
 impl<'p> ImpactCounter<'p> {
-    /// Before the first event.
+    /// A counter that has seen no events yet.
     pub fn between(before: &'p Compiled, after: &'p Compiled, changes: &'p [Change]) -> Self {
         Self {
             before,
@@ -109,7 +109,7 @@ impl<'p> ImpactCounter<'p> {
         }
     }
 
-    /// Takes one event.
+    /// Counts one event.
     pub fn take(&mut self, refusal: &Denial) {
         self.recorded.events.note(refusal);
         let asked = match is_for_the_rules(refusal) {
@@ -136,7 +136,7 @@ impl<'p> ImpactCounter<'p> {
         }
     }
 
-    /// What makes a flow one: who wants what of whom, on which sockets.
+    /// A hash that identifies an event's flow: the subject, permission, target, addresses and ports.
     fn flow(&self, refusal: &Denial) -> u64 {
         let comm = match refusal.source_address.as_str() {
             "" => refusal.comm.as_str(),
@@ -182,7 +182,7 @@ impl<'p> ImpactCounter<'p> {
                 .filter(|(_, change)| concerns(change))
                 .map(|(n, _)| n)
                 .collect(),
-            // What a phase decides is neither.
+            // A verdict that depends on the phase counts as neither allowed nor denied.
             now_allowed: is == Verdict::Allowed && was != Verdict::Allowed,
             now_denied: is == Verdict::Denied && was == Verdict::Allowed,
         };
@@ -193,13 +193,13 @@ impl<'p> ImpactCounter<'p> {
         met
     }
 
-    /// The flows of each change, and all of them.
+    /// The number of flows that each change affects, and the totals.
     pub fn counted(self) -> (Vec<u64>, Impact) {
         (self.hits, self.recorded)
     }
 }
 
-/// Whether a change is one of the label of a socket that a packet came to or from.
+/// Whether a change affects the label of a socket that sent or received the denied packet.
 fn is_labelled(change: &Change, refusal: &Denial) -> bool {
     let ChangeKind::SocketLabel {
         protocol, ports, ..
@@ -283,11 +283,11 @@ mod tests {
         };
         let recorded = [
             customer("192.0.2.7", 40000, 443),
-            // Sent again: the same flow.
+            // A retransmission belongs to the same flow.
             customer("192.0.2.7", 40000, 443),
             customer("192.0.2.7", 40001, 443),
             customer("192.0.2.8", 40000, 22),
-            // Refused by an older policy, and allowed by the one before.
+            // Denied by an even older policy, and allowed by the policy before the change.
             customer("192.0.2.8", 40000, 80),
             bad_code,
         ];

@@ -32,15 +32,15 @@ use serde::Serialize;
 
 pub use self::{error::ImportError, labels::is_namespace_name, zones::Zone};
 
-/// Most bytes of all input files together.
+/// The maximum total size of all input files, in bytes.
 pub const MAX_INPUT: u64 = 16 << 20;
 
 /// A file of Kubernetes objects, in YAML or JSON.
 #[derive(Debug)]
 pub struct File {
-    /// Its name in messages.
+    /// The file name to show in messages.
     pub name: String,
-    /// Its content.
+    /// The file's content, not yet decoded.
     pub bytes: Vec<u8>,
 }
 
@@ -58,9 +58,9 @@ pub struct Options {
 /// A line of the input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Location {
-    /// The file's name.
+    /// The name of the input file.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, from 1.
     pub line: u64,
 }
 
@@ -73,14 +73,14 @@ impl fmt::Display for Location {
 /// Something in the input that the document does not express.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gap {
-    /// Its kind, for scripts.
+    /// A code for the kind of gap, for scripts.
     pub code: &'static str,
-    /// Where it is, unless it follows from all policies together.
+    /// Where the gap is in the input; `None` if it follows from all policies together.
     #[serde(flatten)]
     pub location: Option<Location>,
-    /// What differs.
+    /// How the document differs from the input.
     pub message: String,
-    /// What to do about it.
+    /// What the user can do about the gap.
     pub help: &'static str,
 }
 
@@ -93,12 +93,12 @@ impl fmt::Display for Gap {
     }
 }
 
-/// What the user has to know beside the document.
+/// Remarks that the user should read along with the generated document.
 #[derive(Debug, Default, Serialize)]
 pub struct Remarks {
     /// What the document cannot express.
     pub not_expressed: Vec<Gap>,
-    /// What it allows beyond the input, because an option asked for it.
+    /// What the document allows beyond the input, because an option asked for it.
     pub widened: Vec<String>,
     /// Assumptions, and objects that were skipped.
     pub notes: Vec<String>,
@@ -111,7 +111,7 @@ pub struct Imported {
     pub policies: usize,
     /// The zones of the document.
     pub zones: Vec<Zone>,
-    /// How it differs from the input.
+    /// How the document differs from the input.
     #[serde(flatten)]
     pub remarks: Remarks,
     /// A complete, valid policy.
@@ -148,7 +148,7 @@ pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError
     })
 }
 
-/// The language has limits of its own, such as the length of `k8s_labels`.
+/// Checks that the document compiles. The policy language has limits of its own, such as the length of `k8s_labels`.
 fn check(document: &str) -> Result<(), ImportError> {
     let parsed = dsp_schema::parse("", document.as_bytes()).map_err(|errors| {
         let first = errors.iter().next().map(|error| error.kind.message());
@@ -160,7 +160,7 @@ fn check(document: &str) -> Result<(), ImportError> {
     }
 }
 
-/// The first few of some names, for a message.
+/// Lists the first few names, for a message.
 fn some_of<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     let mut names = names.into_iter();
     let first: Vec<T> = names.by_ref().take(5).collect();

@@ -41,8 +41,8 @@ pub use self::{
     propose::{Allow, Left, Proposal, Zone},
 };
 
-/// What the system under a root directory gives reason to propose, beside an existing policy if there is one. New zones
-/// get ScIDs from `base` on. `label_of` reads a file's label.
+/// Proposes zones and rules for the system under a root directory, as additions to an existing policy if there is
+/// one. New zones get ScIDs from `base` on. `label_of` reads a file's label.
 pub fn infer(
     root: &Path,
     existing: Option<&Compiled>,

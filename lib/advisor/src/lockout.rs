@@ -13,10 +13,10 @@ use serde::Serialize;
 /// A warning about what a policy would do to this cluster.
 #[derive(Debug, Serialize)]
 pub struct Warning {
-    /// Its kind, for programs.
+    /// A code for the kind of warning, for scripts.
     pub code: &'static str,
-    /// What would happen.
+    /// What would happen under the policy.
     pub message: String,
-    /// What to do about it.
+    /// How to avoid the problem.
     pub help: String,
 }

@@ -9,11 +9,11 @@ use serde::Serialize;
 
 /// A policy that can be queried, and its name in reports.
 pub struct NamedPolicy {
-    /// Its file, or its version on the server.
+    /// The policy's file name, or its version on the server.
     pub name: String,
-    /// Its text.
+    /// The policy's XML source.
     pub source: Vec<u8>,
-    /// The policy.
+    /// The compiled policy, which answers queries.
     pub policy: Compiled,
 }
 
@@ -23,7 +23,7 @@ pub struct NamedPolicy {
 pub struct AnalysisError {
     /// The policy's name.
     pub policy: String,
-    /// The cause.
+    /// Why the compilation failed.
     pub source: analysis::AnalysisError,
 }
 
@@ -38,7 +38,7 @@ impl NamedPolicy {
         Self::made(name, source, Compiled::with_image(document, image))
     }
 
-    /// A document that is not signed yet.
+    /// Compiles a document that is not signed yet.
     pub fn unsigned(name: &str, source: Vec<u8>, document: Dsp) -> Result<Self, AnalysisError> {
         Self::made(name.to_owned(), source, Compiled::new(document))
     }
@@ -61,7 +61,7 @@ impl NamedPolicy {
         }
     }
 
-    /// The rule of a decision, for machines.
+    /// The rule with this number, as JSON output shows it.
     pub fn rule(&self, id: u32) -> Option<RuleReport> {
         self.policy.rule(id).map(|rule| RuleReport {
             number: rule.id,
@@ -77,7 +77,7 @@ impl NamedPolicy {
         })
     }
 
-    /// Whether it refuses nothing.
+    /// Whether the policy only logs denials.
     pub fn is_permissive(&self) -> bool {
         !self.policy.policy().meta().enforcing()
     }
@@ -92,7 +92,7 @@ pub struct RuleReport {
     id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     comment: Option<String>,
-    /// The included file that it stands in.
+    /// The included file that contains the rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<String>,
     line: usize,

@@ -27,7 +27,7 @@ pub enum ReplaceError {
          with --policy"
     )]
     NotOnlyFlows(String),
-    /// The learned rules would hold always.
+    /// The rule is conditional, but the learned rules would always apply.
     #[error("rule `{0}` has `until` or `phase`, which the rules that replace it would lose")]
     Conditional(String),
 }
@@ -115,7 +115,7 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
         removed.insert(place.start, place.end);
     }
     for (start, end) in removed.into_iter().rev() {
-        // A rule that has its lines to itself takes them along.
+        // If the rule shares its lines with nothing else, remove the whole lines.
         let before = text[..start].trim_end_matches([' ', '\t']);
         let after = text[end..].trim_start_matches([' ', '\t', '\r']);
         let place = match (before.ends_with('\n'), after.strip_prefix('\n')) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The current time, and timestamps in RFC 3339.
 
-/// A moment given in milliseconds since 1970, in UTC.
+/// Formats a time given in milliseconds since 1970, in UTC.
 pub fn moment_ms(unix_ms: i64) -> String {
     u64::try_from(unix_ms).map_or_else(
         |_| "-".to_owned(),
@@ -15,7 +15,7 @@ pub fn now() -> u64 {
     since.map_or(0, |since| since.as_secs())
 }
 
-/// A moment given in nanoseconds since 1970, in UTC and to the millisecond.
+/// Formats a time given in nanoseconds since 1970, in UTC and to the millisecond.
 pub fn moment_ns(unix_ns: i128) -> String {
     /// The year 9999, the last that RFC 3339 can write.
     const LAST: i128 = 253_402_300_799 * 1_000_000_000;

@@ -19,7 +19,7 @@ use crate::{
     time::moment_ms,
 };
 
-/// Whether the audit shows if a rule is needed. The others have an effect without ever deciding an access.
+/// Whether audit records can show that a rule is needed. Some rules have an effect without ever deciding an access.
 fn is_observable(document: &Dsp, rule: &Rule) -> bool {
     let never_decides = matches!(
         rule.body,
@@ -28,7 +28,7 @@ fn is_observable(document: &Dsp, rule: &Rule) -> bool {
     !never_decides && !rule.encrypted && !is_between_parts(document, rule)
 }
 
-/// Whether it is a `<zone>` or one of its children. They have rule numbers, but an author does not count them as rules.
+/// Whether a rule is a `<zone>` or one of its children. These have rule numbers, but an author does not count them as rules.
 fn declares_zone(rule: &Rule) -> bool {
     matches!(
         rule.body,
@@ -39,7 +39,8 @@ fn declares_zone(rule: &Rule) -> bool {
     )
 }
 
-/// Whether an included file grants something on the zones of another. Both must grant it, and only one rule is recorded.
+/// Whether a rule in an included file grants access to another file's zones. Both files must grant it, and only one
+/// rule is recorded.
 fn is_between_parts(document: &Dsp, rule: &Rule) -> bool {
     let ends = match &rule.body {
         _ if rule.part == 0 => return false,
@@ -81,7 +82,7 @@ fn is_staged_deny(rule: &Rule) -> bool {
         }
 }
 
-/// A key that is equal for equal bodies, which have no `Hash`.
+/// A map key that is equal for equal rule bodies, which do not implement `Hash`.
 fn content(rule: &Rule) -> String {
     format!("{:?}", rule.body)
 }
@@ -91,7 +92,7 @@ pub struct RuleUsage<'p> {
     active: &'p NamedPolicy,
     by_content: HashMap<String, Vec<&'p Rule>>,
     used: BTreeSet<u32>,
-    /// For each rule that an earlier version lacks, when the next one was applied.
+    /// For each rule that an earlier version lacks, when the version after that one was applied.
     added_ms: HashMap<u32, i64>,
     /// When the oldest version seen so far was applied.
     oldest_ms: i64,
@@ -131,7 +132,7 @@ impl<'p> RuleUsage<'p> {
         }
     }
 
-    /// Notes the version before the oldest one so far. A version that cannot be read counts as one without rules.
+    /// Records the version before the oldest one so far. An unreadable version counts as having no rules.
     pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
         let rules = document.iter().flat_map(|document| &document.rules);
         let present: BTreeSet<String> = rules.map(content).collect();

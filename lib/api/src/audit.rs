@@ -13,8 +13,8 @@ pub const ADDRESS: &str = "address";
 /// The reason of a manager's alarm about a process that runs outside its zone. It is not a denial.
 pub const UNCONFINED: &str = "unconfined";
 
-/// Why packets are refused in which somebody says of himself what he cannot prove, or may not be. All other refusals are what
-/// the policy wants, day in, day out.
+/// The denial reasons for packets that claim an identity which the sender cannot prove or may not have. All other
+/// denials are routine policy enforcement.
 const ALARMING: [Reason; 5] = [
     Reason::BadLabel,
     Reason::BadMac,
@@ -24,7 +24,7 @@ const ALARMING: [Reason; 5] = [
 ];
 
 impl AuditEvent {
-    /// Whether it reports a forged label, a copied key or token, a refused address, or an unconfined process.
+    /// Whether the event reports a forged label, a copied key or token, a refused address, or an unconfined process.
     pub fn is_alarm(&self) -> bool {
         self.class == CERTIFICATE
             || self.class == ADDRESS
@@ -36,7 +36,7 @@ impl AuditEvent {
 }
 
 impl TailAuditRequest {
-    /// Whether an event passes all of its filters.
+    /// Whether an event passes all of the subscription's filters.
     pub fn wants(&self, event: &AuditEvent) -> bool {
         [0, event.node_snid].contains(&self.node_snid)
             && self

@@ -4,11 +4,11 @@ use std::fmt;
 
 use crate::v1::Container;
 
-/// The digits of an ID that the runtimes' own commands show.
+/// The number of digits of a container ID that the runtimes' own commands show.
 const SHORT_ID: usize = 12;
 
 impl Container {
-    /// `NAME`, or `NAMESPACE/POD/NAME` in a pod. Its short ID stands in for a missing name. It is not escaped.
+    /// The container's `NAME`, or `NAMESPACE/POD/NAME` in a pod. The short ID replaces a missing name. The text is not escaped.
     pub fn label(&self) -> String {
         match (self.namespace.is_empty(), self.name.is_empty()) {
             (true, true) => self.id.chars().take(SHORT_ID).collect(),
@@ -18,7 +18,7 @@ impl Container {
         }
     }
 
-    /// Its image as people write it, without Docker Hub's prefix. It is not escaped.
+    /// The image as people write it, without Docker Hub's prefix. The text is not escaped.
     pub fn short_image(&self) -> &str {
         let Some(path) = self.image.strip_prefix("docker.io/") else {
             return &self.image;
@@ -32,7 +32,7 @@ impl Container {
         }
     }
 
-    /// All of its texts, for bounding them.
+    /// All of the container's strings, so that their lengths can be limited.
     pub fn texts_mut(&mut self) -> [&mut String; 6] {
         [
             &mut self.runtime,

@@ -23,7 +23,7 @@ pub mod v1 {
     tonic::include_proto!("dsi.v1");
 }
 
-/// What the servers of a cluster say to each other, as generated from `proto/dsi/peers/v1/peers.proto`.
+/// The protocol between the servers of a cluster, as generated from `proto/dsi/peers/v1/peers.proto`.
 #[expect(
     missing_docs,
     reason = "generated; the .proto file carries the documentation"
@@ -52,14 +52,14 @@ pub const PROTOCOL: u32 = 4;
 /// The gRPC metadata key for the id of an administrator's request, a UUID.
 pub const REQUEST_ID: &str = "dsi-request-id";
 
-/// Batches of audit events that a manager may have sent and no server answered.
+/// The maximum number of unacknowledged batches of audit events that a manager may send.
 pub const AUDIT_WINDOW: usize = 4;
 
-/// Events in one batch.
+/// The maximum number of audit events in one batch.
 pub const AUDIT_BATCH: usize = 256;
 
-/// Units that one process scan lists.
+/// The maximum number of units that one process scan lists.
 pub const MAX_UNCONFINED_UNITS: usize = 32;
 
-/// Port on which a server answers all its services unless configured otherwise.
+/// The default port for all of a server's services.
 pub const DEFAULT_PORT: u16 = 7430;

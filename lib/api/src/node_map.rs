@@ -11,11 +11,11 @@ use crate::v1::{NodeMap, Peers};
 /// The largest inflated map: 1 KiB for each of 65,536 nodes.
 const MAX_INFLATED: usize = 64 << 20;
 
-/// Higher levels take much longer and save little.
+/// The deflate level. Higher levels take much longer and save little.
 const LEVEL: u8 = 6;
 
 impl Peers {
-    /// The nodes in it, with the receiver's phase and the tunnels.
+    /// Decodes the node map, with the receiver's phase and the tunnels.
     ///
     /// # Errors
     /// The map is malformed, or too large.

@@ -13,13 +13,14 @@ use uuid::Uuid;
 
 use crate::v1::Revocations;
 
-/// Longest message: three bytes for each SnID that there is, and a chain.
+/// The maximum size of a message: three bytes for each possible SnID, and a certificate chain.
 pub const MAX_LENGTH: u64 = 256 << 10;
 
-/// Longest chain. It is not signed, and is stored and passed on with whatever somebody has put behind it.
+/// The maximum size of the certificate chain. The chain is not signed, so it is stored and forwarded with any data
+/// that an attacker has appended.
 const MAX_CHAIN: usize = 8 << 10;
 
-/// Begins what is signed. What the same key signs in a TLS handshake begins with spaces.
+/// The domain separation prefix of the signed data. What the same key signs in a TLS handshake begins with spaces.
 const PURPOSE: &[u8] = b"DSI: revoked nodes, 1\0";
 
 /// Why a revocation list could not be signed or verified.
@@ -28,22 +29,22 @@ pub enum RevocationError {
     /// The key cannot sign.
     #[error("the server's key cannot sign")]
     Key,
-    /// They are no message.
+    /// The bytes cannot be decoded as a revocation list.
     #[error(transparent)]
     Damaged(#[from] prost::DecodeError),
-    /// The certificate is not the cluster's.
+    /// The certificate was not issued by the cluster's CA.
     #[error(transparent)]
     Certificate(#[from] PkiError),
-    /// It is no server's.
+    /// The signer is not a server of this cluster.
     #[error("{0} is not a server of this cluster")]
     NoServer(Identity),
-    /// They were changed.
+    /// The list was modified after it was signed.
     #[error("the revocation list does not match the server's signature")]
     Signature,
 }
 
 impl Revocations {
-    /// A server's word that these nodes are not in the node map of this version.
+    /// Signs a server's statement that these nodes are not in the node map of this version.
     ///
     /// # Errors
     /// The key cannot sign.
@@ -71,10 +72,10 @@ impl Revocations {
         Ok(revocations)
     }
 
-    /// Reads what anybody has sent.
+    /// Decodes and verifies a revocation list from an untrusted sender.
     ///
     /// # Errors
-    /// No server of the cluster has signed it.
+    /// No server of the cluster has signed the list.
     pub fn verified(
         bytes: &[u8],
         cluster: Uuid,

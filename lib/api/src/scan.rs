@@ -3,14 +3,14 @@
 use crate::v1::{ProcessScan, UnconfinedCause};
 
 impl ProcessScan {
-    /// Whether it succeeded and found every process in its zone.
+    /// Whether the scan succeeded and found every process in its zone.
     pub fn is_clean(&self) -> bool {
         self.processes == 0 && self.units.is_empty() && self.error.is_empty()
     }
 }
 
 impl UnconfinedCause {
-    /// Its name in logs and JSON.
+    /// The name of the cause in logs and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Unspecified => "unspecified",

@@ -59,7 +59,7 @@ pub enum BootPolicyError {
 /// A boot policy, and what a kernel needs to verify it. Reading it verifies nothing.
 #[derive(Clone, Debug)]
 pub struct BootPolicy {
-    /// The cluster.
+    /// The cluster that the policy is for.
     pub cluster: Uuid,
     /// The first signer's certificate.
     pub anchor_der: Vec<u8>,
@@ -74,7 +74,7 @@ pub struct BootPolicy {
 }
 
 impl BootPolicy {
-    /// Reads a directory.
+    /// Reads a boot policy from its directory.
     ///
     /// # Errors
     /// A file is missing or corrupt.

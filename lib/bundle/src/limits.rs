@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-/// Longest image that is taken: 10^6 rules need less.
+/// The maximum size of a policy image. 10^6 rules need less.
 pub const MAX_IMAGE: usize = 32 << 20;
 
-/// Longest source that is taken; the parser takes no longer one.
+/// The maximum size of a policy's source. The parser accepts no larger one.
 pub const MAX_SOURCE: usize = 64 << 20;
 
-/// Longest signature that is taken.
+/// The maximum size of a policy's signatures.
 pub const MAX_SIGNATURE: usize = 16 << 10;
 
 /// Longest gRPC message that carries a policy.
 pub const MAX_MESSAGE: usize = MAX_IMAGE + MAX_SOURCE + MAX_SIGNATURE + (64 << 10);
 
-/// Longest gRPC message that carries a policy and its way back.
+/// Longest gRPC message that carries a policy and its rollback policy.
 pub const MAX_TRIAL: usize = 2 * MAX_MESSAGE;
 
 /// Longest time to confirm a policy.

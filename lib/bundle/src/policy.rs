@@ -20,17 +20,17 @@ use crate::signers::{Signers, Verification};
 /// Why a policy bundle was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// A part is larger than it may be.
+    /// A part of the bundle exceeds its size limit.
     #[error("the policy's {part} has {found} bytes; the limit is {limit}")]
     TooLarge {
-        /// Which part.
+        /// The name of the part: image, source or signature.
         part: &'static str,
-        /// Its length.
+        /// The part's size, in bytes.
         found: usize,
-        /// The bound.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// It is not signed as it should be.
+    /// The signature check failed.
     #[error(transparent)]
     Signature(#[from] SignatureError),
     /// The image is broken, although its signature is good.
@@ -38,17 +38,17 @@ pub enum PolicyError {
         "invalid policy image: {0}; compile and sign it again with the `dsictl` of this release"
     )]
     Image(ImageError),
-    /// It is another cluster's.
+    /// The policy was compiled for another cluster.
     #[error(
         "the policy is for cluster {found}, but this cluster is {own}; compile and sign it for this cluster"
     )]
     ForeignCluster {
         /// Cluster in the image's header.
         found: Uuid,
-        /// This cluster.
+        /// The UUID of this cluster.
         own: Uuid,
     },
-    /// The version outside is not that inside.
+    /// The version in the message differs from the version in the image.
     #[error("the policy was submitted as version {claimed}, but its image has version {signed}")]
     VersionMismatch {
         /// Version of the message.
@@ -62,7 +62,7 @@ pub enum PolicyError {
          file and its image together"
     )]
     SourceMismatch {
-        /// Hash of the source that came with it.
+        /// Hash of the source in the bundle.
         found: String,
         /// Hash in the image's header.
         signed: String,
@@ -70,7 +70,7 @@ pub enum PolicyError {
 }
 
 impl PolicyError {
-    /// Whether the fault is that the policy signers have not signed this.
+    /// Whether the error is that the policy signers have not signed the policy.
     pub fn is_untrusted(&self) -> bool {
         matches!(self, Self::Signature(_))
     }
@@ -90,32 +90,32 @@ pub struct VerifiedPolicy {
 }
 
 impl VerifiedPolicy {
-    /// What is in the image's header.
+    /// The fields of the image's header.
     pub fn meta(&self) -> &PolicyMeta {
         &self.meta
     }
 
-    /// Its image.
+    /// A view of the validated image.
     pub fn image(&self) -> Image<'_> {
         Image::from_validated(&self.bundle.image, self.meta)
     }
 
-    /// Who has signed it.
+    /// The signers whose signatures were verified.
     pub fn signed_by(&self) -> &[SignerInfo] {
         &self.belief.by
     }
 
-    /// The version of the signers under which it is believed.
+    /// The version of the signer set under which the policy was verified.
     pub fn signers_version(&self) -> u64 {
         self.belief.signers_version
     }
 
-    /// Its version.
+    /// The policy's version, from the signed header.
     pub fn version(&self) -> u64 {
         self.meta.version()
     }
 
-    /// What the kernel does with a refusal under it.
+    /// The name of the policy's mode: enforcing or permissive.
     pub fn mode(&self) -> &'static str {
         if self.meta.enforcing() {
             "enforcing"
@@ -124,12 +124,12 @@ impl VerifiedPolicy {
         }
     }
 
-    /// Its parts.
+    /// The bundle that was verified.
     pub fn bundle(&self) -> &PolicyBundle {
         &self.bundle
     }
 
-    /// Its parts, moved out.
+    /// Consumes the policy and returns its bundle.
     pub fn into_bundle(self) -> PolicyBundle {
         self.bundle
     }
@@ -160,11 +160,11 @@ pub fn verify(
     })
 }
 
-/// The same for a policy that was believed before, and is not to come into force by this: one of the history, or one that
-/// a kernel had before the signers changed.
+/// Like [`verify`], but also accepts former signers. Use it only for a policy that was accepted before and is not
+/// being activated: one from the history, or one that a kernel had before the signers changed.
 ///
 /// # Errors
-/// As of [`verify`].
+/// See [`verify`].
 pub fn verify_former(
     bundle: PolicyBundle,
     signers: &Signers,

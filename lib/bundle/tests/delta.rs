@@ -29,14 +29,14 @@ fn policy(version: u64, source: &str) -> PolicyBundle {
     }
 }
 
-/// A policy's delta from another one, which gives it.
+/// Makes the delta from `base` to `new`, and checks that applying it gives `new`.
 fn delta(base: &PolicyBundle, new: &PolicyBundle) -> PolicyDelta {
     let delta = make(base.into(), new.into()).expect("there is always one");
     assert_eq!(
         (delta.base_version, delta.version),
         (base.version, new.version)
     );
-    // As it travels.
+    // Encode and decode the delta, as on the wire.
     let delta = PolicyDelta::decode(delta.encode_to_vec().as_slice()).unwrap();
     assert_eq!(apply(base.into(), &delta).as_ref(), Ok(new));
     delta
@@ -49,7 +49,7 @@ fn pair(source: u32, target: u32) -> String {
     )
 }
 
-/// So many rules, each of its own pair of zones.
+/// `number` rules, each for a different pair of zones.
 fn pairs(number: u32) -> Vec<String> {
     (0..number)
         .map(|n| pair(100 + n % 100, 100 + n / 100))
@@ -73,7 +73,7 @@ proptest! {
         moved in 0_usize..60,
         permissive: bool,
     ) {
-        // Most rules are in both.
+        // Most rules are in both policies.
         let of = |without: u8| -> Vec<String> {
             let of = rules.iter().filter(|(_, place)| *place != without);
             of.map(|(rule, _)| rule.clone()).collect()
@@ -130,7 +130,7 @@ fn few_changes_of_many_rules_take_few_bytes() {
     );
     inserted.remove(3000);
     assert!(len(&inserted) < 600, "and one is gone");
-    // One document in one line.
+    // The whole document is on one line.
     let lines = |text: &str| text.replace('\n', "");
     let (one, other) = (lines(&with_zones(&rules)), lines(&with_zones(&inserted)));
     let delta = delta(&policy(1, &one), &policy(2, &other));
@@ -242,7 +242,7 @@ fn pins_come_change_and_go() {
     }
 }
 
-/// The same with one section more, of a kind that nobody knows yet.
+/// The policy with an additional section of an unknown kind.
 fn with_unknown_section(policy: &PolicyBundle, section: &[u8]) -> PolicyBundle {
     let mut image = policy.image.clone();
     let number =
@@ -300,7 +300,7 @@ fn another_base_gives_no_sound_policy() {
     assert!(made.is_err() || made.is_ok_and(|made| made.image != new.image));
 }
 
-/// Changes the header, which is shared.
+/// Modifies a copy of the delta's header, whose buffer is shared.
 fn in_header(delta: &mut PolicyDelta, change: impl FnOnce(&mut Vec<u8>)) {
     let mut header = delta.header.to_vec();
     change(&mut header);
@@ -344,7 +344,7 @@ fn what_a_delta_costs_is_bounded() {
     assert!(Image::validate(&apply(Parts::from(&base), &good).unwrap().image).is_ok());
 }
 
-/// Each of them would have the base's entries read again.
+/// Each repeated section would cause the base's entries to be read again.
 #[test]
 fn section_that_comes_twice_or_out_of_turn_is_refused() {
     let base = policy(1, &with_zones(&pairs(100)));

@@ -1,5 +1,5 @@
-//! The time since the machine was started, and which start that was. Nobody sets this clock, it counts while the machine
-//! sleeps, and it says nothing in the machine's next life.
+//! The time since boot, and the ID of the boot. This clock cannot be set and counts during suspend, and its readings
+//! are meaningless after a reboot.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub fn elapsed() -> Duration {
     )
 }
 
-/// Eight hexadecimal digits that differ from start to start; none if the kernel does not tell.
+/// Eight hexadecimal digits that differ from boot to boot; `None` if the kernel provides no boot ID.
 pub fn id() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits: String = text

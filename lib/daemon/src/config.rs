@@ -20,10 +20,10 @@ pub enum ConfigError {
     /// The file is not text.
     #[error("configuration {}: not valid UTF-8", .0.display())]
     Text(PathBuf),
-    /// The file does not say what it should.
+    /// The file has invalid syntax or an invalid setting.
     #[error("configuration {}: {source}", path.display())]
     Syntax {
-        /// Which file.
+        /// The invalid configuration file.
         path: PathBuf,
         /// What is wrong, with the line.
         source: toml::de::Error,
@@ -36,7 +36,7 @@ pub enum ConfigError {
 pub enum MetricsSetting {
     /// Serve metrics here.
     At(SocketAddr),
-    /// Serve none.
+    /// Do not serve metrics.
     Off(Off),
 }
 
@@ -76,7 +76,7 @@ pub struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    /// For a daemon with this file name and default data directory.
+    /// The sources for a daemon with this file name and default data directory.
     pub const fn new(name: &'a str, default_directory: &'a str) -> Self {
         Self {
             name,

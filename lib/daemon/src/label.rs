@@ -5,17 +5,17 @@ use std::time::Duration;
 use dsi_netlink::{Netlink, NetlinkError};
 use tokio_util::sync::CancellationToken;
 
-/// ScID of the management's own processes.
+/// The ScID of DSI's own management processes.
 pub const MANAGEMENT: u32 = 1;
 
-/// How often a running daemon makes sure that it still has its ScID: the module may come, go and come again.
+/// How often a running daemon checks that it still has its ScID, because the module may be loaded or reloaded at any time.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Gives this process the management's ScID. To be called before the first socket is opened and before other
-/// threads run; where the module is not loaded there is nothing to do. Tells whether the process had another one.
+/// Gives this process the management ScID, and returns whether it had another one. Call this before the first socket
+/// is opened and before other threads run. It does nothing if the module is not loaded.
 ///
 /// # Errors
-/// The module is there, but refuses.
+/// The module is loaded, but rejects the request.
 pub fn claim() -> Result<bool, NetlinkError> {
     let mut netlink = match Netlink::open() {
         Err(NetlinkError::ModuleNotLoaded) => return Ok(false),
@@ -29,8 +29,8 @@ pub fn claim() -> Result<bool, NetlinkError> {
     Ok(other)
 }
 
-/// Claims the ScID again when the module was loaded after the daemon had begun, and ends `run`, which has to begin anew then:
-/// sockets that are older than the module are the default zone's, and a policy may cut them off.
+/// Claims the ScID again if the module is loaded after the daemon has started, and then cancels `run` so that the
+/// daemon restarts. Sockets that are older than the module are in the default zone, and a policy may cut them off.
 pub async fn keep(run: CancellationToken) {
     let mut refused = false;
     while run

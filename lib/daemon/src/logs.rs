@@ -14,7 +14,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Of openraft nothing is shown unless asked for: it has a line for each sign of life that a server that is away misses.
+/// The default log filter. openraft is off, because it logs a line for each heartbeat that an offline server misses.
 const DEFAULT: &str = "info,openraft=off";
 
 /// Starts logging, at level `info` unless `RUST_LOG` says otherwise.

@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 /// Media type of the exposition format.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// How long between two attempts to get the endpoint's address.
+/// The pause between attempts to bind the endpoint's address.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Answers scrapes until shutdown, from when the address can be had on: at the start of a machine it may not be there yet, and a
+/// Retries binding the address, and then answers scrapes until shutdown. At boot the address may not exist yet, and a
 /// node's policy must not wait for it.
 pub async fn keep(address: SocketAddr, registry: Arc<Registry>, shutdown: CancellationToken) {
     let mut told = false;

@@ -1,4 +1,4 @@
-//! A daemon's dealings with the service manager: ready, alive, stopping, and the wish to stop.
+//! A daemon's interface to the service manager: readiness, status, the watchdog, and shutdown signals.
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
@@ -7,18 +7,18 @@ use tokio_util::sync::CancellationToken;
 use crate::watchdog::Watchdog;
 
 pub(crate) fn notify(states: &[NotifyState<'_>]) {
-    // Without a service manager there is nobody to tell.
+    // A failure is harmless, because the daemon also runs without a service manager.
     if let Err(error) = sd_notify::notify(states) {
         tracing::debug!(%error, "cannot notify the service manager");
     }
 }
 
-/// Tells that the daemon does its work from now on, and how it is.
+/// Notifies the service manager that the daemon is ready, with a status line.
 pub fn ready(status: &str) {
     notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// Tells how the daemon is.
+/// Sends a status line to the service manager.
 pub fn status(status: &str) {
     notify(&[NotifyState::Status(status)]);
 }
@@ -28,7 +28,7 @@ pub async fn watchdog(shutdown: CancellationToken) {
     Watchdog::default().run(shutdown).await;
 }
 
-/// A token that is cancelled at SIGTERM or SIGINT, of which the service manager is told. To be called within the runtime.
+/// A token that is cancelled on SIGTERM or SIGINT, when the service manager is also notified. Call this within the runtime.
 ///
 /// # Errors
 /// The signals cannot be caught.

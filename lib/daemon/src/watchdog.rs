@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::service::notify;
 
-/// Checks in each watchdog timeout. The stalled parts are logged after half of them have failed.
+/// The number of checks in each watchdog timeout. The stalled parts are logged after half of the checks have failed.
 const CHECKS: u32 = 12;
 
 /// The parts of a daemon that must make progress. Clones share them.
@@ -28,7 +28,7 @@ impl Progress {
 }
 
 impl Watchdog {
-    /// Adds a part.
+    /// Adds a part of the daemon to watch, and returns its handle.
     pub fn watch(&self, name: &'static str) -> Progress {
         let progress = Progress::default();
         self.parts().push((name, progress.clone()));

@@ -19,42 +19,42 @@ use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use crate::token::TokenSecret;
 
-/// Begins what is signed: a machine's key has other uses, and none of them signs this.
+/// The domain separation prefix of the signed data. A machine's key has other uses, and none of them signs this prefix.
 const PURPOSE: &[u8] = b"DSI: a machine joins, 1\0";
 
-/// Registers of a PC's TPM.
+/// The number of PCRs in a PC's TPM.
 pub const PCRS: u32 = 24;
 
 /// Why evidence could not be produced or verified.
 #[derive(Debug, thiserror::Error)]
 pub enum AttestationError {
-    /// The text names no TPM.
+    /// The text is not a valid TPM description.
     #[error("invalid TPM description; copy the whole line that `smd tpm` prints")]
     Text,
-    /// The bytes are something else.
+    /// The bytes are not a TPM quote.
     #[error("the TPM's response is not a quote of SHA-256 PCRs")]
     NoQuote,
-    /// The signature is not by the key.
+    /// The quote is not signed by the expected attestation key.
     #[error("the quote is from a different TPM than the token was created for")]
     OtherTpm,
-    /// It was made for another challenge.
+    /// The quote was made for another challenge.
     #[error("the quote was made for a different token or key")]
     Replayed,
-    /// The registers differ.
+    /// The PCRs do not have the expected values.
     #[error(
         "the machine booted with different firmware, software or settings than when `smd tpm` was run on it (PCRs {0})"
     )]
     OtherState(String),
-    /// It is another machine's.
+    /// The certificate is for another machine.
     #[error("the machine's certificate is not for `{0}`")]
     OtherName(String),
-    /// The signature is not by the certificate's key, or over something else.
+    /// The signature is not by the certificate's key, or not over the challenge.
     #[error("the request is not signed with the key of the machine's certificate")]
     NotPossessed,
     /// The key cannot sign.
     #[error("the machine's key cannot be used: {0}")]
     Key(String),
-    /// A certificate cannot be read, or is not the CA's.
+    /// A certificate cannot be read, or was not issued by the CA.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
@@ -63,7 +63,7 @@ pub enum AttestationError {
 pub struct Challenge(Vec<u8>);
 
 impl Challenge {
-    /// For who comes with this token, and wants the key of this signing request certified.
+    /// The challenge for a machine that joins with this token and this certificate signing request.
     pub fn new(secret: &TokenSecret, csr_der: &[u8]) -> Self {
         Self([PURPOSE, secret.as_bytes(), csr_der].concat())
     }
@@ -79,9 +79,9 @@ impl Challenge {
 pub struct Tpm {
     /// The attestation key: a point of P-256, uncompressed.
     key: Vec<u8>,
-    /// Numbers of SHA-256 registers, rising.
+    /// The numbers of the SHA-256 PCRs, in ascending order.
     pcrs: Vec<u32>,
-    /// SHA-256 of their values.
+    /// The SHA-256 digest of the PCRs' values.
     digest: Vec<u8>,
 }
 
@@ -89,7 +89,7 @@ impl Tpm {
     /// The TPM with this attestation key (SubjectPublicKeyInfo), in the state that it has just quoted.
     ///
     /// # Errors
-    /// One of the two is something else.
+    /// The key or the quote cannot be parsed.
     pub fn new(key_der: &[u8], quote: &[u8]) -> Result<Self, AttestationError> {
         let (_, key) = SubjectPublicKeyInfo::from_der(key_der)
             .map_err(|error| AttestationError::Key(error.to_string()))?;
@@ -101,15 +101,15 @@ impl Tpm {
         })
     }
 
-    /// The registers that it has to quote.
+    /// The PCRs that the TPM has to quote.
     pub fn pcrs(&self) -> &[u32] {
         &self.pcrs
     }
 
-    /// Whether this TPM has answered the challenge, in this state.
+    /// Verifies that this TPM has answered the challenge, with the expected PCR values.
     ///
     /// # Errors
-    /// What does not hold of that.
+    /// The first check that failed.
     pub fn verify(
         &self,
         challenge: &Challenge,
@@ -129,7 +129,7 @@ impl Tpm {
     }
 }
 
-/// Registers as they are written: `0,7`.
+/// Formats PCR numbers as a list such as `0,7`.
 pub fn pcr_list(pcrs: &[u32]) -> String {
     let numbers: Vec<_> = pcrs.iter().map(u32::to_string).collect();
     numbers.join(",")
@@ -167,7 +167,7 @@ impl FromStr for Tpm {
     }
 }
 
-/// What matters of a `TPMS_ATTEST` with a `TPMS_QUOTE_INFO` (TPM 2.0 Library, part 2).
+/// The relevant fields of a `TPMS_ATTEST` with a `TPMS_QUOTE_INFO` (TPM 2.0 Library, part 2).
 struct Quote<'a> {
     qualifying: &'a [u8],
     pcrs: Vec<u32>,
@@ -175,11 +175,11 @@ struct Quote<'a> {
 }
 
 impl<'a> Quote<'a> {
-    /// `TPM_GENERATED_VALUE` and `TPM_ST_ATTEST_QUOTE`. A restricted key signs nothing from outside that begins with the first.
+    /// `TPM_GENERATED_VALUE` and `TPM_ST_ATTEST_QUOTE`. A restricted key signs no external data that begins with the former.
     const HEAD: &'static [u8] = b"\xffTCG\x80\x18";
-    /// `TPMS_CLOCK_INFO`, and the version of the firmware.
+    /// The size of `TPMS_CLOCK_INFO` and the firmware version.
     const CLOCK_AND_FIRMWARE: usize = 17 + 8;
-    /// One selection, of `TPM_ALG_SHA256`, in three bytes.
+    /// The header of one PCR selection: the bank `TPM_ALG_SHA256`, with a bitmap of three bytes.
     const SELECTION: &'static [u8] = b"\0\0\0\x01\0\x0b\x03";
 
     fn read(bytes: &'a [u8]) -> Option<Self> {
@@ -193,7 +193,7 @@ impl<'a> Quote<'a> {
         let (&[a, b, c], rest) = rest.strip_prefix(Self::SELECTION)?.split_first_chunk()?;
         let selected = u32::from_le_bytes([a, b, c, 0]);
         let (digest, rest) = sized(rest)?;
-        // A TPM without this bank selects nothing.
+        // A TPM without a SHA-256 bank selects no PCRs.
         (rest.is_empty() && selected != 0).then(|| Self {
             qualifying,
             pcrs: (0..PCRS).filter(|pcr| selected >> pcr & 1 == 1).collect(),
@@ -207,15 +207,15 @@ impl<'a> Quote<'a> {
 pub struct Certified {
     /// Certificates of the CAs, DER, one after the other.
     pub ca_der: Vec<u8>,
-    /// A subject alternative name of the machine's certificate. No wildcard stands for it.
+    /// A subject alternative name of the machine's certificate. A wildcard name does not match it.
     pub name: String,
 }
 
 impl Certified {
-    /// Whether this machine has answered the challenge. No list of revoked certificates is asked.
+    /// Verifies that this machine has answered the challenge. Certificate revocation lists are not checked.
     ///
     /// # Errors
-    /// What does not hold of that.
+    /// The first check that failed.
     pub fn verify(
         &self,
         challenge: &Challenge,
@@ -237,10 +237,11 @@ impl Certified {
     }
 }
 
-/// Answers a challenge with a machine's certificate, those of the CAs between, and its key (RSA, ECDSA or Ed25519), all PEM.
+/// Answers a challenge with a machine's certificate, any intermediate certificates, and its key (RSA, ECDSA or
+/// Ed25519), all PEM.
 ///
 /// # Errors
-/// They cannot be read.
+/// The certificates or the key cannot be read.
 pub fn prove_possession(
     challenge: &Challenge,
     chain_pem: &[u8],

@@ -39,7 +39,7 @@ impl Joining {
         }
     }
 
-    /// The command that takes such a token.
+    /// The command that joins with this kind of token.
     fn taken_by(self) -> &'static str {
         match self {
             Self::Node => "smd join",
@@ -48,7 +48,7 @@ impl Joining {
         }
     }
 
-    /// The command that makes one.
+    /// The command that creates this kind of token.
     fn made_by(self) -> &'static str {
         match self {
             Self::Node => "dsictl node join-token",
@@ -68,7 +68,7 @@ impl fmt::Display for Joining {
     }
 }
 
-/// Longest token that is looked at.
+/// The maximum length of a token.
 const MAX_LENGTH: usize = 16 * 1024;
 
 /// Bytes of randomness in a token.
@@ -79,7 +79,7 @@ pub const SECRET_LEN: usize = 32;
 pub struct TokenSecret(Zeroizing<[u8; SECRET_LEN]>);
 
 impl TokenSecret {
-    /// A new one, from the operating system's randomness.
+    /// Generates a secret from the operating system's randomness.
     pub fn generate() -> Self {
         let mut bytes = Zeroizing::new([0; SECRET_LEN]);
         getrandom::fill(bytes.as_mut()).expect("the operating system gives randomness");
@@ -118,22 +118,22 @@ impl fmt::Debug for TokenSecret {
 /// Why a string is not a valid join token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is something else, or of a version that this build does not know.
+    /// The text is not a join token, or has a version that this build does not know.
     #[error(
         "not a join token: it does not begin with `dsi1`; create one with `{}`", .0.made_by()
     )]
     Prefix(Joining),
-    /// It is one, for somebody else.
+    /// The token is for another kind of member.
     #[error(
         "this token is for {is}: use it with `{}`, or run `{}` to create one for {wanted}", is.taken_by(), wanted.made_by()
     )]
     Other {
-        /// For whom it is.
+        /// The kind of member that the token is for.
         is: Joining,
-        /// Who wants to join.
+        /// The kind of member that tried to join.
         wanted: Joining,
     },
-    /// It is longer than any token.
+    /// The text is longer than any token.
     #[error("not a join token: it is longer than {MAX_LENGTH} characters")]
     Length,
     /// Characters are missing or wrong.
@@ -142,10 +142,10 @@ pub enum TokenError {
     /// The secret is not 32 bytes of base64url.
     #[error("the join token's secret is damaged; copy the whole token again, on one line")]
     Secret,
-    /// A server's address in it is none.
+    /// A server address in the token is invalid.
     #[error("bad server in the join token: {0}")]
     Server(#[from] AddressError),
-    /// It names no server.
+    /// The token lists no server.
     #[error("the join token lists no server")]
     NoServer,
 }
@@ -153,17 +153,17 @@ pub enum TokenError {
 /// A decoded join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinToken {
-    /// Who is to join with it.
+    /// The kind of member that the token is for.
     pub joining: Joining,
-    /// Where the servers answer; never empty.
+    /// The servers' addresses; never empty.
     pub servers: Vec<ServerAddress>,
-    /// The name that the new one will bear.
+    /// The new member's name.
     pub name: String,
     /// The one-time secret.
     pub secret: TokenSecret,
     /// The cluster CA's certificate, DER.
     pub ca_der: Vec<u8>,
-    /// The certificate that the policy signers follow from, DER, by the word of the administrator who has made the token.
+    /// The policy signers' anchor certificate, DER, as the administrator who created the token trusts it.
     pub anchor_der: Vec<u8>,
 }
 
@@ -182,7 +182,7 @@ struct Wire {
 }
 
 impl JoinToken {
-    /// The one line of text.
+    /// Encodes the token as one line of text.
     pub fn to_text(&self) -> Zeroizing<String> {
         let wire = Wire {
             servers: self.servers.iter().map(ToString::to_string).collect(),
@@ -200,10 +200,10 @@ impl JoinToken {
         ))
     }
 
-    /// Reads the line that `wanted` joins with.
+    /// Parses a token for a member of the kind `wanted`.
     ///
     /// # Errors
-    /// It is no token, not whole, or for somebody else.
+    /// The text is not a token, is incomplete, or is for another kind of member.
     pub fn read(text: &str, wanted: Joining) -> Result<Self, TokenError> {
         let text = text.trim();
         if text.len() > MAX_LENGTH {

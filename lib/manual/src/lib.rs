@@ -28,7 +28,7 @@ pub struct Manual {
 }
 
 impl Manual {
-    /// Writes them for the program that is installed under this name.
+    /// Writes the man pages and completions for the program that is installed under this name.
     ///
     /// # Errors
     /// A file cannot be written.

@@ -20,7 +20,7 @@ use crate::{
     spec::{Class, Mode, Reason, event, operation},
 };
 
-/// Bytes asked of the kernel for unread events; it gives at most `net.core.rmem_max`.
+/// The requested size of the receive buffer for events. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER: i32 = 4 << 20;
 const OPERATION: &str = "audit";
 
@@ -31,21 +31,21 @@ pub struct Event {
     pub id: u64,
     /// Nanoseconds of the realtime clock.
     pub time_ns: u64,
-    /// It was refused, not merely noted.
+    /// Whether the access was blocked, and not only logged.
     pub enforced: bool,
-    /// Why.
+    /// Why the access was, or would have been, denied.
     pub reason: Reason,
-    /// Which kind of rule was asked.
+    /// The class of the permission that was checked.
     pub class: Class,
     /// The permission that was missing.
     pub permission: String,
     /// ScID of the subject or sender.
     pub sscid: u32,
-    /// Its node.
+    /// SnID of the subject's or sender's node.
     pub ssnid: u32,
     /// ScID of the target or receiver.
     pub tscid: u32,
-    /// Its node.
+    /// SnID of the target's or receiver's node.
     pub tsnid: u32,
     /// IP protocol, 0 if no packet was concerned.
     pub protocol: u8,
@@ -57,21 +57,21 @@ pub struct Event {
     pub source_port: u16,
     /// Destination port.
     pub target_port: u16,
-    /// Process at which it happened, 0 if none.
+    /// The process in whose context the check ran; 0 if none.
     pub pid: u32,
-    /// Its name.
+    /// The command name of the process `pid`.
     pub comm: String,
     /// Rule that decided; 0 is the policy's default.
     pub rule: u32,
-    /// Policy by which it was decided.
+    /// The version of the policy that made the decision.
     pub policy_version: u64,
-    /// Events that the module's rate limit swallowed before this one.
+    /// The number of events that the module's rate limit suppressed before this one.
     pub suppressed: u64,
-    /// Hook in which it was decided.
+    /// The hook that made the decision.
     pub hook: String,
-    /// Tells one load of the module from another; 0 from an older module.
+    /// Distinguishes one load of the module from another; 0 from an older module.
     pub instance: u64,
-    /// Phase of the node's life when it decided; none from an older module.
+    /// The node's phase at the time of the decision; `None` from an older module.
     pub phase: Option<Phase>,
 }
 
@@ -79,9 +79,9 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// A refusal.
+    /// A denied access, enforced or only audited.
     Denial(Box<Event>),
-    /// A refusal to reach an AF_UNIX socket, and the socket's name as the module escaped it. Only
+    /// A denied access to an AF_UNIX socket, and the socket's name as the module escaped it. Only
     /// [`AuditSubscription::receive_with_path`] returns this.
     UnixDenial(Box<Event>, String),
     /// A policy was installed.
@@ -90,9 +90,9 @@ pub enum Notice {
         id: u64,
         /// Nanoseconds of the realtime clock.
         time_ns: u64,
-        /// Mode from now on.
+        /// The new policy's mode.
         mode: Mode,
-        /// Version from now on.
+        /// The new policy's version.
         policy_version: u64,
     },
     /// The socket overran: the kernel dropped an unknown number of events before the next one.
@@ -132,7 +132,7 @@ impl AuditSubscription {
         })
     }
 
-    /// How often events were lost because nobody read them in time.
+    /// The number of overruns, in which events were lost because they were not read in time.
     pub fn overruns(&self) -> u64 {
         self.overruns.count
     }
@@ -199,7 +199,7 @@ impl AuditSubscription {
 impl Iterator for AuditSubscription {
     type Item = Result<Notice, NetlinkError>;
 
-    /// Blocks until there is a notice; never ends by itself.
+    /// Blocks until there is a notice. The iterator never ends by itself.
     fn next(&mut self) -> Option<Self::Item> {
         self.receive(None).transpose()
     }
@@ -269,7 +269,7 @@ fn denial(a: Attributes<'_>) -> Result<Event, DecodeError> {
     })
 }
 
-/// An address of the event; where no packet was concerned, the kernel sends zeros.
+/// An address of the event; `None` if the kernel sent zeros, which it does when no packet was involved.
 fn endpoint(a: Attributes<'_>, address: u16, port: u16) -> Result<Option<IpAddr>, DecodeError> {
     let port = a.u16(port)?.unwrap_or_default();
     Ok(a.address(address)?

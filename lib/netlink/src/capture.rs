@@ -18,7 +18,7 @@ use crate::{
 /// The most bytes of a packet that the module copies.
 pub const MAX_SNAP_LENGTH: u32 = 65_000;
 
-/// Bytes asked of the kernel for unread packets; it gives at most `net.core.rmem_max`.
+/// The requested size of the receive buffer for packets. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER: i32 = 8 << 20;
 const OPERATION: &str = "capture-start";
 
@@ -27,17 +27,17 @@ const OPERATION: &str = "capture-start";
 pub struct CapturedPacket {
     /// Nanoseconds of the realtime clock.
     pub time_ns: u64,
-    /// Whether the zone sent it.
+    /// Whether the zone sent the packet, rather than received it.
     pub outgoing: bool,
     /// The length of the whole packet.
     pub length: u32,
-    /// Its first bytes, from the IP header on.
+    /// The packet's first bytes, from the IP header on.
     pub data: Vec<u8>,
 }
 
 /// A running capture, on sockets of its own. Dropping it ends the capture.
 pub struct Capture {
-    /// Has started it. The capture ends when this is closed, so it is dropped first.
+    /// The socket that started the capture. Closing it ends the capture, so it is dropped first.
     status: Netlink,
     packets: Channel,
     /// The module's instance, and its count of lost packets, at the start.
@@ -53,7 +53,7 @@ impl Capture {
         let mut address = SocketAddr::new(0, 0);
         socket.get_address(&mut address).map_err(fail)?;
         socket.set_rx_buf_sz(RECEIVE_BUFFER).map_err(fail)?;
-        // The module sends to another socket than the one that asks, so that no packet precedes the acknowledgement.
+        // Packets go to a different socket from the one that makes the request, so that no packet precedes the acknowledgement.
         let request = Payload::new(operation::CAPTURE_START)
             .u32(capture::SCID, scid)
             .u32(capture::SNAP_LENGTH, snap_length)
@@ -75,7 +75,7 @@ impl Capture {
         let socket = self.packets.socket();
         while channel::readable(socket, deadline).map_err(fail)? {
             let datagram = match channel::receive(socket) {
-                // The module has counted what did not fit.
+                // The module has already counted the packets that did not fit as lost.
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {
                     continue;
                 }

@@ -45,7 +45,7 @@ const RETRY: Duration = Duration::from_millis(20);
 /// The number of the controller's family, and of its multicast group `notify`.
 const CONTROLLER: u16 = 0x10;
 
-/// Where the kernel has put the family.
+/// The numbers that the kernel has assigned to the family and its multicast groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Family {
     pub(crate) id: u16,
@@ -60,7 +60,7 @@ pub(crate) struct Family {
 /// Selects a multicast group.
 pub(crate) type Group = fn(Family) -> Option<u32>;
 
-/// One socket with its count of requests.
+/// A netlink socket and its request sequence number.
 pub(crate) struct Channel {
     socket: Socket,
     sequence: u32,
@@ -156,12 +156,12 @@ impl Channel {
         group: Group,
     ) -> Result<(), NetlinkError> {
         self.group = Some(group);
-        // First, so that a replacement in between is noticed.
+        // Join the controller's group first, so that a module replacement between the two joins is noticed.
         self.join(operation, Some(CONTROLLER.into()))?;
         self.join(operation, group(Self::open()?.resolve()?))
     }
 
-    /// Reads one datagram of a subscription. It is empty if it was the controller's.
+    /// Reads one datagram of a subscription. The result is empty if the datagram came from the generic netlink controller.
     pub(crate) fn notification(&self) -> io::Result<Vec<u8>> {
         let mut received = receive(&self.socket);
         let may_be_new = match &mut received {
@@ -402,7 +402,7 @@ mod tests {
     use super::*;
     use crate::message::Payload;
 
-    /// A refusal as the kernel frames it: error message, echoed header, then the attributes.
+    /// An error reply as the kernel frames it: error message, echoed header, then the attributes.
     fn refused(code: i32, flags: u16, text: &str) -> Vec<u8> {
         let attribute_length = 4 + text.len() + 1;
         let mut body = Vec::new();

@@ -43,7 +43,7 @@ fn encode_networks(networks: &[IpNet]) -> Result<Vec<u8>, NetlinkError> {
 /// Newest policy image version of a module, manager or server that does not report one.
 pub const UNREPORTED_IMAGE_FORMAT: u32 = 5;
 
-/// Bytes of an image in one message. An attribute's length has 16 bits.
+/// The number of image bytes in one message. An attribute's length has 16 bits.
 const CHUNK: usize = 32 << 10;
 /// Longest value of an attribute.
 const LONGEST_VALUE: usize = 0xFFFF - 4;
@@ -74,7 +74,7 @@ impl Netlink {
         Ok(Self { channel, family })
     }
 
-    /// Listens to refusals, on a socket of its own.
+    /// Subscribes to audit events, on a separate socket.
     ///
     /// # Errors
     /// The module is not loaded, or the caller may not listen.
@@ -82,7 +82,7 @@ impl Netlink {
         AuditSubscription::open()
     }
 
-    /// State and counters of the module. Needs no capability, but for [`Status::is_whole`].
+    /// The module's state and counters. Any caller may ask, but the full status ([`Status::is_whole`]) needs a capability.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -127,7 +127,7 @@ impl Netlink {
         self.order(request)
     }
 
-    /// Says in which phase of its life the node is. What is not allowed in it has ended before the answer.
+    /// Sets the node's phase. Accesses that the new phase does not allow have ended by the time the module replies.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -135,11 +135,10 @@ impl Netlink {
         self.order(Payload::new(operation::CONFIG_SET).u32(config::PHASE, phase.number()))
     }
 
-    /// Tells the module who signs policies from now on: the next set of signers, with the signatures of those whom the
-    /// module believes and of those whom the set names.
+    /// Installs the next set of policy signers, with the signatures of the module's current signers and of the new ones.
     ///
     /// # Errors
-    /// Refused, with the module's reason; it goes on believing whom it believed.
+    /// Refused, with the module's reason; the module keeps its current signers.
     pub fn signers_set(&mut self, set: &[u8], signature: &[u8]) -> Result<(), NetlinkError> {
         let set = fits(operation::SIGNERS_SET, "set of signers", set)?;
         let signature = fits(operation::SIGNERS_SET, "signature", signature)?;
@@ -165,11 +164,11 @@ impl Netlink {
         })?;
         self.order(Payload::new(operation::POLICY_BEGIN).u32(policy::SIZE, size))?;
         if let Err(error) = self.send_image(image) {
-            // The first error is the one to report; a transaction left open would be dropped with the socket.
+            // Report the first error, not the abort's. A transaction that stays open is dropped with the socket.
             let _ = self.order(Payload::new(operation::POLICY_ABORT));
             return Err(error);
         }
-        // Ends the transaction, however it ends.
+        // The commit ends the transaction, whether or not it succeeds.
         let commit = Payload::new(operation::POLICY_COMMIT).bytes(policy::SIGNATURE, signature);
         self.one(commit, |a| required(a.u64(policy::VERSION)?, "version"))
     }
@@ -186,11 +185,11 @@ impl Netlink {
         Ok(())
     }
 
-    /// Adds a node to the map, or changes it: addresses, if given, replace all that it has; a key is added to
-    /// those of other epochs. The node itself gets no key: the module derives that one from its own secret.
+    /// Adds a node to the map, or changes it. Addresses, if given, replace all of the node's addresses; a key is added to those
+    /// of other epochs. The local node gets no key, because the module derives that key from its own secret.
     ///
     /// # Errors
-    /// Refused if an address belongs to another node, or is not a unicast address of more than one link.
+    /// Refused if an address belongs to another node, or is not a unicast address with more than link-local scope.
     pub fn node_set(
         &mut self,
         snid: u32,
@@ -265,15 +264,15 @@ impl Netlink {
         })
     }
 
-    /// Takes a node and its keys out of the map.
+    /// Removes a node and its keys from the map.
     ///
     /// # Errors
-    /// Refused if it is not there.
+    /// Refused if the node is not in the map.
     pub fn node_del(&mut self, snid: u32) -> Result<(), NetlinkError> {
         self.order(Payload::new(operation::NODE_DEL).u32(node::SNID, snid))
     }
 
-    /// The node map.
+    /// Lists the entries of the module's node map.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -281,7 +280,7 @@ impl Netlink {
         self.many(Payload::new(operation::NODE_GET), read_node)
     }
 
-    /// Sets this node's receive secret of an epoch; `active` stamps with that epoch from now on.
+    /// Sets this node's receive secret for an epoch. With `active`, packets are labelled with that epoch from now on.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -322,10 +321,10 @@ impl Netlink {
         Ok(self.one(request, read_task)?.scid)
     }
 
-    /// Gives a process, or the caller, a ScID: all its threads.
+    /// Sets the ScID of all threads of a process, or of the caller.
     ///
     /// # Errors
-    /// Refused if there is no such process, or somebody traces or measures it, or shares its memory.
+    /// Refused if there is no such process, or another process traces it, profiles it, or shares its memory.
     pub fn task_set(&mut self, pid: Option<u32>, scid: u32) -> Result<(), NetlinkError> {
         let mut request = Payload::new(operation::TASK_SET);
         if let Some(pid) = pid {
@@ -362,7 +361,7 @@ impl Netlink {
         self.words(operation::RECORDS_TAKE, read_records)
     }
 
-    /// The TCP and UDP sockets of all namespaces, but for those that are older than the module and have not been used.
+    /// The TCP and UDP sockets of all namespaces, except those that are older than the module and have not been used.
     ///
     /// # Errors
     /// As for [`Self::records_take`].
@@ -410,12 +409,12 @@ impl Netlink {
         })
     }
 
-    /// A request that is only acknowledged.
+    /// Sends a request whose only reply is an acknowledgement.
     pub(crate) fn order(&mut self, request: Payload) -> Result<(), NetlinkError> {
         self.send(request, 0).map(|_| ())
     }
 
-    /// A request with exactly one answer.
+    /// Sends a request that has exactly one reply.
     fn one<R>(
         &mut self,
         request: Payload,
@@ -433,7 +432,7 @@ impl Netlink {
         })
     }
 
-    /// A request for a table.
+    /// Sends a dump request, which has one reply for each entry of a table.
     fn many<R>(
         &mut self,
         request: Payload,
@@ -467,7 +466,7 @@ impl Netlink {
             .channel
             .request(operation, message(request.clone(), known), flags)
         {
-            // The kernel's own words for a family that has gone; the module's refusals carry a message.
+            // ENOENT without a message means that the family's number is stale. The module's own errors carry a message.
             Err(NetlinkError::Refused {
                 errno,
                 message: None,

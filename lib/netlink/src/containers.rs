@@ -24,11 +24,11 @@ pub struct ContainerQuestion {
     pub cgroup: String,
 }
 
-/// A subscription to the questions, on a socket of its own.
+/// A subscription to the module's questions about containers, on a socket of its own.
 pub struct ContainerQuestions(Repeated<ContainerQuestion>);
 
 impl ContainerQuestions {
-    /// Subscribes.
+    /// Subscribes to the module's questions about containers.
     ///
     /// # Errors
     /// The module is not loaded or reads no image newer than version 8, or the caller lacks `CAP_SYS_ADMIN`.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// What a refusal without words of the module's own comes from.
+/// The explanation for a permission error that has no message from the module.
 const NEEDS: &str = "requires CAP_MAC_ADMIN, and CAP_SYS_ADMIN for audit events, in the initial user namespace: run as \
      root";
 
@@ -16,19 +16,19 @@ pub enum NetlinkError {
     /// The caller lacks the capability.
     #[error("{operation}: not permitted: {}", .message.as_deref().unwrap_or(NEEDS))]
     Permission {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
-        /// What the module said about it.
+        /// The module's error message, if it sent one.
         message: Option<String>,
     },
     /// The module refused the request.
     #[error("{operation}: the module refused: {}", words(.message, *.errno))]
     Refused {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
         /// The kernel's error number, positive.
         errno: i32,
-        /// The extended acknowledgement: what is wrong and how to mend it.
+        /// The extended acknowledgement: what is wrong and how to fix it.
         message: Option<String>,
     },
     /// The module's message could not be understood.
@@ -37,15 +37,15 @@ pub enum NetlinkError {
          release"
     )]
     Protocol {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
-        /// What was wrong with it.
+        /// What was wrong with the message.
         detail: String,
     },
-    /// An argument that no message can carry.
+    /// An argument cannot be encoded in a netlink message.
     #[error("{operation}: {detail}")]
     Argument {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
         /// What is wrong with the argument.
         detail: String,
@@ -53,15 +53,15 @@ pub enum NetlinkError {
     /// The kernel gave no answer in time.
     #[error("{operation}: timed out after {seconds} s waiting for the kernel")]
     NoAnswer {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
-        /// How long it was waited for.
+        /// How long the client waited.
         seconds: u64,
     },
     /// The socket itself failed.
     #[error("{operation}: netlink socket: {source}")]
     Socket {
-        /// The operation of the family.
+        /// The name of the netlink operation that failed.
         operation: &'static str,
         /// The operating system's error.
         source: io::Error,
@@ -79,7 +79,7 @@ impl NetlinkError {
         }
     }
 
-    /// The module's own words, if it said any.
+    /// The module's error message, if it sent one.
     pub fn kernel_message(&self) -> Option<&str> {
         match self {
             Self::Refused { message, .. } | Self::Permission { message, .. } => message.as_deref(),
@@ -88,7 +88,7 @@ impl NetlinkError {
     }
 }
 
-/// The module's words, or the kernel's for the error number.
+/// The module's error message, or else the standard text for the error number.
 fn words(message: &Option<String>, errno: i32) -> String {
     match message {
         Some(message) => format!("{message} (errno {errno})"),

@@ -13,11 +13,11 @@ use crate::{
     spec::{operation, transport},
 };
 
-/// A subscription to the requests.
+/// A subscription to the module's key requests.
 pub struct KeyRequests(Repeated<Vec<u32>>);
 
 impl KeyRequests {
-    /// Subscribes.
+    /// Subscribes to the module's key requests.
     ///
     /// # Errors
     /// The module is not loaded or is too old, or the caller lacks `CAP_SYS_ADMIN`.

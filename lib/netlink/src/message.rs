@@ -120,7 +120,7 @@ fn parse_attributes(buffer: &[u8]) -> Result<Vec<Attribute>, DecodeError> {
         .collect()
 }
 
-/// Typed reading of a list of attributes; one that is absent is `None`, for a module one step older may lack it.
+/// Typed access to a list of attributes. An absent attribute is `None`, because a module of the previous release may lack it.
 #[derive(Clone, Copy)]
 pub(crate) struct Attributes<'a>(&'a [Attribute]);
 
@@ -179,7 +179,7 @@ impl<'a> Attributes<'a> {
             .transpose()
     }
 
-    /// Reads each nest of this kind.
+    /// Reads each nested attribute of this kind.
     pub(crate) fn nested<R>(
         self,
         kind: u16,
@@ -194,7 +194,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// A string of the kernel. A process may name itself in any bytes, so what is not UTF-8 is replaced, not refused.
+/// Decodes a string from the kernel. A process name may contain any bytes, so invalid UTF-8 is replaced, not rejected.
 fn text(raw: &[u8]) -> Result<String, DecodeError> {
     parse_string(raw).or_else(|_| {
         let end = raw.iter().position(|b| *b == 0).unwrap_or(raw.len());

@@ -10,7 +10,7 @@ use crate::spec::Reason;
 /// What the module has recorded since it was last asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records {
-    /// The same flow may occur more than once.
+    /// The recorded flows. The same flow may occur more than once.
     pub flows: Vec<FlowRecord>,
     /// New flows that the module had no room for.
     pub lost_flows: u64,
@@ -18,7 +18,8 @@ pub struct Records {
     pub rules: Vec<(u64, u32)>,
     /// The local ports that processes have used.
     pub ports: Vec<PortRecord>,
-    /// The processes that have used a socket or were denied something. Each is repeated once a minute while it does.
+    /// The processes that have used a socket or were denied an access. Each is reported again once a minute while
+    /// that continues.
     pub processes: Vec<ProcessRecord>,
     /// Rules, ports, processes and older flows that the module had no room for.
     pub lost_details: u64,
@@ -41,49 +42,49 @@ pub struct FlowRecord {
     pub port: u16,
     /// The client's port; 0 below [`Level::Connections`].
     pub client_port: u16,
-    /// What became of them.
+    /// The module's verdict on the flows.
     pub verdict: Verdict,
-    /// Of a denial or a staged rule.
+    /// The reason, for a denial or a staged rule.
     pub reason: Reason,
     /// The deciding rule; 0 if none.
     pub rule: u32,
-    /// The policy that decided.
+    /// The version of the policy that decided.
     pub policy_version: u64,
     /// Whether the packets go from the server to the client.
     pub reply: bool,
-    /// Whether they go to a multicast or broadcast address.
+    /// Whether the packets go to a multicast or broadcast address.
     pub multicast: bool,
     /// The address of the end that is outside, if there was room; at [`Level::Connections`], of any remote end.
     pub address: Option<IpAddr>,
-    /// New flows; 0 if only older ones were still active.
+    /// The number of new flows; 0 if only older ones were still active.
     pub count: u64,
 }
 
 /// A process has connected or sent from a local port, or has listened, accepted or received on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PortRecord {
-    /// 6 or 17.
+    /// The IP protocol number: 6 (TCP) or 17 (UDP).
     pub protocol: u8,
-    /// The port.
+    /// The local port that the process used.
     pub port: u16,
     /// The process, in the initial pid namespace.
     pub pid: u32,
 }
 
-/// What a process was at one time. It chooses its own texts, which are not escaped.
+/// A snapshot of a process. The process can choose the strings, which are not escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessRecord {
-    /// In the initial pid namespace.
+    /// The PID in the initial PID namespace.
     pub pid: u32,
-    /// Its real user.
+    /// The real user ID.
     pub uid: u32,
-    /// Its zone.
+    /// The ScID of the process's zone.
     pub scid: u32,
-    /// Its name.
+    /// The process's command name.
     pub comm: String,
-    /// The path of its executable; empty if that has more than 255 bytes.
+    /// The path of the executable; empty if the path has more than 255 bytes.
     pub program: String,
-    /// The path of its cgroup.
+    /// The path of the process's cgroup.
     pub cgroup: String,
 }
 
@@ -94,13 +95,13 @@ pub struct SocketEntry {
     pub protocol: u8,
     /// The kernel's TCP state, also of a UDP socket: 1 is established, 7 closed or unconnected, and 10 listening.
     pub state: u8,
-    /// Its address.
+    /// The socket's local address and port.
     pub local: SocketAddr,
-    /// Its peer's address, if it is connected.
+    /// The peer's address, if the socket is connected.
     pub peer: Option<SocketAddr>,
-    /// Its inode, as in `/proc/PID/fd`; 0 if it has none.
+    /// The socket's inode, as in `/proc/PID/fd`; 0 if it has none.
     pub inode: u64,
-    /// The zone that owns it.
+    /// The zone that owns the socket.
     pub scid: u32,
     /// The peer's zone, or outside; 0 if it is not known.
     pub peer_scid: u32,
@@ -108,7 +109,7 @@ pub struct SocketEntry {
     pub peer_snid: u32,
 }
 
-/// Calls `read` with the kind and the words of each record. It returns `None` if there are too few.
+/// Calls `read` with the kind and the words of each record. `read` returns `None` if a record has too few words.
 fn each(bytes: &[u8], mut read: impl FnMut(u32, &[u64]) -> Option<()>) -> Result<(), String> {
     let words = bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes);
     let words: Vec<u64> = words.collect();

@@ -14,27 +14,27 @@ use crate::{
 /// version and mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// More than version and mode was told: without, everything else here is zero, empty or none.
+    /// Whether the module reported more than its version and mode. If not, all other fields are zero, empty or `None`.
     pub is_whole: bool,
     /// Release of the module.
     pub module_version: String,
-    /// What it does with a refusal.
+    /// Whether the module enforces denials or only audits them.
     pub mode: Mode,
     /// Version of the policy in force; 0 is none.
     pub policy_version: u64,
-    /// Rises by one at each installation.
+    /// A counter that increases by one with each policy installation.
     pub policy_epoch: u64,
     /// This node's id; 0 if it is not enrolled.
     pub snid: u32,
-    /// UUID of its cluster, if it is enrolled.
+    /// The UUID of the node's cluster, if the node is enrolled.
     pub cluster: Option<[u8; 16]>,
-    /// Key epoch with which packets are stamped.
+    /// The key epoch with which outgoing packets are labelled.
     pub key_epoch: u32,
-    /// Entries of the node map.
+    /// The number of entries in the node map.
     pub nodes: u32,
-    /// Tasks with a ScID of their own.
+    /// The number of tasks with a ScID of their own.
     pub tasks: u64,
-    /// Sockets with an entry.
+    /// The number of sockets that the module tracks.
     pub sockets: u64,
     /// A policy anchor is loaded.
     pub anchor: bool,
@@ -42,40 +42,40 @@ pub struct Status {
     pub hooks: Vec<String>,
     /// Counters, in the module's order.
     pub counters: Vec<Counter>,
-    /// The phase of the node's life; none of a module that knows of none.
+    /// The node's phase; `None` if the module does not support phases.
     pub phase: Option<Phase>,
-    /// Changes of the policy signers since the anchor.
+    /// The number of changes to the policy signers since the anchor.
     pub signers_version: u64,
-    /// Drawn at random when the module was loaded; 0 is told by a module that draws none.
+    /// A random number chosen when the module was loaded; 0 from a module that does not choose one.
     pub instance: u64,
 }
 
 /// One counter of the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counter {
-    /// What it counts.
+    /// The counter's name, which says what it counts.
     pub name: String,
-    /// How many.
+    /// The counter's current value.
     pub value: u64,
 }
 
 /// A node of the module's map. Keys are never shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEntry {
-    /// Its id.
+    /// The node's SnID.
     pub snid: u32,
-    /// Its addresses.
+    /// The node's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// Newest epoch of which a key is there; 0 if none.
+    /// The newest epoch for which the module has the node's key; 0 if none.
     pub key_epoch: u32,
 }
 
 /// The ScID of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskEntry {
-    /// In the caller's pid namespace.
+    /// The PID in the caller's PID namespace.
     pub pid: u32,
-    /// Its ScID.
+    /// The ScID of the process's zone.
     pub scid: u32,
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 pub const FAMILY: &str = "dsi";
 /// Version of the family that this client speaks.
 pub const FAMILY_VERSION: u8 = 1;
-/// Multicast group on which refusals are published.
+/// Multicast group on which denials are published.
 pub const GROUP_AUDIT: &str = "audit";
 /// Multicast group on which the module asks about containers.
 pub const GROUP_CONTAINERS: &str = "containers";
@@ -63,7 +63,7 @@ macro_rules! enumeration {
 }
 
 enumeration! {
-    /// What the module does with a refusal.
+    /// Whether the module enforces denials or only audits them.
     Mode {
         /// No policy is installed and the node is not enrolled: everything passes.
         NoPolicy = 0 "no-policy",
@@ -77,13 +77,13 @@ enumeration! {
 }
 
 enumeration! {
-    /// Why a packet or an act was, or would have been, refused.
+    /// Why a packet or an operation was, or would have been, denied.
     Reason {
-        /// There was no reason: it was allowed.
+        /// The access was allowed.
         None = 0 "none",
         /// No rule of the policy names the permission, and the policy's default is to deny.
         NoPermission = 1 "no-permission",
-        /// A rule denies it.
+        /// A rule denies the access.
         DeniedByRule = 2 "denied-by-rule",
         /// The packet carries no label.
         NoLabel = 3 "no-label",
@@ -93,11 +93,11 @@ enumeration! {
         BadMac = 5 "bad-mac",
         /// The label names another node than the one that has the source address.
         WrongSource = 6 "wrong-source",
-        /// An end of the packet has an address that is no node's by the node map, as behind NAT.
+        /// The packet's source or destination address belongs to no node in the node map, as happens behind NAT.
         UnknownNode = 7 "unknown-node",
         /// The label's key epoch is neither the current nor the previous one.
         UnknownEpoch = 8 "unknown-epoch",
-        /// The sending node may not host the ScID for which it speaks.
+        /// The sending node may not host the ScID in the packet's label.
         NotHosted = 9 "not-hosted",
         /// No transition from the parent's ScID to the binary's.
         NoTransition = 10 "no-transition",
@@ -113,9 +113,9 @@ enumeration! {
         UnsafeExec = 15 "unsafe-exec",
         /// A packet of a zone with a source route.
         SourceRoute = 16 "source-route",
-        /// It went ahead: a staged rule denies it.
+        /// The access was allowed, but a staged rule would deny it.
         StagedDeny = 17 "staged-deny",
-        /// It went ahead by a staged rule alone.
+        /// The access was allowed only by a staged rule.
         StagedGrant = 18 "staged-grant",
         /// The policy requires encryption, and the packet is outside the tunnel.
         Plaintext = 19 "plaintext",
@@ -127,7 +127,7 @@ enumeration! {
 }
 
 enumeration! {
-    /// The kind of rule that the question was put to.
+    /// The class of rule that an access was checked against.
     Class {
         /// Socket permissions.
         Socket = 0 "socket",

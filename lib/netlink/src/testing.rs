@@ -12,8 +12,8 @@ use crate::{
     spec::records,
 };
 
-/// Reads bytes as a datagram of the kernel's, whatever it was asked: each kind of answer, a notice, the text of a
-/// refusal. Says how many messages and how many notices were in it. The fuzz target's, and its corpus' replay.
+/// Parses bytes as a kernel datagram with every decoder: each kind of reply, notices, and error texts. Returns the
+/// number of messages and of notices. The fuzz target and the replay of its corpus call this.
 #[doc(hidden)]
 pub fn read_any(datagram: &[u8]) -> (usize, usize) {
     let mut messages = 0;

@@ -42,7 +42,7 @@ impl Authority {
         Self::self_signed(name, key, now)
     }
 
-    /// Makes a root that is kept away from the servers.
+    /// Creates an offline root CA, which is not stored on the servers.
     pub fn create_root(now: SystemTime) -> Result<Self, PkiError> {
         let key = PrivateKey::generate()?;
         let name = common(&format!("DSI root CA {:.16}", key.fingerprint()?));
@@ -67,7 +67,7 @@ impl Authority {
         })
     }
 
-    /// Puts a stored authority together again.
+    /// Loads an authority from its stored certificate and key.
     pub fn load(certificate_der: Vec<u8>, key: PrivateKey) -> Result<Self, PkiError> {
         let authority = Self {
             key,
@@ -87,7 +87,7 @@ impl Authority {
         &self.key
     }
 
-    /// Certifies an issuing CA for as long as this root lives. Below it there can be only secondary CAs.
+    /// Issues the certificate of an issuing CA, valid as long as this root. Only secondary CAs can be below an issuing CA.
     pub fn issue_issuer(&self, request_pem: &[u8], now: SystemTime) -> Result<Vec<u8>, PkiError> {
         let request = CertificateSigningRequestDer::from_pem_slice(request_pem);
         let key = requested_key(&request.map_err(|error| PkiError::Pem {
@@ -105,7 +105,7 @@ impl Authority {
         self.sign(&params, &key)
     }
 
-    /// Certifies a server under the names and addresses by which it is reached, or an arbiter, under none of them.
+    /// Issues a server's certificate for its host names and addresses, or an arbiter's, which has none of them.
     pub fn issue_server(
         &self,
         identity: &Identity,
@@ -116,7 +116,7 @@ impl Authority {
         self.sign(&server(identity, hosts, now)?, &key.pair()?)
     }
 
-    /// The same by its signing request; only the request's key is taken from it.
+    /// Like [`Self::issue_server`], from a signing request. Only the request's key is used.
     pub fn issue_server_by_request(
         &self,
         identity: &Identity,
@@ -127,7 +127,7 @@ impl Authority {
         self.sign(&server(identity, hosts, now)?, &requested_key(request_der)?)
     }
 
-    /// Certifies a manager or an administrator whose key was made here.
+    /// Issues the certificate of a manager or an administrator whose key was generated locally.
     pub fn issue_client(
         &self,
         identity: &Identity,
@@ -140,7 +140,8 @@ impl Authority {
         )
     }
 
-    /// Certifies a manager or an administrator for so long by his signing request; only the request's key is taken from it.
+    /// Issues the certificate of a manager or an administrator from a signing request, with the given validity. Only
+    /// the request's key is used.
     pub fn issue_client_by_request(
         &self,
         identity: &Identity,
@@ -156,10 +157,10 @@ impl Authority {
         self.sign(&params, &key)
     }
 
-    /// Certifies an administrator anew, for the key that he has.
+    /// Renews an administrator's certificate for the same key.
     ///
     /// # Errors
-    /// The certificate is no administrator's, or under none of these roots. Whether it has ended does not matter.
+    /// The certificate is not an administrator's, or is under none of these roots. An expired certificate is accepted.
     pub fn renew_administrator(
         &self,
         former: &[u8],
@@ -188,7 +189,7 @@ impl Authority {
         self.sign(&params, &key)
     }
 
-    /// Gives the chain: an issuing CA puts its own certificate behind.
+    /// Signs a certificate and returns its chain. An issuing CA appends its own certificate.
     pub(crate) fn sign(
         &self,
         params: &CertificateParams,
@@ -218,7 +219,7 @@ impl Authority {
     }
 }
 
-/// The key of a signing request that was signed with it.
+/// The public key of a signing request, after verifying the request's signature.
 pub(crate) fn requested_key(request_der: &[u8]) -> Result<rcgen::PublicKey, PkiError> {
     let request = CertificateSigningRequestDer::from(request_der);
     let request = CertificateSigningRequestParams::from_der(&request).map_err(PkiError::Request)?;
@@ -247,7 +248,7 @@ mod tests {
         )
     }
 
-    /// What rustls says to a client's certificate at a time.
+    /// Whether rustls accepts a client's certificate at the given time.
     fn client_verifies(authority: &Authority, certificate: &[u8], at: SystemTime) -> bool {
         let mut roots = rustls::RootCertStore::empty();
         roots

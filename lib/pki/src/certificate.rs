@@ -31,12 +31,12 @@ pub fn split(mut der: &[u8]) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     Ok(all)
 }
 
-/// SHA-256 of the public key in a certificate (its SubjectPublicKeyInfo): who has the key, whatever certificate he shows.
+/// SHA-256 of the public key in a certificate (its SubjectPublicKeyInfo). It identifies the key's holder across certificates.
 pub fn key_sha256(der: &[u8]) -> Result<[u8; 32], PkiError> {
     Ok(Sha256::digest(parse(der)?.public_key().raw).into())
 }
 
-/// Whether a certificate is good for calling others, and not only for answering.
+/// Whether a certificate is valid for TLS clients, and not only for servers.
 pub fn may_call(der: &[u8]) -> Result<bool, PkiError> {
     let certificate = parse(der)?;
     let usages = certificate.extended_key_usage();
@@ -44,7 +44,7 @@ pub fn may_call(der: &[u8]) -> Result<bool, PkiError> {
     Ok(usages.is_some_and(|usages| usages.value.client_auth))
 }
 
-/// The names and addresses by which a server's certificate lets it be reached, in their order.
+/// The host names and addresses in a server's certificate, in their order.
 pub fn hosts(der: &[u8]) -> Result<Vec<String>, PkiError> {
     let certificate = parse(der)?;
     let names = certificate.subject_alternative_name();

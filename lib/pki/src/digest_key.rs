@@ -37,7 +37,7 @@ impl PublicKeyData for PublicPoint {
 
 /// A key that a certificate can be issued for.
 pub trait SubjectKey {
-    /// Its public half.
+    /// The public key, as an uncompressed point.
     fn public_point(&self) -> Result<PublicPoint, PkiError>;
 }
 
@@ -77,7 +77,7 @@ impl DigestKey {
         Some(signature.to_bytes().into())
     }
 
-    /// Its public half.
+    /// The public key, as an uncompressed point.
     pub fn point(&self) -> PublicPoint {
         let point = self.0.verifying_key().to_sec1_point(false);
         PublicPoint(point.as_bytes().to_vec())
@@ -115,7 +115,7 @@ pub struct CertificateNames {
 }
 
 impl CertificateNames {
-    /// Reads them from a DER certificate.
+    /// Reads the encodings from a DER certificate.
     pub fn of(certificate_der: &[u8]) -> Result<Self, PkiError> {
         use x509_cert::der::{Decode as _, Encode as _};
         let read = || -> x509_cert::der::Result<Self> {

@@ -10,28 +10,29 @@ use crate::certificate::parse;
 use crate::error::PkiError;
 use crate::name::{NameError, check_name};
 
-/// What an arbiter's certificate names in place of a host. Only servers look for it, so an arbiter can stand for no server, wherever it is.
+/// The host name in an arbiter's certificate. Only servers accept this name, so an arbiter cannot impersonate a
+/// server at any address.
 pub const ARBITER_HOST: &str = "arbiter.dsi.invalid";
 
 /// The role of a certificate's holder in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Answers managers and administrators.
+    /// A security server, which serves managers and administrators.
     Server {
-        /// Its name.
+        /// The server's name in the cluster.
         name: String,
     },
-    /// Votes among the servers, and keeps what it cannot read.
+    /// An arbiter, which votes with the servers and stores only data that it cannot decrypt.
     Arbiter {
-        /// Its name.
+        /// The arbiter's name in the cluster.
         name: String,
     },
-    /// Speaks for one node.
+    /// The manager of one node.
     Manager {
         /// The node's id.
         snid: u32,
     },
-    /// Operates the cluster.
+    /// A person who operates the cluster.
     Administrator {
         /// The person's name.
         name: String,
@@ -42,13 +43,13 @@ pub enum Role {
 ///
 /// # Invariants
 ///
-/// Made from a certificate only by [`Identity::of_certificate`]; whether the certificate is to be believed (its
-/// chain, its dates) was decided by the TLS handshake before.
+/// Made from a certificate only by [`Identity::of_certificate`]. The TLS handshake has already checked the
+/// certificate's chain and validity period.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
-    /// The cluster that it belongs to.
+    /// The cluster that the certificate's holder belongs to.
     pub cluster: Uuid,
-    /// What it is there.
+    /// The holder's role in the cluster.
     pub role: Role,
 }
 

@@ -52,22 +52,22 @@ impl PrivateKey {
         Ok(key)
     }
 
-    /// As PKCS#8 PEM text, for a private file.
+    /// The key as PKCS#8 PEM text, for a private file.
     pub fn to_pem(&self) -> Zeroizing<String> {
         Zeroizing::new(pem_text("PRIVATE KEY", &self.0))
     }
 
-    /// The same, and its chain behind it.
+    /// The key as PEM text, followed by its certificate chain.
     pub fn to_pem_with(&self, chain_der: &[u8]) -> Zeroizing<String> {
         Zeroizing::new([self.to_pem().as_str(), &certificate_pem(chain_der)].concat())
     }
 
-    /// Its bytes, to derive other keys from.
+    /// The key's bytes, to derive other keys from.
     pub fn secret(&self) -> &[u8] {
         &self.0
     }
 
-    /// As rustls takes it.
+    /// The key in the type that rustls takes.
     pub fn to_rustls(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.0.to_vec()))
     }
@@ -85,7 +85,7 @@ impl PrivateKey {
         Ok(request.der().to_vec())
     }
 
-    /// Asks a root to make this the key of an issuing CA: PKCS#10, PEM.
+    /// A signing request (PKCS#10, PEM) that asks a root to certify this key for an issuing CA.
     pub fn issuer_request(&self) -> Result<String, PkiError> {
         let name = format!("DSI issuing CA {:.16}", self.fingerprint()?);
         Ok(pem_text(
@@ -94,7 +94,7 @@ impl PrivateKey {
         ))
     }
 
-    /// By what people know the key: what [`key_sha256`](crate::key_sha256) gives for its certificates, in hexadecimal digits.
+    /// The key's fingerprint for display: the [`key_sha256`](crate::key_sha256) of its certificates, in hexadecimal digits.
     pub fn fingerprint(&self) -> Result<String, PkiError> {
         let hash = Sha256::digest(self.pair()?.subject_public_key_info());
         Ok(hash.iter().map(|byte| format!("{byte:02x}")).collect())
@@ -115,8 +115,8 @@ impl PrivateKey {
 /// A certificate and its key.
 #[derive(Clone, Debug)]
 pub struct OwnCredentials {
-    /// The certificate, and behind it that of the issuing CA if there is one, DER.
+    /// The certificate, followed by that of the issuing CA if there is one, DER.
     pub certificate_der: Vec<u8>,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PrivateKey,
 }

@@ -18,11 +18,10 @@ pub const LEAF_VALIDITY: Duration = DAY.saturating_mul(365);
 /// How long the certificate of a manager is valid unless the server is configured otherwise.
 pub const MANAGER_VALIDITY: Duration = DAY.saturating_mul(90);
 
-/// Certificates are valid from so long before they are made: neither a clock that is set back nor one that is behind, here or
-/// at a peer, cuts anybody off.
+/// How far certificates are backdated, so that a clock that is set back or is slow, here or at a peer, locks nobody out.
 pub const BACKDATE: Duration = DAY.saturating_mul(7);
 
-/// When a certificate stops to be valid, in seconds since 1970.
+/// When a certificate expires, in seconds since 1970.
 pub fn not_after(der: &[u8]) -> Result<i64, PkiError> {
     Ok(parse(der)?.validity().not_after.timestamp())
 }
@@ -30,24 +29,24 @@ pub fn not_after(der: &[u8]) -> Result<i64, PkiError> {
 /// A certificate's issue, expiry and renewal times, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {
-    /// When it was made.
+    /// When the certificate was issued.
     pub made: i64,
-    /// When it stops to be valid.
+    /// When the certificate expires.
     pub ends: i64,
-    /// From when it is to be renewed: half of its life, and up to a tenth more, by its key, so that those that were made
-    /// together are not renewed together.
+    /// When renewal is due: after half of the lifetime, plus up to a tenth that depends on the key, so that
+    /// certificates that were issued together are not renewed together.
     pub renewal: i64,
 }
 
 impl Lifetime {
-    /// That of a certificate of this CA.
+    /// The lifetime of a certificate that the cluster's CA issued.
     pub fn of_certificate(der: &[u8]) -> Result<Self, PkiError> {
         let certificate = parse(der)?;
         let validity = certificate.validity();
         let backdate = i64::try_from(BACKDATE.as_secs()).unwrap_or(i64::MAX);
         let made = validity.not_before.timestamp().saturating_add(backdate);
         let ends = validity.not_after.timestamp();
-        // Earlier releases let them begin an hour before, so that theirs seem to be younger than they are.
+        // Earlier releases backdated certificates by only an hour, so their computed issue time is too late.
         let made = made.min(ends);
         let length = ends - made;
         let share = i64::from(Sha256::digest(certificate.public_key().raw)[0]);

@@ -13,7 +13,7 @@ use crate::error::PkiError;
 use crate::identity::{ARBITER_HOST, Identity, Role};
 use crate::lifetime::{BACKDATE, CA_VALIDITY, LEAF_VALIDITY};
 
-/// A server answers, and calls the other servers.
+/// The profile of a server's certificate, which is also a client certificate for calls to the other servers.
 pub(crate) fn server(
     identity: &Identity,
     hosts: &[String],
@@ -90,7 +90,7 @@ pub(crate) fn ia5(text: &str) -> Result<Ia5String, PkiError> {
 pub(crate) fn serial() -> SerialNumber {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("the operating system gives randomness");
-    // Positive and of full length in DER.
+    // Make the serial number positive and of full length in DER.
     bytes[0] = bytes[0] & 0x7f | 0x40;
     SerialNumber::from_slice(&bytes)
 }

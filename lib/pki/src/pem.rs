@@ -13,7 +13,7 @@ pub fn certificate_pem(der: &[u8]) -> String {
     all.iter().map(|der| pem_text("CERTIFICATE", der)).collect()
 }
 
-/// The one certificate of a PEM text, as DER.
+/// The first certificate of a PEM text, as DER.
 pub fn certificate_from_pem(pem: &[u8]) -> Result<Vec<u8>, PkiError> {
     CertificateDer::from_pem_slice(pem)
         .map(|der| der.to_vec())

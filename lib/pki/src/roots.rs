@@ -18,7 +18,7 @@ use crate::error::PkiError;
 pub struct RootId([u8; 8]);
 
 impl RootId {
-    /// That of the root which a chain leads to, or of the last one in a set of roots.
+    /// The id of the root that a chain leads to, or of the last root in a set of roots.
     pub fn of(der: &[u8]) -> Result<Self, PkiError> {
         let all = split(der)?;
         Ok(Self::named(parse(&all[all.len() - 1])?.issuer().as_raw()))
@@ -29,7 +29,7 @@ impl RootId {
         Self(short(name_der))
     }
 
-    /// Whether it is one of these.
+    /// Whether this root is in a set of roots.
     pub fn is_among(self, roots_der: &[u8]) -> bool {
         let roots = split(roots_der).unwrap_or_default();
         roots
@@ -55,7 +55,7 @@ pub fn overlap(one: &[u8], other: &[u8]) -> bool {
     one.iter().any(|root| other.contains(root))
 }
 
-/// Checks that this is one certificate, of a root.
+/// Checks that the bytes are exactly one root certificate.
 pub fn check_root(der: &[u8]) -> Result<(), PkiError> {
     let root = parse(der)?;
     let all = split(der)?;

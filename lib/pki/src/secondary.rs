@@ -52,7 +52,7 @@ pub(crate) fn constraints(domain: &str, kinds: &[NameKind]) -> Result<CustomExte
     Ok(extension)
 }
 
-/// rcgen knows no constraints of URIs.
+/// Encodes the name constraints by hand, because rcgen does not support URI constraints.
 fn encode(domain: &str, kinds: &[NameKind]) -> der::Result<Vec<u8>> {
     let domain = Ia5String::new(domain)?;
     let subtree = |base| GeneralSubtree {
@@ -61,7 +61,7 @@ fn encode(domain: &str, kinds: &[NameKind]) -> der::Result<Vec<u8>> {
         maximum: None,
     };
     let named = kinds.iter().map(|kind| subtree(kind(domain.clone())));
-    // Address and mask, of IPv4 and of IPv6.
+    // An all-zero address and mask for IPv4 and for IPv6, which match every address.
     let everywhere = [OctetString::new([0; 8])?, OctetString::new([0; 32])?];
     NameConstraints {
         permitted_subtrees: Some(named.collect()),
@@ -71,7 +71,8 @@ fn encode(domain: &str, kinds: &[NameKind]) -> der::Result<Vec<u8>> {
 }
 
 impl Authority {
-    /// Certifies a node's secondary CA for so long, and for 30 days at most. Only the request's key is taken from it.
+    /// Issues the certificate of a node's secondary CA with the given validity, at most 30 days. Only the request's
+    /// key is used.
     pub fn issue_secondary(
         &self,
         (cluster, snid): (Uuid, u32),
@@ -93,7 +94,8 @@ impl Authority {
         self.sign(&params, &requested_key(request_der)?)
     }
 
-    /// Certifies a program under its [`program_name`], as TLS client and server, for so long or until this CA ends.
+    /// Issues a TLS client and server certificate for a program's [`program_name`]. It has the given validity, but
+    /// does not outlive this CA.
     pub fn issue_program(
         &self,
         name: &str,

@@ -42,9 +42,9 @@ pub struct CaRequest {
     snid: u32,
     /// The serial number of the CAs.
     pub serial: Serial,
-    /// How long they are valid: [`CA_VALIDITY`] unless changed.
+    /// How long the CAs are valid: [`CA_VALIDITY`] unless changed.
     pub valid_for: Duration,
-    /// Whether they also constrain URIs, which some verifiers reject. Off unless changed.
+    /// Whether the CAs also constrain URIs, which some verifiers reject. Off unless changed.
     pub uri_constraints: bool,
 }
 

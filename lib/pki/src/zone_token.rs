@@ -20,10 +20,10 @@ pub enum TokenError {
     /// The key is not PKCS #8 for P-256, or signing failed.
     #[error("the token key cannot sign")]
     Key,
-    /// The text is no JWT-SVID.
+    /// The text is not a JWT-SVID.
     #[error("the token is malformed: {0}")]
     Malformed(&'static str),
-    /// Another key signed it, or it was changed.
+    /// Another key signed the token, or the token was modified.
     #[error("the token's signature is not valid")]
     Signature,
     /// The time is after `exp` or before `nbf`.
@@ -42,7 +42,7 @@ pub struct TokenKey {
 }
 
 impl TokenKey {
-    /// A new key.
+    /// Generates a new token key.
     pub fn generate() -> Result<Self, PkiError> {
         Self::from_pkcs8(PrivateKey::generate()?.secret())
     }

@@ -36,7 +36,7 @@ pub fn check(name: &str, title: &str, body: &str) {
     );
 }
 
-/// The same for a daemon's page, which has the rows of its [`settings`], its [`metrics`] and its commands.
+/// Like [`check`], for a daemon's page, which has the rows of its [`settings`], its [`metrics`] and its commands.
 pub fn check_daemon(program: clap::Command, settings: &str, metrics: &str) {
     let name = program.get_name().to_owned();
     check_commands(&program);

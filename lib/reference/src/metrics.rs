@@ -81,7 +81,7 @@ impl Visit<'_> for Registrations {
     }
 }
 
-/// What some syntax contains.
+/// The strings and names found in a piece of syntax.
 #[derive(Default)]
 struct Words {
     strings: Vec<String>,

@@ -3,14 +3,14 @@
 
 use clap::Command;
 
-/// A line a command: its words, then its flags.
+/// One line for each released command: its words, then its flags.
 const COMMANDS: &str = include_str!("../released/commands.txt");
 const METRICS: &str = include_str!("../released/metrics.txt");
 
 /// Checks a program's commands and flags. An alias counts.
 ///
 /// # Panics
-/// If one is missing.
+/// If a released command or flag is missing.
 pub fn check_commands(program: &Command) {
     let mut program = program.clone();
     program.build();

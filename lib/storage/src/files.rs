@@ -9,42 +9,42 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// A file that could not be read or written, and where.
+/// Why a file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation that failed, such as `reading`.
         action: &'static str,
-        /// On which file.
+        /// The file that the operation failed on.
         path: PathBuf,
-        /// Why it failed.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The file is larger than anything that is meant to be there.
+    /// The file exceeds the caller's size limit.
     #[error("{}: file is larger than the limit of {limit} bytes", path.display())]
     TooLarge {
-        /// Which file.
+        /// The oversized file.
         path: PathBuf,
-        /// The bound.
+        /// The maximum size, in bytes.
         limit: u64,
     },
     /// A seal cannot be made or opened.
     #[error("{}: machine seal error: {why}; see \"Keys at rest\" in docs/getting-started/install.md", path.display())]
     Sealed {
-        /// Which file.
+        /// The seal, or the sealed file.
         path: PathBuf,
-        /// What is wrong.
+        /// Why sealing or unsealing failed.
         why: String,
     },
     /// A private file can be read by others.
     #[error("{}: secret file is readable by others (mode {mode:04o}); chmod 600 it, and replace the secret if it may \
          have been read", path.display())]
     NotPrivate {
-        /// Which file.
+        /// The file that holds the secret.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
 }
@@ -58,7 +58,7 @@ impl FileError {
         }
     }
 
-    /// Whether the file simply is not there.
+    /// Whether the error is that the file does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
@@ -114,7 +114,7 @@ impl AtomicFile {
                 .map_err(|error| FileError::io("creating", &temporary, error))?;
             // The lock shows that the writer is running. If the file system has no locks, the cleanup skips the file.
             let _ = file.lock();
-            // Another process may have removed it before it was locked.
+            // Another process may have removed the temporary file before it was locked.
             if !file.metadata().is_ok_and(|it| it.nlink() == 0) {
                 break file;
             }
@@ -126,14 +126,14 @@ impl AtomicFile {
         })
     }
 
-    /// Adds to its end.
+    /// Appends to the file.
     pub fn write(&mut self, content: &[u8]) -> Result<(), FileError> {
         self.file
             .write_all(content)
             .map_err(|error| FileError::io("writing", &self.temporary, error))
     }
 
-    /// Gives it its name, durably.
+    /// Syncs the file and renames it to its final name, durably.
     pub fn finish(self) -> Result<(), FileError> {
         self.file
             .sync_all()
@@ -149,7 +149,7 @@ impl AtomicFile {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // It has its name, or has failed, which the caller hears; a left-over is removed at the next try.
+        // The file was renamed, or the caller already has an error. If this removal fails, the next write cleans up.
         let _ = fs::remove_file(&self.temporary);
     }
 }

@@ -11,10 +11,10 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use uuid::Uuid;
 
-/// Says what the keys are for: no other use of the CA's key comes to the same.
+/// The HKDF context, which separates these keys from every other use of the CA's key.
 const PURPOSE: &[u8] = b"DSI: kept by an arbiter, 1";
 
-/// Random bytes in front of each piece.
+/// The length of the random prefix of each ciphertext.
 const SALT_LEN: usize = 32;
 
 /// A key that encrypts and decrypts data. It is never printed.
@@ -34,7 +34,7 @@ impl fmt::Debug for Seal {
 pub struct UnsealError;
 
 impl Seal {
-    /// The seal of a cluster. The bytes of the CA's key count, which servers hand on as they are.
+    /// The seal of a cluster. It derives from the exact bytes of the CA's key, which servers pass on unchanged.
     pub fn new(ca_key: &PrivateKey, cluster: Uuid) -> Self {
         Self(Salt::new(HKDF_SHA256, cluster.as_bytes()).extract(ca_key.secret()))
     }
@@ -52,7 +52,7 @@ impl Seal {
         ))
     }
 
-    /// Seals bytes. They can be opened for the same `place` only.
+    /// Encrypts bytes. They can be decrypted only with the same `place`.
     pub fn close(&self, place: &[u8], bytes: &[u8]) -> Vec<u8> {
         let mut sealed = vec![0; SALT_LEN];
         getrandom::fill(&mut sealed).expect("the operating system gives randomness");
@@ -65,10 +65,10 @@ impl Seal {
         sealed
     }
 
-    /// The bytes that were sealed for this place.
+    /// Decrypts bytes that were sealed for this place.
     ///
     /// # Errors
-    /// They were not, or were changed.
+    /// The bytes were modified, or sealed for another place or with another key.
     pub fn open(&self, place: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, UnsealError> {
         let salt = sealed.get(..SALT_LEN).ok_or(UnsealError)?;
         let key = self.key(salt);
@@ -79,7 +79,7 @@ impl Seal {
     }
 }
 
-/// The nonce of a key that is used once.
+/// A constant nonce, which is safe because each key is used once.
 fn once() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }

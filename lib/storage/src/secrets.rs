@@ -14,16 +14,16 @@ use zeroize::Zeroizing;
 use crate::files::{self, FileError};
 use crate::seal::Seal;
 
-/// The seal, in the directory.
+/// The name of the seal's file in a directory.
 const SEAL: &str = "seal.cred";
 
-/// Largest seal.
+/// The maximum size of a seal's file.
 const MAX_SEAL: u64 = 64 << 10;
 
-/// Begins a sealed file. Neither PEM nor protobuf begins with a zero.
+/// The prefix of a sealed file. Neither PEM nor protobuf begins with a zero.
 const MAGIC: &[u8] = b"\0DSI sealed 1\n";
 
-/// Seals that were opened, by their bytes: a TPM takes its time.
+/// A cache of decrypted seals, by their encrypted bytes, because a TPM is slow.
 static OPENED: Mutex<BTreeMap<Vec<u8>, Arc<Seal>>> = Mutex::new(BTreeMap::new());
 
 type Secret = Zeroizing<Vec<u8>>;
@@ -35,19 +35,19 @@ fn fault(path: &Path, why: impl ToString) -> FileError {
     }
 }
 
-/// Has systemd-creds encrypt or decrypt what fits into a pipe.
+/// Runs systemd-creds to encrypt or decrypt `input`, which must fit into a pipe's buffer.
 fn creds(words: &[&str], input: &[u8]) -> Result<Secret, String> {
     let run = || -> io::Result<_> {
         let mut child = Command::new("systemd-creds")
             .args(words)
             .args(["--name=dsi-seal", "--newline=no", "-", "-"])
-            // It is not the service.
+            // The child must not send notifications in the service's name.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        // One that does not read says why.
+        // If the child exits without reading, its own error message explains why.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input));
         child.wait_with_output()
     };
@@ -61,10 +61,11 @@ fn creds(words: &[&str], input: &[u8]) -> Result<Secret, String> {
     }
 }
 
-/// Gives a directory a seal. Says by what, in words. It is bound to no register of the TPM: no update locks a machine out.
+/// Creates a seal for a directory, and returns a description of what protects it. The seal is bound to no PCR of the
+/// TPM, so no update locks a machine out.
 ///
 /// # Errors
-/// It has one, or none can be made that opens again.
+/// The directory already has a seal, or a new seal cannot be created and decrypted again.
 pub fn make_seal(directory: &Path) -> Result<&'static str, FileError> {
     let path = directory.join(SEAL);
     if path.exists() {
@@ -136,8 +137,8 @@ pub fn read(path: &Path, limit: u64) -> Result<Secret, FileError> {
     })
 }
 
-/// Seals those of these files that are older than their directory's seal. For the daemon that writes them, before it does.
-/// Also removes the temporary files that a crash has left in the directory.
+/// Seals those of these files that are still plain text, if their directory has a seal. The daemon that writes the
+/// files calls this before its first write. Also removes the temporary files that a crash has left in the directory.
 pub fn seal_up(directory: &Path, names: &[&str], limit: u64) -> Result<(), FileError> {
     files::remove_abandoned(directory, None);
     let paths = names.iter().map(|name| directory.join(name));

@@ -25,13 +25,13 @@ use crate::{Member, metrics, until, until_ok, until_true};
 
 /// A cluster in a temporary directory.
 pub struct Cluster {
-    /// The server that it was created with.
+    /// The server that the cluster was created with.
     pub first: Member,
-    /// The profile of its first administrator.
+    /// The profile directory of the cluster's first administrator.
     pub profile_directory: PathBuf,
-    /// Its first policy signer.
+    /// The cluster's first policy signer.
     pub signer: Signer,
-    /// Holds the directories of its members, and has room for a test's files.
+    /// Holds the members' directories, and has room for a test's files.
     pub directory: TempDir,
     known: Mutex<Vec<ServerAddress>>,
     offset: Arc<Mutex<Duration>>,
@@ -98,12 +98,12 @@ impl Cluster {
         Arc::new(clock(&self.offset))
     }
 
-    /// Moves that clock forward.
+    /// Moves the servers' clock forward.
     pub fn advance(&self, by: Duration) {
         *self.offset.lock().unwrap() += by;
     }
 
-    /// Returns that clock to the system's time.
+    /// Resets the servers' clock to the system's time.
     pub fn set_back(&self) {
         *self.offset.lock().unwrap() = Duration::ZERO;
     }
@@ -244,7 +244,7 @@ impl Cluster {
         listed.await
     }
 
-    /// Waits until that list satisfies a condition.
+    /// Waits until the list of servers satisfies a condition.
     pub async fn until_servers(&self, what: &str, holds: impl Fn(&[ServerInfo]) -> bool) {
         until_true(what, async || holds(&self.servers().await)).await;
     }
@@ -263,7 +263,7 @@ impl Cluster {
         all.iter().any(|it| it.leads && it.address == address)
     }
 
-    /// The nodes.
+    /// The nodes, as the leader lists them.
     pub async fn nodes(&self) -> Vec<v1::Node> {
         let listed = self.administer("the list of nodes", async |mut admin| {
             admin.list_nodes(v1::ListNodesRequest::default()).await

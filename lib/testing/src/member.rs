@@ -16,19 +16,19 @@ use crate::{DEADLINE, Killed, Running, metric, reserve, until_ok};
 
 /// A server or an arbiter. It keeps its port while it is down.
 pub struct Member {
-    /// Its data directory.
+    /// The member's data directory.
     pub directory: PathBuf,
-    /// Where it listens.
+    /// The address that the member listens on.
     pub address: SocketAddr,
-    /// Where it serves metrics. In this process, that changes with each start.
+    /// The member's metrics address. For a member in this process, it changes with each start.
     pub metrics: SocketAddr,
-    /// Its clock from the next start on. A child process has the system's.
+    /// The member's clock from the next start on. A child process uses the system's clock.
     pub clock: Clock,
-    /// Adjusts its configuration at each start in this process. The default clears the fail-safe ports.
+    /// Adjusts the member's configuration at each start in this process. The default clears the fail-safe ports.
     pub configure: fn(&mut Config),
-    /// Its child process, while it has one.
+    /// The member's child process, while it has one.
     pub process: Option<Killed>,
-    /// The `ssd` to run. Without one, it runs in this process.
+    /// The `ssd` to run. Without one, the member runs in this process.
     pub(crate) program: Option<&'static str>,
     running: Option<Running>,
     _ports: [TcpSocket; 2],
@@ -50,12 +50,12 @@ impl Member {
         }
     }
 
-    /// Its address, as clients name it.
+    /// The member's address, as clients name it.
     pub fn address(&self) -> ServerAddress {
         self.address.to_string().parse().unwrap()
     }
 
-    /// Starts it. A child process may not listen yet when this returns.
+    /// Starts the member. A child process may not listen yet when this returns.
     // The future is boxed so that the server is compiled here, and not in each test binary.
     pub fn start(&mut self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
         Box::pin(async move {
@@ -95,12 +95,12 @@ impl Member {
         self.running.take().expect("the server runs").stop().await;
     }
 
-    /// Kills its child process.
+    /// Kills the member's child process.
     pub fn kill(&mut self) {
         self.process = None;
     }
 
-    /// Sends a signal to its child process.
+    /// Sends a signal to the member's child process.
     pub fn signal(&self, signal: Signal) {
         self.process.as_ref().expect("it runs").signal(signal);
     }

@@ -26,7 +26,7 @@ impl Killed {
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        // It may have exited already.
+        // The child may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -50,7 +50,7 @@ impl Running {
         }
     }
 
-    /// Shuts it down, and waits for that.
+    /// Shuts the task down, and waits until it has ended.
     pub async fn stop(self) {
         drop(self.shutdown);
         within("the task stops", self.task).await.unwrap();

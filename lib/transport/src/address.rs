@@ -51,12 +51,12 @@ impl ServerAddress {
         &self.host
     }
 
-    /// The port.
+    /// The server's TCP port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// What the server's certificate has to name.
+    /// The name that the server's certificate must contain.
     pub fn server_name(&self) -> ServerName<'static> {
         ServerName::try_from(self.host.clone()).expect("checked at construction")
     }

@@ -15,13 +15,13 @@ use crate::address::ServerAddress;
 use crate::servers::{self, Leader};
 use crate::tls::{ClientCredentials, ConnectError, OwnCredentials};
 
-/// What cluster it is.
+/// The file with the cluster's name, UUID and servers.
 const DESCRIPTION: &str = "cluster.json";
 
 /// The administrator's certificate.
 const CERTIFICATE: &str = "admin.pem";
 
-/// Largest file of a profile.
+/// The maximum size of a file in a profile.
 const MAX_FILE: u64 = 64 * 1024;
 
 /// A profile that cannot be used.
@@ -33,29 +33,29 @@ pub enum ProfileError {
     /// `cluster.json` is damaged.
     #[error("administrator's profile: {}: {source}", path.display())]
     Description {
-        /// Which file.
+        /// The path of `cluster.json`.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The JSON parser's error.
         source: serde_json::Error,
     },
     /// A certificate or key is damaged.
     #[error("administrator's profile: {}: {source}", path.display())]
     Credential {
-        /// Which file.
+        /// The damaged certificate or key file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         source: PkiError,
     },
 }
 
-/// `cluster.json`.
+/// The content of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// The cluster's name.
     pub name: String,
     /// The cluster's UUID.
     pub uuid: Uuid,
-    /// Where its servers answer.
+    /// The addresses of the cluster's servers.
     pub servers: Vec<ServerAddress>,
 }
 
@@ -70,9 +70,9 @@ impl Description {
 /// An administrator's cluster description and credentials.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// The cluster.
+    /// The cluster's name, UUID and servers.
     pub cluster: Description,
-    /// What the administrator connects with.
+    /// The trusted roots, and the administrator's certificate and key.
     pub credentials: ClientCredentials,
 }
 
@@ -104,7 +104,7 @@ impl Profile {
         })
     }
 
-    /// Writes the profile; its private key's file is private from its first moment.
+    /// Writes the profile. The private key's file is never readable by others, even briefly.
     pub fn save(&self, directory: &Path) -> Result<(), FileError> {
         files::create_private_directory(directory)?;
         if let Some(own) = &self.credentials.own {
@@ -118,7 +118,7 @@ impl Profile {
         files::write_public(&directory.join(DESCRIPTION), &self.cluster.to_json())
     }
 
-    /// Keeps the cluster's roots.
+    /// Stores the cluster's root certificates in a profile.
     pub fn keep_roots(directory: &Path, ca_der: &[u8]) -> Result<(), FileError> {
         files::write_public(
             &directory.join("ca.pem"),
@@ -126,23 +126,23 @@ impl Profile {
         )
     }
 
-    /// Keeps another certificate for the administrator's key.
+    /// Stores a renewed certificate for the administrator's key.
     pub fn keep_certificate(directory: &Path, certificate_der: &[u8]) -> Result<(), FileError> {
         let pem = dsi_pki::certificate_pem(certificate_der);
         files::write_public(&directory.join(CERTIFICATE), pem.as_bytes())
     }
 
-    /// Connects to the one of the cluster's servers that does the work.
+    /// Connects to the cluster's leader.
     pub async fn connect(&self) -> Result<Channel, ConnectError> {
         Ok(self.find().await?.channel)
     }
 
-    /// The same, and where all servers are now.
+    /// Like [`Self::connect`], and also returns the current addresses of all servers.
     pub async fn find(&self) -> Result<Leader, ConnectError> {
         servers::connect_promptly(&self.cluster.servers, &self.credentials).await
     }
 
-    /// Keeps where the servers are, if that is news.
+    /// Stores the servers' addresses, if they have changed.
     pub fn keep_servers(
         &self,
         directory: &Path,

@@ -36,7 +36,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// How long a handshake at one address holds back the next address. A second handshake would add to a busy server's load.
 const HANDSHAKE_DELAY: Duration = Duration::from_secs(5);
 
-/// One for the process, like the system's resolver that it backs up.
+/// One address cache for the whole process, like the system's resolver that it backs up.
 static CACHE: Cache = Cache::new();
 
 /// Loads the addresses that an earlier run remembered in this directory, and stores there all that this process remembers.
@@ -89,7 +89,7 @@ where
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;
             let turn = timeout_at(until, turn.lock_owned()).await;
-            // The turn goes with the result, so that no waiting attempt starts after a success.
+            // Return the lock guard with the result, so that no waiting attempt starts after a success.
             Ok((handshake(tcp).await?, turn))
         }
     };

@@ -18,41 +18,41 @@ use tonic::transport::Channel;
 use crate::address::ServerAddress;
 use crate::tls::{self, ClientCredentials, ConnectError};
 
-/// The next server is asked when those before have been silent for so long.
+/// How long the servers queried so far may stay silent before the next server is queried too.
 const STAGGER: Duration = Duration::from_millis(300);
 
-/// How long a server may take to make sure that it leads.
+/// How long a server may take to confirm that it is the leader.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// How long the servers that answer may take to agree on one of them.
+/// How long the reachable servers may take to elect a leader.
 pub const ELECTION: Duration = Duration::from_secs(30);
 
-/// Pause before they are asked again; each is twice as long as the one before, up to the second of these.
+/// The first and the longest pause before a server is queried again. The pause doubles each time.
 const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(4)];
 
-/// The same for an administrator. Thousands of managers at this rate would delay the election.
+/// The pauses for an administrator's client. Thousands of managers polling at this rate would delay the election.
 const SHORT_PAUSE: [Duration; 2] = [Duration::from_millis(100); 2];
 
-/// Addresses that are remembered and asked at most: what a server names comes from outside.
+/// The maximum number of addresses that are kept and queried, because the list that a server sends is untrusted input.
 const MAX_SERVERS: usize = 32;
 
 /// A connection to the leader.
 #[derive(Debug)]
 pub struct Leader {
-    /// The connection.
+    /// The gRPC channel to the leader.
     pub channel: Channel,
     /// Where to look for a leader the next time: the given addresses, and those that the servers have now.
     pub servers: Vec<ServerAddress>,
     /// Whether a request with a [`dsi_api::REQUEST_ID`] can safely be sent again.
     pub takes_request_ids: bool,
-    /// The address by which the other servers know it; none if its release does not report that.
+    /// The address by which the other servers know the leader; `None` if its release does not report that.
     address: Option<ServerAddress>,
-    /// The other servers, by the same addresses.
+    /// The other servers, by the addresses that the servers use for each other.
     others: Vec<ServerAddress>,
 }
 
 impl Leader {
-    /// Whether it is known to have servers that could succeed it.
+    /// Whether other servers are known that could succeed the leader.
     pub fn has_others(&self) -> bool {
         self.address.is_some() && !self.others.is_empty()
     }
@@ -89,10 +89,10 @@ impl Leader {
     }
 }
 
-/// Connects to the one of the servers that leads.
+/// Connects to the leader among the servers.
 ///
 /// # Errors
-/// None can be reached, or those that can have no leader among them for half a minute.
+/// No server is reachable, or the reachable ones have no leader for half a minute.
 pub async fn connect(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
@@ -123,30 +123,31 @@ pub async fn connect_within(
     search(servers, credentials, SHORT_PAUSE, election, None).await
 }
 
-/// The addresses that a server names, as far as they are some.
+/// Parses the addresses that a server lists, and skips invalid ones.
 pub fn parsed(named: &[String]) -> Vec<ServerAddress> {
     let named = named.iter().take(MAX_SERVERS);
     named.filter_map(|text| text.parse().ok()).collect()
 }
 
-/// Nothing is forgotten as long as there is room: a server may have more names than the one that the others know.
+/// Merges two lists of addresses. The given ones are kept while there is room, because a server may have more names
+/// than the one that the other servers know.
 pub fn merged(given: &[ServerAddress], known: Vec<ServerAddress>) -> Vec<ServerAddress> {
     let mut all = given.to_vec();
     all.extend(known.iter().filter(|&one| !given.contains(one)).cloned());
     if all.len() <= MAX_SERVERS { all } else { known }
 }
 
-/// What one server says.
+/// A server's answer to the question of who the leader is.
 enum Said {
     Leads(Leader),
-    /// Another one may be found there, the likeliest first.
+    /// The server is a follower, and lists where the leader may be, the likeliest address first.
     Follows(Channel, Vec<ServerAddress>),
 }
 
 /// A server that is being polled.
 struct Polled {
     server: ServerAddress,
-    /// Its last answer: that it follows, or why it cannot be reached.
+    /// The server's last answer: `Ok` if it is a follower, or why it cannot be reached.
     answer: Option<Result<(), String>>,
     pause: Duration,
 }
@@ -199,7 +200,7 @@ async fn search(
             biased;
             joined = asking.join_next() => match joined {
                 Some(Ok(answered)) => answered,
-                // Cancelled with the runtime.
+                // The task was cancelled because the runtime is shutting down.
                 _ => return Err(no_leader(polled)),
             },
             () = sleep_until(stagger), if !queue.is_empty() => continue,
@@ -258,7 +259,7 @@ async fn ask(
     let answer = timeout(ANSWER, client.find_leader(FindLeaderRequest {})).await;
     let answer = match answer.map_err(|_| "timed out asking whether it is the leader".to_owned())? {
         Ok(answer) => answer.into_inner(),
-        // An earlier release, which is alone.
+        // A server of an earlier release lacks this call, and is its cluster's only server.
         Err(status) if status.code() == Code::Unimplemented => {
             let servers = Vec::new();
             return Ok(Said::Leads(Leader {

@@ -9,12 +9,12 @@ use crate::time::moment_ns;
 /// How complete a series of recorded events is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage {
-    /// Nanoseconds since 1970, shown as a time.
+    /// The time of the earliest event, in nanoseconds since 1970. It is serialized as a timestamp.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "moment")]
     first: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "moment")]
     last: Option<i64>,
-    /// Refusals that no event tells of, because kernels, managers or readers held them back or lost them.
+    /// The number of denials without an event, because a kernel, manager or reader suppressed or lost them.
     pub missing: u64,
 }
 
@@ -23,7 +23,7 @@ fn moment<S: Serializer>(time: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
 }
 
 impl Coverage {
-    /// Takes one event into it.
+    /// Adds one event to the period and to the count of missing denials.
     pub fn note(&mut self, refusal: &Denial) {
         self.missing = self.missing.saturating_add(refusal.suppressed);
         let at = refusal.time_unix_ns;
@@ -33,7 +33,7 @@ impl Coverage {
         }
     }
 
-    /// From when to when they are; none if nobody says.
+    /// The period from the first event to the last, as text; `None` if no event has a timestamp.
     pub fn period(&self) -> Option<String> {
         let [first, last] = [self.first?, self.last?].map(|at| moment_ns(at.into()));
         Some(format!("from {first} to {last}"))

@@ -13,54 +13,54 @@ use crate::text::printable;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Denial {
-    /// `<snid>-<load of dsm>-<serial>`.
+    /// The event's ID: `<snid>-<load of dsm>-<serial>`.
     pub id: String,
-    /// Nanoseconds since 1970; 0 if nobody said.
+    /// Nanoseconds since 1970; 0 if unknown.
     pub time_unix_ns: i64,
-    /// Node that decided.
+    /// The name of the node that made the decision.
     #[serde(alias = "node")]
     pub node_name: String,
-    /// Its SnID.
+    /// The SnID of the node that made the decision.
     pub node_snid: u32,
-    /// Whether it was refused, not merely noted.
+    /// Whether the access was blocked, and not only logged.
     pub enforced: bool,
-    /// Why.
+    /// The name of the denial reason, such as `no-permission`.
     pub reason: String,
-    /// Kind of permission.
+    /// The permission class, such as `network` or `socket`.
     pub class: String,
-    /// The permission.
+    /// The requested permission, such as `connect`.
     pub permission: String,
-    /// ScID of who acts.
+    /// The ScID of the subject or sender.
     pub sscid: u32,
-    /// Its node.
+    /// The SnID of the subject's or sender's node.
     pub ssnid: u32,
-    /// ScID of the other end.
+    /// The ScID of the target or receiver.
     pub tscid: u32,
-    /// Its node.
+    /// The SnID of the target's or receiver's node.
     pub tsnid: u32,
-    /// IP protocol; empty if it is about no packet or socket.
+    /// The IP protocol; empty if no packet or socket is involved.
     pub protocol: String,
-    /// Address of the packet's source.
+    /// The packet's source address.
     pub source_address: String,
-    /// Its port.
+    /// The packet's source port.
     pub source_port: u32,
-    /// Address of its destination.
+    /// The packet's destination address.
     pub target_address: String,
-    /// Its port.
+    /// The packet's destination port.
     pub target_port: u32,
-    /// Process at which it happened, 0 if none.
+    /// The process in whose context the check ran; 0 if none.
     pub pid: u32,
-    /// Its name.
+    /// The command name of the process `pid`.
     pub comm: String,
-    /// Rule that decided, 0 if none did.
+    /// The number of the deciding rule; 0 if no rule matched.
     pub rule: u32,
-    /// Policy by which it was decided.
+    /// The version of the policy that made the decision.
     pub policy_version: u64,
-    /// Refusals before it that nobody was told of.
+    /// The number of denials before this one that were not reported.
     pub suppressed: u64,
-    /// Hook that asked.
+    /// The kernel hook that made the check.
     pub hook: String,
-    /// Phase of the node's life when it decided; empty if nobody said.
+    /// The node's phase at the time of the decision; empty if unknown.
     pub phase: String,
     /// Name of the AF_UNIX socket or path of the program, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -73,64 +73,64 @@ pub struct Denial {
     pub target_process: Option<Process>,
 }
 
-/// Why a text is not a denial.
+/// Why a line could not be parsed as a denial.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventError {
-    /// It is neither a line of dsm's nor JSON.
+    /// The text is neither a dsm log line nor JSON.
     #[error(
         "not a denial: expected an event id, a dsm line from the kernel log, or a line of `audit tail --json`"
     )]
     Neither,
-    /// It is no JSON, where only that is read.
+    /// The text is not JSON, and only JSON is accepted.
     #[error(
         "expected a line of `audit tail --json`; log lines are not accepted because anyone can forge them"
     )]
     NotJson,
-    /// A line of dsm's without something.
+    /// A field of a dsm log line is missing or invalid.
     #[error("missing or invalid field {0}=: the line is truncated or comes from an older dsm")]
     Field(&'static str),
-    /// A line that is longer than any event.
+    /// The line is longer than any event.
     #[error("the line is too long to be an event")]
     TooLong,
-    /// JSON of something else.
+    /// The JSON is not a valid event.
     #[error("invalid JSON event: {0}")]
     Json(String),
 }
 
 impl Denial {
-    /// Why, if this build knows the reason.
+    /// The reason for the denial, if this build knows it.
     pub fn cause(&self) -> Option<Reason> {
         let named = |reason: &&Reason| reason.name() == self.reason;
         Reason::ALL.iter().find(named).copied()
     }
 
-    /// Whether it went ahead, whatever the mode, and is told because a staged rule decides on it.
+    /// Whether the access was allowed, in any mode, and is logged only because a staged rule matches it.
     pub fn is_staged(&self) -> bool {
         matches!(self.cause(), Some(Reason::StagedDeny | Reason::StagedGrant))
     }
 
-    /// The phase in which the node was, in words; none for the one that nodes are in by default.
+    /// The node's phase as text; `None` for the default phase.
     pub fn odd_phase(&self) -> Option<String> {
         let usual = ["", Phase::Execution.name()].contains(&self.phase.as_str());
         (!usual).then(|| format!("in phase {}", printable(&self.phase)))
     }
 
-    /// Who acts.
+    /// The zone and node of the subject or sender.
     pub fn source(&self) -> (ScId, SnId) {
         (ScId(self.sscid), node(self.ssnid))
     }
 
-    /// On whom.
+    /// The zone and node of the target or receiver.
     pub fn target(&self) -> (ScId, SnId) {
         (ScId(self.tscid), node(self.tsnid))
     }
 
-    /// Whether it was decided when a packet arrived. Its `pid` is then unrelated to both ends.
+    /// Whether the decision was made when a packet arrived. The event's `pid` is then unrelated to both ends.
     pub fn is_arrival(&self) -> bool {
         self.hook == "socket_sock_rcv_skb"
     }
 
-    /// What [`Self::path`] is the path of.
+    /// The kind of object that [`Self::path`] names.
     pub fn path_kind(&self) -> &'static str {
         match self.class.as_str() {
             "transition" => "program",
@@ -150,7 +150,7 @@ impl Denial {
         String::from_utf8(bytes).ok()
     }
 
-    /// Reads a line of the kernel's log or of JSON.
+    /// Parses a line of the kernel log or a line of JSON.
     pub fn read(text: &str) -> Result<Self, EventError> {
         match Self::read_json(text) {
             Err(EventError::NotJson) => Self::of_kernel(text.trim()),
@@ -158,7 +158,7 @@ impl Denial {
         }
     }
 
-    /// Reads a line of JSON alone: into a log, others than the kernel write too.
+    /// Parses a line of JSON, and rejects log lines, which programs other than the kernel can write too.
     pub fn read_json(text: &str) -> Result<Self, EventError> {
         let text = text.trim();
         if !text.starts_with('{') {
@@ -172,10 +172,10 @@ impl Denial {
         }
     }
 
-    /// Reads what dsm writes into the kernel's log, whatever the log has put before it. Who wrote the line, it does not
-    /// say: that is for the log that it is taken from.
+    /// Parses a line that dsm wrote to the kernel log, ignoring any prefix that the log added. This does not verify
+    /// who wrote the line: that depends on the log that the line comes from.
     fn of_kernel(text: &str) -> Result<Self, EventError> {
-        // The module's name is a word of its own, and the first such one counts: a later one may be part of a text.
+        // `dsm:` must be a separate word. The first match counts, because a later one may be inside a field's value.
         let (_, words) = text
             .match_indices("dsm: ")
             .find(|(at, _)| *at == 0 || text[..*at].ends_with(' '))
@@ -235,7 +235,7 @@ impl Denial {
             None => 0,
         };
         event.path = text("path").unwrap_or_default().to_owned();
-        // The kernel says it of the others only.
+        // The kernel logs the phase only if it is not the default.
         let phase = fields.get("phase").copied();
         event.phase = phase.unwrap_or(Phase::Execution.name()).to_owned();
         if let Some(protocol) = place.first() {
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_process_cannot_name_itself_into_another_field() {
-        // The kernel escapes blanks; were one to come through, the first field of a name would stand.
+        // The kernel escapes spaces. If one got through, the first of two fields with the same name would win.
         let line = LINE.replace("comm=", r"comm=x\x20rule=9");
         let event = Denial::read(&line).unwrap();
         assert_eq!((event.rule, event.comm.as_str()), (0, r"x\x20rule=9"));

@@ -8,25 +8,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::printable;
 
-/// What its node has reported of a process. `Display` escapes its texts, which the process may have chosen.
+/// A process as its node reported it. `Display` escapes the strings, which the process may have chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Process {
-    /// In its node's initial pid namespace.
+    /// The PID in the node's initial PID namespace.
     pub pid: u32,
-    /// Its name.
+    /// The command name, which the process can set.
     pub comm: String,
-    /// The path of its executable; empty if it is not known.
+    /// The path of the executable; empty if unknown.
     pub program: String,
-    /// Its systemd unit; empty if it has none.
+    /// The process's systemd unit; empty if it has none.
     pub unit: String,
-    /// Its real user.
+    /// The real user ID.
     pub uid: u32,
-    /// That user's name; empty if it is not known.
+    /// The name of the real user; empty if unknown.
     pub user: String,
-    /// Its zone.
+    /// The ScID of the process's zone.
     pub scid: u32,
-    /// Its container.
+    /// The container that the process runs in, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<v1::Container>,
 }
@@ -47,7 +47,7 @@ impl From<v1::ProcessContext> for Process {
 }
 
 impl Process {
-    /// Its container, program, unit and user, escaped: `program /usr/sbin/nginx, unit nginx.service, user www-data`.
+    /// The process's container, program, unit and user, escaped: `program /usr/sbin/nginx, unit nginx.service, user www-data`.
     pub fn details(&self) -> String {
         let uid = self.uid.to_string();
         let user = match self.user.is_empty() {

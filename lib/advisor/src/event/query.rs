@@ -14,21 +14,21 @@ use dsp_schema::{
 
 use super::denial::Denial;
 
-/// The lowest port that a Linux kernel gives by itself to who asks for none.
+/// The lowest ephemeral port that Linux assigns to a socket that requests no specific port.
 pub const FIRST_EPHEMERAL: u32 = 32768;
 
 /// A policy query, and what had to be assumed to derive it from an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// The question.
+    /// The access to evaluate under a policy.
     pub question: Question,
-    /// What is taken to be so, for people.
+    /// The assumption that was made, as text for the user.
     pub taken: Option<&'static str>,
 }
 
 impl Query {
-    /// What is taken to be so, if it still matters once the question is in a policy's terms. Without ports, an answer is a
-    /// datagram like any other.
+    /// The assumption behind the query, if it still matters after `question` was translated into a policy's terms.
+    /// Without ports, a reply is an ordinary datagram.
     pub fn taken_in(&self, question: &Question) -> Option<&'static str> {
         let is_plain = matches!(
             question,
@@ -42,7 +42,7 @@ impl Query {
     }
 }
 
-/// Whether it is for the rules of a policy that something was refused: then a rule can change it.
+/// Whether the policy's rules caused a denial, so that a rule can change the outcome.
 pub fn is_for_the_rules(refusal: &Denial) -> bool {
     match refusal.cause() {
         Some(
@@ -53,13 +53,13 @@ pub fn is_for_the_rules(refusal: &Denial) -> bool {
             | Reason::StagedDeny
             | Reason::StagedGrant,
         ) => true,
-        // Who comes without a label is outside; a zone that cannot send one is no matter of rules.
+        // An unlabelled sender counts as `outside`. If a zone's packet lacks its label, no rule can fix that.
         Some(Reason::NoLabel) => refusal.source().0 == ScId::OUTSIDE,
         _ => false,
     }
 }
 
-/// The same as [`asked`], of a packet that is known to go from the server to the client, or known not to.
+/// Like [`asked`], for a packet that is known to be a reply (server to client) or known to be a request.
 pub fn asked_of_packet(refusal: &Denial, is_reply: bool) -> Option<Query> {
     let direction = match is_reply {
         true => Direction::Reply,
@@ -73,12 +73,12 @@ pub fn asked_of_packet(refusal: &Denial, is_reply: bool) -> Option<Query> {
 enum Direction<'p> {
     Request,
     Reply,
-    /// It is taken from the ports, and from the policy that refused it.
+    /// The direction is inferred from the ports, and from the policy that denied the packet.
     Unknown(Option<&'p Compiled>),
 }
 
-/// What the kernel asked; `None` if no rule is about it. `policy` is the one by which it was refused: where the event does
-/// not say which end opened a connection, it is the one that this policy refuses.
+/// The query that the kernel evaluated for a denial; `None` if no rule can cover it. `policy` is the policy that denied the
+/// access. If the event does not say which end opened a connection, the direction that `policy` denies is assumed.
 pub fn asked(refusal: &Denial, policy: Option<&Compiled>) -> Option<Query> {
     question(refusal, Direction::Unknown(policy))
 }
@@ -171,8 +171,8 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
     }
 }
 
-/// The one zone for which a policy's rules list this very socket. Until a socket unit's service has started, events name
-/// `default` as the owner, and a rule for `default` would stop working with that start.
+/// The only zone for which a policy's rules list exactly this socket. Until a socket unit's service has started,
+/// events name `default` as the owner, and a rule for `default` would stop working once the service starts.
 fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
     let rules = policy.document().rules.iter();
     let mut owners = rules.filter_map(|rule| match &rule.body {
@@ -185,7 +185,7 @@ fn service_at(policy: &Compiled, path: &str) -> Option<ScId> {
     first.filter(|zone| *zone != ScId::DEFAULT && owners.all(|other| other == first))
 }
 
-/// What the least rule about a question allows besides, because the language cannot say less.
+/// What else the narrowest rule for a query allows, because the policy language cannot be more specific.
 pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static str> {
     if policy.grant(question).is_ok_and(|grant| grant.is_short()) {
         return match question {
@@ -215,9 +215,9 @@ pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static st
     }
 }
 
-/// Why a rule for a question would undo the confinement of its zone.
+/// Why a rule that allows this query would undo the zone's confinement.
 pub fn danger(question: &Question) -> Option<&'static str> {
-    /// Ends of the names of sockets that start programs on request: systemd, the buses, and container runtimes.
+    /// Name suffixes of sockets that start programs on request: systemd, D-Bus and container runtimes.
     const COMMANDING: [&str; 7] = [
         "/systemd/private",
         "/system_bus_socket",
@@ -253,8 +253,8 @@ pub fn danger(question: &Question) -> Option<&'static str> {
     }
 }
 
-/// The name of the socket in an event, if a rule can name it and no other. Its server chose it: a `*` must not become a
-/// wildcard, nor a comma or a space a list.
+/// The name of the socket in an event, if a rule can match exactly that socket. The socket's server chose the name,
+/// so a `*` must not become a wildcard, nor a comma or a space a list.
 fn socket_path(refusal: &Denial) -> Option<SocketPath> {
     let path = refusal.socket_path()?;
     SocketPath::new(&path).filter(|_| !path.contains('*'))
@@ -277,12 +277,12 @@ fn port(number: u32) -> Option<(u16, u16)> {
     Some((number, number))
 }
 
-/// Whether packets from there to here look like answers: from a port that somebody chose to one that a kernel gave.
+/// Whether a denied packet looks like a reply: from a non-ephemeral port to an ephemeral one.
 pub fn is_answer(refusal: &Denial) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.source_port) && refusal.target_port >= FIRST_EPHEMERAL
 }
 
-/// Whether they look like the other way round.
+/// Whether a denied packet looks like a request: from an ephemeral port to a non-ephemeral one.
 pub fn is_request(refusal: &Denial) -> bool {
     (1..FIRST_EPHEMERAL).contains(&refusal.target_port) && refusal.source_port >= FIRST_EPHEMERAL
 }
@@ -313,7 +313,7 @@ fn datagram(
 }
 
 fn multicast(refusal: &Denial, [mut source, mut target]: [End; 2]) -> Option<Question> {
-    // Rules are about the port of their target, and nothing else is asked.
+    // Rules match only the target's port, so the query leaves the source port out.
     target.ports = Some(port(refusal.target_port)?);
     source.ports = None;
     Some(Question::Permission {
@@ -324,7 +324,8 @@ fn multicast(refusal: &Denial, [mut source, mut target]: [End; 2]) -> Option<Que
     })
 }
 
-/// A packet of a connection: the event names who sent the packet, the rule who opens the connection.
+/// The query for a packet of a connection. The event names the packet's sender, but a rule names the end that opens
+/// the connection.
 fn connection(
     refusal: &Denial,
     [source, target]: [End; 2],
@@ -347,7 +348,7 @@ fn connection(
         question: forth,
         taken: None,
     };
-    // What a process asks for before it sends anything is no packet of anybody's.
+    // Only an arriving packet can be a reply. A check made before a process sends anything cannot.
     let back = match refusal.is_arrival() {
         true => question(target, source, refusal.source_port),
         false => None,
@@ -437,7 +438,7 @@ mod tests {
                 becomes: None
             }
         );
-        // The kernel's own, which no rule is about.
+        // This permission is internal to the kernel, and no rule covers it.
         assert_eq!(asked(&refusal("process", "use_credentials"), None), None);
     }
 

@@ -5,12 +5,12 @@ use dsi_engine::Reason;
 
 use super::{denial::Denial, query::is_for_the_rules};
 
-/// A reason in words.
+/// The explanation of a denial reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meaning {
     /// What happened.
     pub says: &'static str,
-    /// What to check; none where a rule decides.
+    /// What the administrator should check; `None` if a rule decides.
     pub check: Option<&'static str>,
 }
 

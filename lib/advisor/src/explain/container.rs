@@ -11,7 +11,7 @@ use crate::{
 
 const PROXY: &str = "docker-proxy";
 
-/// The hints for a denial, which are not escaped. `then` is the policy that decided it.
+/// The hints for a denial, which are not escaped. `then` is the policy that made the decision.
 pub(super) fn hints(
     denial: &Denial,
     then: Option<&NamedPolicy>,
@@ -43,7 +43,8 @@ fn container(process: &Process) -> Option<Container> {
     })
 }
 
-/// Why the manager has assigned no zone. The kernel does not record that, so it follows from what the manager has added.
+/// Why the manager assigned no zone to a container. The kernel does not record the cause, so it is inferred from the
+/// details that the manager added to the event.
 fn unclassified(denial: &Denial, policy: Option<&NamedPolicy>) -> String {
     let Some(container) = denial.source_process.as_ref().and_then(container) else {
         return match denial.source_process {

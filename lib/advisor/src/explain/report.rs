@@ -26,16 +26,16 @@ pub(super) struct End {
     pub(super) pid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) binary: Option<String>,
-    /// Its program, unit, container and user.
+    /// The process's program, unit, container and user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<Process>,
-    /// Name of its AF_UNIX socket or path of the program, with `\xNN` escapes.
+    /// The name of the AF_UNIX socket or the path of the program, with `\xNN` escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
     /// How to find the process, if its node has not reported it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ask: Option<String>,
-    /// What the zone is of, for people.
+    /// The kind of object that has this zone, for the text output.
     #[serde(skip)]
     pub(super) of: &'static str,
 }
@@ -79,7 +79,7 @@ pub(super) struct Decision {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rule: Option<RuleReport>,
     pub(super) text: String,
-    /// Whether it is allowed only if it is a reply.
+    /// Whether the access is allowed only as a reply.
     #[serde(skip)]
     pub(super) is_reply: bool,
 }
@@ -91,17 +91,17 @@ pub(super) struct Why {
     pub(super) says: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) check: Option<&'static str>,
-    /// Whether rules settle it.
+    /// Whether the policy's rules caused the denial.
     pub(super) is_policy: bool,
 }
 
 /// Rules that were tested and would allow the access.
 #[derive(Serialize)]
 pub(super) struct ProposedRules {
-    /// To be put into this policy.
+    /// The policy to add the rules to.
     pub(super) policy: String,
     pub(super) rules: Vec<String>,
-    /// What is taken to be so, and what the language cannot say more narrowly.
+    /// The assumptions made, and what the rules allow in addition because the language cannot be more specific.
     pub(super) remarks: Vec<&'static str>,
     /// Why the rules would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,7 +112,7 @@ pub(super) struct ProposedRules {
 #[derive(Serialize)]
 pub struct Explanation {
     pub(super) id: String,
-    /// RFC 3339; `-` if nobody said.
+    /// The time of the event in RFC 3339; `-` if unknown.
     pub(super) time: String,
     pub(super) decided_on: String,
     pub(super) verdict: &'static str,
@@ -123,18 +123,18 @@ pub struct Explanation {
     pub(super) protocol: String,
     pub(super) whom: End,
     pub(super) reason: Why,
-    /// The policy by which it was decided.
+    /// The decision of the policy that was active at the time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) decided_by: Option<Decision>,
-    /// Why that policy is not shown, or what is odd about its answer.
+    /// Why the original policy is not shown, or why it disagrees with the kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) remark: Option<String>,
-    /// The newest policy, or the one that was given.
+    /// The decision of the newest policy, or of the policy given in its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) now: Option<Decision>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) allow: Option<ProposedRules>,
-    /// Why no rule would.
+    /// Why no rule can allow the access.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) no_rule: Option<String>,
     /// How to allow a program that is neither signed nor pinned.

@@ -18,21 +18,21 @@ use crate::{
     time::moment_ms,
 };
 
-/// Most entries in text; JSON has all.
+/// The maximum number of entries in the text output. The JSON output has all of them.
 const SHOWN: usize = 20;
 
 /// Why the new policy denies a flow.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Cause {
-    /// Whether it denies only some values of what was not recorded.
+    /// Whether the denial depends on details of the flow that were not recorded.
     uncertain: bool,
-    /// What was not recorded.
+    /// The unrecorded details that the denial depends on.
     depends_on: BTreeSet<&'static str>,
-    /// Whether it denies only processes that still have their zone's former ScID.
+    /// Whether the policy denies only processes that still have their zone's former ScID.
     until_restart: bool,
-    /// As in an audit event.
+    /// The denial reason, named as in an audit event.
     reason: String,
-    /// For people.
+    /// The explanation for the text output.
     why: String,
     #[serde(skip)]
     rule: u32,
@@ -67,11 +67,11 @@ struct CutFlow {
     #[serde(flatten)]
     places: Places,
     count: u64,
-    /// RFC 3339.
+    /// When the flows were last seen, in RFC 3339.
     last_seen: String,
     #[serde(flatten)]
     cause: Cause,
-    /// The rule that would deny them.
+    /// The rule that would deny the flows.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<RuleReport>,
 }
@@ -81,10 +81,10 @@ struct CutFlow {
 pub struct CutOffReport {
     /// Whether the new policy is enforcing. Otherwise it only logs these flows.
     pub enforcing: bool,
-    /// Kinds of flows that were evaluated.
+    /// The number of distinct flows that were evaluated.
     pub checked: usize,
     cut_off: Vec<CutFlow>,
-    /// The period, and what is missing from it.
+    /// The period that was checked, and the gaps in its history.
     #[serde(flatten)]
     pub gaps: Gaps,
 }
@@ -146,7 +146,7 @@ impl CutOffReport {
         self.cut_off.is_empty()
     }
 
-    /// The result for people, without the [gaps](Gaps::line). `None` if the history could not be read.
+    /// The report as text, without the [gaps](Gaps::line). `None` if the history could not be read.
     pub fn text(&self) -> Option<String> {
         if self.gaps.unavailable.is_some() {
             return None;
@@ -198,7 +198,7 @@ impl Change<'_> {
         if let Some(cause) = self.denial(flow, &restarted, when) {
             return Some(cause);
         }
-        // A running process keeps its ScID when its zone gets another.
+        // A running process keeps its old ScID when its zone is renumbered.
         let cause = (restarted != *flow).then(|| self.denial(flow, flow, when))??;
         Some(Cause {
             until_restart: true,
@@ -264,7 +264,7 @@ impl Service {
         }
     }
 
-    /// The replies to its requests.
+    /// The entry for the replies to this service's requests.
     fn reply(&self) -> Self {
         Self {
             source: self.target.clone(),
@@ -290,7 +290,7 @@ impl Places {
         }
     }
 
-    /// One end, as `policy can` spells it.
+    /// One end of the flows, in the syntax of `policy can`.
     fn end(&self, name: &str, scid: u32, nodes: &BTreeSet<String>) -> String {
         let (sign, all, plural) = match ScId(scid) {
             ScId::OUTSIDE => (':', &self.addresses, "addresses"),
@@ -305,7 +305,7 @@ impl Places {
 }
 
 impl CutFlow {
-    /// Its lines, each after a newline.
+    /// The entry as text, each line preceded by a newline.
     fn text(&self) -> String {
         let (service, places, cause) = (&self.service, &self.places, &self.cause);
         let source = places.end(&service.source, service.sscid, &places.source_nodes);

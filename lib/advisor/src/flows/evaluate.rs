@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Evaluates a flow under a policy, for every value of what its record leaves open.
+//! Evaluates a flow under a policy, for every value of the details that its record omits.
 
 use dsp_schema::analysis::{Compiled, Finding, Question, Set, Space, Step, When};
 
 use super::live::LiveFlow;
 
-/// What a record can leave open, in the order of a [`Region`]. The server's port is always known.
+/// The details that a flow record can omit, in the order of a [`Region`]. The server's port is always known.
 const DIMENSIONS: [&str; 6] = [
     "source node",
     "target node",
@@ -15,7 +15,7 @@ const DIMENSIONS: [&str; 6] = [
     "phase",
 ];
 
-/// Some values of what a record leaves open.
+/// A set of possible values for each detail that a flow record omits.
 #[derive(Clone)]
 pub(crate) struct Region([Set; DIMENSIONS.len()]);
 
@@ -32,22 +32,22 @@ impl Region {
         Self(sets.map(Set::clone))
     }
 
-    /// What two regions share; `None` if nothing.
+    /// The intersection of two regions; `None` if it is empty.
     pub(crate) fn overlap(&self, other: &Self) -> Option<Self> {
         let sets: [Set; _] = std::array::from_fn(|n| self.0[n].intersection(&other.0[n]));
         (!sets.iter().any(Set::is_empty)).then_some(Self(sets))
     }
 
-    /// The names of the dimensions in which it differs from another region.
+    /// The names of the dimensions in which this region differs from another.
     pub(crate) fn differs_in(&self, other: &Self) -> impl Iterator<Item = &'static str> {
         let differing = (0..DIMENSIONS.len()).filter(|n| self.0[*n] != other.0[*n]);
         differing.map(|n| DIMENSIONS[n])
     }
 }
 
-/// Where a policy allows a flow, and where it denies it, as if it were enforcing.
+/// The regions in which a policy would allow a flow, and those in which it would deny the flow, if it were enforcing.
 pub(crate) struct Evaluation {
-    /// All that the record leaves open.
+    /// All possible values of the details that the record omits.
     pub(crate) whole: Region,
     pub(crate) allowed: Vec<Region>,
     pub(crate) denied: Vec<(Region, Question, Finding)>,
@@ -62,7 +62,7 @@ impl Evaluation {
         let whole = Region::of(&answers[0].1.asked);
         let (mut allowed, mut denied) = (vec![whole.clone()], Vec::new());
         for (n, (question, answer)) in answers.iter().enumerate() {
-            // A node hosts the socket's owner, not its label.
+            // Hosting is checked for the socket's owner only, not for the socket's label.
             let denies =
                 |it: &&Finding| !it.is_allowed() && (n == 0 || it.step == Step::Permission);
             let before = std::mem::take(&mut allowed);

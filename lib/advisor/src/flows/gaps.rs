@@ -39,7 +39,7 @@ impl Gaps {
         }
     }
 
-    /// A history that could not be read.
+    /// The gaps of a history that could not be read.
     pub fn unavailable(since_ms: i64, why: String) -> Self {
         Self {
             since: moment_ms(since_ms),

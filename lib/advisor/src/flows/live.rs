@@ -27,7 +27,7 @@ const UDP: u8 = 17;
 pub struct Renumbering(BTreeMap<u32, u32>);
 
 impl Renumbering {
-    /// From the ScIDs of one policy to those of another.
+    /// Maps the ScIDs of one policy to those of another, by zone name.
     pub fn between(from: &Names, to: &Names) -> Self {
         let to: BTreeMap<&str, u32> = to.contexts().map(|(scid, name)| (name, scid)).collect();
         let pairs = from.contexts();
@@ -45,20 +45,20 @@ impl Renumbering {
 pub struct LiveFlow {
     /// The sender. A node, address or port that was not recorded is left open.
     pub(crate) source: End,
-    /// The owner of the receiving socket, likewise.
+    /// The owner of the receiving socket. Details that were not recorded are left open.
     pub(crate) target: End,
     pub(crate) protocol: u8,
     /// The server's port.
     pub(crate) port: u16,
     pub(crate) deed: Operation,
-    /// Why it was logged, if no rule can change that.
+    /// Why the flow was logged, if no rule can change that.
     pub(crate) fault: Option<String>,
 }
 
-/// How much of a flow was seen.
+/// How often a flow was seen, and when last.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
-    /// New flows; 0 if only older ones were still active.
+    /// The number of new flows; 0 if only older ones were still active.
     pub(crate) count: u64,
     pub(crate) last_ms: i64,
 }
@@ -71,7 +71,7 @@ impl Seen {
 }
 
 impl LiveFlow {
-    /// `None` for a record that no policy applies to.
+    /// Converts a flow record; `None` if no policy applies to it.
     fn of(flow: &v1::Flow) -> Option<Self> {
         let (protocol, port) = (flow.protocol.try_into().ok()?, flow.port.try_into().ok()?);
         let client = match u16::try_from(flow.client_port).ok()? {
@@ -99,7 +99,7 @@ impl LiveFlow {
             return None;
         }
         if protocol == TCP && flow.reply {
-            // Rules are about the end that opened the connection.
+            // Rules name the end that opened the connection as the source.
             (source, target) = (target, source);
         }
         let server = Some((port, port));
@@ -176,7 +176,7 @@ pub struct LiveFlows {
 }
 
 impl LiveFlows {
-    /// No flows yet, in a cluster of these nodes.
+    /// An empty collection for a cluster of these nodes.
     pub fn new(nodes: Vec<v1::Node>) -> Self {
         let nodes = nodes.into_iter().map(|node| {
             let phase = match node.phase.as_str() {
@@ -191,7 +191,7 @@ impl LiveFlows {
         }
     }
 
-    /// Adds a record. `zones` leads from the policy that it was recorded under to the policy of this collection.
+    /// Adds a record. `zones` maps the ScIDs of the policy that it was recorded under to those of this collection's policy.
     pub fn add(&mut self, record: &v1::Flow, zones: &Renumbering) {
         if let Some(flow) = LiveFlow::of(record) {
             let seen = self.flows.entry(flow.renumbered(zones)).or_default();
@@ -208,7 +208,7 @@ impl LiveFlows {
         known.map_or_else(|| node.get().to_string(), |(name, _)| name.clone())
     }
 
-    /// Now, in the phase of a flow's nodes. The phase is left open if they are in different ones.
+    /// The current time, and the phase of a flow's nodes. The phase is left open if the nodes are in different phases.
     pub(crate) fn when(&self, flow: &LiveFlow) -> When {
         let mut phases: Vec<Option<Phase>> = match [flow.source.node, flow.target.node] {
             [SnId::NONE, SnId::NONE] => self.nodes.values().map(|(_, phase)| *phase).collect(),

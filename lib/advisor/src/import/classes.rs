@@ -16,16 +16,16 @@ use super::{
 pub(super) const OTHERS: &str = "*";
 /// Every cluster has this namespace. It always gets its own zones, because its pods need system permissions.
 pub(super) const SYSTEM: &str = "kube-system";
-/// Most cells in all namespaces.
+/// The maximum number of cells in all namespaces together.
 const MAX_CELLS: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Class<'a> {
     pub namespace: &'a str,
     pub cells: Vec<Cell<'a>>,
-    /// The policies that select its pods.
+    /// The policies that select the class's pods.
     pub policies: Vec<usize>,
-    /// The rules whose selectors name its pods as peers.
+    /// The rules whose selectors name the class's pods as peers.
     pub peer_of: Vec<usize>,
 }
 
@@ -97,7 +97,7 @@ fn namespaces(input: &Input) -> BTreeSet<&str> {
     names.chain([SYSTEM]).collect()
 }
 
-/// The questions about a namespace's pods: one for each policy, then one for each rule.
+/// The predicates on a namespace's pods: one for each policy, then one for each rule.
 fn predicates<'a>(input: &'a Input, namespace: &str) -> Vec<Predicate<'a>> {
     let mut predicates = Vec::new();
     for (id, policy) in input.policies.iter().enumerate() {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::text::xml_comment;
 
-/// The group of all zones. The name of a zone has a dot, or is much longer.
+/// The name of the group of all zones. It cannot clash, because a zone's name has a dot or is much longer.
 const ALL: &str = "all_pods";
 
 const NODES: &str = r#"  <!-- NetworkPolicy does not restrict the nodes' own processes. -->

@@ -9,9 +9,9 @@ pub enum ImportError {
     /// The input is not YAML, or Kubernetes would reject it.
     #[error("{location}: {message}")]
     Invalid {
-        /// Where.
+        /// The file and line of the error.
         location: Location,
-        /// What is wrong.
+        /// What is wrong with the input.
         message: String,
     },
     /// There is nothing to translate. A policy that allows everything would be the wrong answer to a wrong file.
@@ -22,17 +22,17 @@ pub enum ImportError {
         "the selectors for namespace {namespace} distinguish more than {limit} combinations of labels"
     )]
     TooManyCombinations {
-        /// The namespace.
+        /// The namespace whose selectors exceed the limit.
         namespace: String,
-        /// The limit.
+        /// The maximum number of label combinations.
         limit: usize,
     },
     /// The input exceeds another limit.
     #[error("the policies need more than {limit} {what}")]
     TooLarge {
-        /// What is counted.
+        /// The kind of item that exceeds the limit.
         what: &'static str,
-        /// The limit.
+        /// The maximum number of such items.
         limit: usize,
     },
     /// The translation exceeds a limit of the policy language.
@@ -41,7 +41,7 @@ pub enum ImportError {
 }
 
 impl ImportError {
-    /// What to do about it, if the message does not say.
+    /// How to fix the error, if the message does not say.
     pub fn help(&self) -> Option<&'static str> {
         Some(match self {
             Self::Invalid { .. } => return None,
@@ -64,7 +64,7 @@ pub(super) struct Budget(usize);
 
 impl Budget {
     const LIMIT: usize = 100_000_000;
-    /// What a step costs that allocates.
+    /// The cost of a step that allocates memory.
     pub const ALLOCATION: usize = 20;
 
     pub fn spend(&mut self, steps: usize) -> Result<(), ImportError> {

@@ -18,7 +18,7 @@ pub(super) type Selector = Vec<Requirement>;
 #[derive(Debug)]
 pub(super) struct Requirement {
     pub key: String,
-    /// The label has one of these values. Without values, it exists.
+    /// The label must have one of these values. If there are none, the label only has to exist.
     pub values: BTreeSet<String>,
     pub negated: bool,
 }

@@ -81,7 +81,7 @@ pub(super) fn read(
 struct Reader<'a> {
     input: Input,
     namespace: &'a str,
-    /// Each object so far, by kind and name, with the part of it that matters.
+    /// The objects read so far, by kind and name, each with the part that affects the import.
     seen: HashMap<String, (Field<'a>, Option<Field<'a>>)>,
     skipped: BTreeMap<&'a str, usize>,
     without_namespace: BTreeSet<&'a str>,

@@ -15,10 +15,10 @@ use super::{
     labels::Requirement,
 };
 
-/// Most cells in a namespace.
+/// The maximum number of cells in a namespace.
 const MAX_CELLS: usize = 1024;
 
-/// A numbered question about a pod: whether it meets all requirements of any alternative.
+/// A numbered condition on a pod, which holds if the pod meets all requirements of any alternative.
 pub(super) struct Predicate<'a> {
     pub id: usize,
     pub alternatives: Vec<Vec<&'a Requirement>>,
@@ -28,10 +28,10 @@ pub(super) struct Predicate<'a> {
 #[derive(Clone, Debug)]
 enum Constraint<'a> {
     Is(&'a str),
-    /// It exists, with none of these values.
+    /// The label exists, with none of these values.
     Other(Rc<BTreeSet<&'a str>>),
     Absent,
-    /// It is absent or has none of these values.
+    /// The label is absent or has none of these values.
     Not(Rc<BTreeSet<&'a str>>),
 }
 
@@ -41,7 +41,7 @@ pub(super) type Label<'a> = (&'a str, Option<&'a str>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cell<'a> {
     constraints: BTreeMap<&'a str, Constraint<'a>>,
-    /// The labels that its pods have. No two cells of a namespace have the same.
+    /// The labels that the cell's pods have. No two cells of a namespace have the same labels.
     pub labels: Vec<Label<'a>>,
     /// The predicates that hold, in ascending order.
     pub matched: Vec<usize>,
@@ -124,7 +124,7 @@ fn next_label<'a>(
 }
 
 impl<'a> Predicate<'a> {
-    /// What remains to be asked once a label is known; nothing if the answer is no.
+    /// What remains of the predicate once a label's value is known; `None` if the predicate can no longer hold.
     fn given(&self, key: &str, value: Option<&str>) -> Option<Self> {
         let is_possible = |tests: &&Vec<&Requirement>| {
             tests
@@ -177,7 +177,7 @@ impl Cell<'_> {
             })
     }
 
-    /// Its labels as `k8s_labels`. With `negations`, this selects exactly the cell; without, other cells too.
+    /// The cell's labels as `k8s_labels`. With `negations`, this selects exactly the cell; without, other cells too.
     pub fn selector(&self, negations: bool) -> String {
         let mut items = Vec::new();
         for (key, value) in &self.labels {

@@ -57,7 +57,7 @@ impl Ports {
         Self::new([0, 1].map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()))
     }
 
-    /// Only the first ranges.
+    /// The set cut down to its first `most` ranges.
     pub fn truncated(&self, most: usize) -> Self {
         let [mut tcp, mut udp] = self.0.clone();
         tcp.truncate(most);

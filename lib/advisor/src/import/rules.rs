@@ -16,9 +16,9 @@ use super::{
     traffic::Traffic,
 };
 
-/// Most combinations of a client, a server and a range of ports. The servers accept an image of about this size.
+/// The maximum number of combinations of a client, a server and a port range. The servers accept an image of about this size.
 const MAX_ENTRIES: usize = 750_000;
-/// Most ranges that the language allows for two peers.
+/// The maximum number of port ranges that the language allows between two peers.
 const MAX_RANGES: usize = 64;
 /// Within a zone, the `<deny>` of the other ports counts too, and has up to two ranges more.
 const MAX_RANGES_WITHIN: usize = (MAX_RANGES - 2) / 2;
@@ -34,11 +34,11 @@ pub(super) enum Peer {
 
 #[derive(Debug)]
 pub(super) struct Allow {
-    /// Sorted, like `to`.
+    /// The clients, sorted like the servers in `to`.
     pub from: Vec<Peer>,
     pub to: Vec<Peer>,
     pub ports: Ports,
-    /// The policies that it comes from.
+    /// The NetworkPolicies that the rule comes from.
     pub policies: String,
 }
 
@@ -159,7 +159,7 @@ impl Builder<'_> {
         pairs
     }
 
-    /// NetworkPolicy lets a pod's own node in, but `default` is the same zone on every node.
+    /// NetworkPolicy allows traffic from a pod's own node, but `default` is the same zone on every node.
     fn nodes(&mut self, options: &Options) -> Vec<Peer> {
         let open = |zone: usize| self.traffic.external[self.zones[zone].classes[0]][INGRESS].anyone;
         let closed: Vec<usize> = (0..self.zones.len())

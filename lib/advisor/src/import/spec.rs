@@ -12,7 +12,7 @@ use super::{
     yaml::{Field, quoted},
 };
 
-/// Indexes whatever exists once for each direction.
+/// An index into arrays that have one element for each direction.
 pub(super) const INGRESS: usize = 0;
 pub(super) const EGRESS: usize = 1;
 
@@ -21,20 +21,20 @@ pub(super) const FIELDS: [&str; 4] = ["podSelector", "policyTypes", "ingress", "
 #[derive(Debug)]
 pub(super) struct Policy {
     pub namespace: String,
-    /// `NAMESPACE/NAME`.
+    /// The policy's name, as `NAMESPACE/NAME`.
     pub name: String,
     pub pods: Selector,
-    /// The directions in which it isolates its pods.
+    /// The directions in which the policy isolates its pods.
     pub isolates: [bool; 2],
 }
 
 /// An item of `ingress` or `egress`.
 #[derive(Debug)]
 pub(super) struct Rule {
-    /// The index of its policy.
+    /// The index of the rule's policy.
     pub policy: usize,
     pub direction: usize,
-    /// It lists no peers.
+    /// The rule lists no peers, and so matches all of them.
     pub anyone: bool,
     pub pods: Vec<Pods>,
     pub networks: Vec<IpNet>,
@@ -44,7 +44,7 @@ pub(super) struct Rule {
 /// A peer that selects pods.
 #[derive(Debug)]
 pub(super) struct Pods {
-    /// Without it, the policy's own namespace.
+    /// The namespace selector; `None` means the policy's own namespace.
     pub namespaces: Option<(Selector, Location)>,
     pub labels: Selector,
 }

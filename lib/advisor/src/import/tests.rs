@@ -14,7 +14,7 @@ fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
     import(&[File { name, bytes }], options)
 }
 
-/// Requires a document without warnings.
+/// Compiles an imported document, which must have no warnings.
 fn compile(imported: &Imported) -> Compiled {
     let bytes = imported.document.as_bytes();
     let document = dsp_schema::parse("out.xml", bytes).unwrap();
@@ -43,7 +43,7 @@ fn policy(name: &str, spec: &str) -> String {
     )
 }
 
-/// Pods of an app accept another one on a port.
+/// A policy under which the pods of the app `server` accept the app `client` on a port.
 fn accepts(server: &str, client: &str, port: &str) -> String {
     let app = |name| format!("podSelector: {{matchLabels: {{app: {name}}}}}");
     let spec = format!(

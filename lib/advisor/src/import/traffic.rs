@@ -16,17 +16,17 @@ use super::{
 /// What a class may exchange, in one direction, with peers that are not pods.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct External {
-    /// With any of them, nodes included.
+    /// The ports allowed with any such peer, nodes included.
     pub anyone: PortsId,
-    /// Further ports with some networks.
+    /// Further ports that are allowed with specific networks.
     pub networks: BTreeMap<IpNet, PortsId>,
 }
 
 pub(super) struct Traffic {
     pub table: Table,
-    /// By class and direction.
+    /// The traffic with peers that are not pods, by class and direction.
     pub external: Vec<[External; 2]>,
-    /// By client and server.
+    /// The allowed ports, by client class and server class.
     pub between: Vec<Vec<PortsId>>,
     /// The ports of each rule.
     pub rule_ports: Vec<PortsId>,

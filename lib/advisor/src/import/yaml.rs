@@ -9,9 +9,10 @@ use serde_saphyr::{NonFiniteFloatPolicy, Spanned, UserMessageFormatter};
 use super::{File, ImportError, Location};
 use crate::text::printable;
 
-/// Most values in a file, counting each use of an alias in full.
+/// The maximum number of values in a file, counting each use of an alias in full.
 const MAX_NODES: usize = 1_000_000;
-/// Most parser events that aliases may repeat. They cost more than others, and only hand-written files have any.
+/// The maximum number of parser events that aliases may repeat. They cost more than other events, and only
+/// hand-written files have aliases.
 const MAX_REPEATED: usize = 100_000;
 
 /// A value and its line. Nodes are equal if their values are.
@@ -88,18 +89,18 @@ fn invalid(file: &str, line: u64, message: String) -> ImportError {
     ImportError::Invalid { location, message }
 }
 
-/// Untrusted text in a message.
+/// Quotes and shortens untrusted text for a message.
 pub(super) fn quoted(text: &str) -> String {
     let short: String = text.chars().take(100).collect();
     let more = if short.len() < text.len() { "..." } else { "" };
     format!("`{}{more}`", printable(&short))
 }
 
-/// A node with what an error says about it.
+/// A node, with the file name and key that error messages need.
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
     file: &'a str,
-    /// Its key, or that of its list.
+    /// The node's key, or the key of the list that contains it.
     pub name: &'a str,
     pub node: &'a Node,
 }

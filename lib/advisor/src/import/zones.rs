@@ -22,17 +22,17 @@ const SCIDS: std::ops::Range<u32> = 100_000_000..1_000_000_000;
 /// A zone of an imported policy.
 #[derive(Debug, Serialize)]
 pub struct Zone {
-    /// Its name.
+    /// The zone's name, derived from its namespace and labels.
     pub name: String,
-    /// Its ScID.
+    /// The zone's ScID, a hash of its selectors.
     pub scid: u32,
-    /// The namespace of its pods; `*` for all that have no zones of their own.
+    /// The namespace of the zone's pods; `*` for all namespaces that have no zones of their own.
     pub namespace: String,
-    /// The `k8s_labels` of each workload; empty for one without.
+    /// The `k8s_labels` of each workload; empty for a workload without any.
     pub labels: Vec<String>,
-    /// The policies that select any of its pods, as `NAMESPACE/NAME`.
+    /// The policies that select any of the zone's pods, as `NAMESPACE/NAME`.
     pub policies: BTreeSet<String>,
-    /// Its classes. The first stands for all.
+    /// The zone's classes. The first represents all of them.
     #[serde(skip)]
     pub(super) classes: Vec<usize>,
 }
@@ -106,7 +106,7 @@ fn merge(classes: &[usize], traffic: &Traffic, options: &Options) -> Vec<Vec<usi
     groups.into_values().collect()
 }
 
-/// `NAMESPACE.VALUES`. `cells` begins with those that have the fewest labels.
+/// A zone name of the form `NAMESPACE.VALUES`. `cells` begins with those that have the fewest labels.
 fn name(
     namespace: &str,
     cells: &[&Cell<'_>],
@@ -128,7 +128,7 @@ fn name(
         _ if namespace.starts_with(|c: char| c.is_ascii_digit()) => format!("_{namespace}.{pods}"),
         _ => format!("{namespace}.{pods}"),
     };
-    // All of it is ASCII. The rest is room for a number.
+    // The name is ASCII, so it can be cut anywhere. Leave room for a numeric suffix.
     stem.truncate(MAX_NAME - 5);
     let mut name = stem.clone();
     for number in 2.. {
@@ -158,8 +158,9 @@ fn words(cell: &Cell<'_>) -> String {
     words.join(".")
 }
 
-/// A running pod keeps its ScID, so the next import must not give that number to other pods, as counting would. It is
-/// therefore a hash (FNV-1a) of the exact selectors of all the zone's cells, or of its namespace if it has all of that.
+/// A running pod keeps its ScID, so the next import must not give that number to other pods, as sequential numbering
+/// would. The ScID is therefore a hash (FNV-1a) of the exact selectors of all the zone's cells, or of the namespace
+/// if the zone covers all of it.
 fn scid(namespace: &str, cells: &[&Cell<'_>], is_alone: bool, taken: &mut HashSet<u32>) -> u32 {
     let cells = cells.iter().filter(|_| !is_alone);
     let selectors: Vec<_> = cells.map(|cell| cell.selector(true)).collect();

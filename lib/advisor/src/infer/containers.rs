@@ -35,10 +35,10 @@ pub type Describe<'a> = &'a dyn Fn(u32, &str) -> Option<Container>;
 /// A running container.
 pub struct Running {
     container: Container,
-    /// The cgroup and user of one of its processes.
+    /// The cgroup and user of one of the container's processes.
     cgroup: String,
     user: u32,
-    /// The listening sockets of its network namespace, by inode.
+    /// The listening sockets of the container's network namespace, by inode.
     sockets: BTreeMap<u64, (Port, bool)>,
     listeners: Listeners,
 }
@@ -131,7 +131,7 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
 }
 
 impl Proposal {
-    /// What the user has to know if it adds container selectors.
+    /// A note for the user if the proposal adds container selectors.
     pub fn container_note(&self) -> Option<&'static str> {
         let note = "the policy selects containers, so nodes need a module that reads policy image version 9, and once it is \
                     enforcing, containers start only while smd runs; --no-containers leaves them out";
@@ -222,7 +222,7 @@ fn new_zone(
     }
     zone.workload = Some(workload.element);
     zone.allows = inbound(&zone.name, listeners, |_, _| true);
-    // The runtime's resolver, or the cluster's DNS pods.
+    // Allow DNS, to the runtime's resolver or the cluster's DNS pods.
     zone.allows.push(Allow {
         from: zone.name.clone(),
         to: "default".to_owned(),

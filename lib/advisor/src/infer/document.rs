@@ -15,11 +15,11 @@ use crate::text::xml_comment;
 /// A document, and what it adds to the existing one.
 #[derive(Debug)]
 pub struct Written {
-    /// Its text.
+    /// The whole document, as XML.
     pub text: String,
-    /// Zones that were added.
+    /// The number of zones that were added.
     pub zones: usize,
-    /// Rules that were added.
+    /// The number of rules that were added.
     pub rules: usize,
 }
 
@@ -34,7 +34,7 @@ const DEFAULT_ZONE: &str = "  <!-- Everything else stays in `default` and works 
   <allow from=\"outside\" to=\"default\"/>
 ";
 
-/// The document; `existing` is the name and text of the one to add to.
+/// Writes a proposal as a document. `existing` is the name and text of the document to extend.
 pub fn written(
     proposal: &Proposal,
     existing: Option<(&Path, &str)>,
@@ -104,7 +104,7 @@ fn added(file: &Path, text: &str, short: &str, long: &str) -> Result<String, Inf
     if !short.is_empty() {
         changes.push(end_of(text, root, &short));
     }
-    // From the end to the beginning, so that no place moves before its turn.
+    // Apply the edits from last to first, so that no edit shifts the offsets of the remaining ones.
     changes.sort_by_key(|(range, _)| std::cmp::Reverse((range.start, range.end)));
     let mut text = text.to_owned();
     for (range, more) in changes {
@@ -113,7 +113,7 @@ fn added(file: &Path, text: &str, short: &str, long: &str) -> Result<String, Inf
     Ok(text)
 }
 
-/// Where more goes into a section: right before its end tag, on lines of its own.
+/// The edit that inserts `more` into a section: right before the end tag, on separate lines.
 fn end_of(text: &str, node: Node<'_, '_>, more: &str) -> (Range<usize>, String) {
     let range = node.range();
     match text[range.clone()].rfind("</") {
@@ -136,7 +136,7 @@ fn end_of(text: &str, node: Node<'_, '_>, more: &str) -> (Range<usize>, String) 
     }
 }
 
-/// A `<zone>`, after a comment that says where it comes from.
+/// A `<zone>` element, preceded by a comment that says where the zone comes from.
 fn declaration(zone: &Zone) -> String {
     let images: Vec<&str> = zone.images.iter().map(String::as_str).collect();
     let program = zone.program.display();

@@ -9,69 +9,69 @@ pub enum InferError {
     /// The root directory, or something in it, cannot be read.
     #[error("{}: {source}", path.display())]
     Read {
-        /// What.
+        /// The file or directory that cannot be read.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is no package database that is understood.
+    /// There is no supported package database.
     #[error("{} has no dpkg database (/var/lib/dpkg/status) and no rpm database", root.display())]
     NoPackages {
-        /// The root directory.
+        /// The root directory that was searched.
         root: PathBuf,
     },
-    /// There is a database of rpm's, and no rpm.
+    /// There is an rpm database, but the `rpm` program cannot be run.
     #[error("{}: cannot run `rpm` to read this database: {source}", database.display())]
     NoRpm {
-        /// The database.
+        /// The path of the rpm database.
         database: PathBuf,
-        /// Why not.
+        /// The error from starting `rpm`.
         source: io::Error,
     },
-    /// Something cannot be copied out of the root directory, to be read by another program.
+    /// A file that another program must read cannot be copied out of the root directory.
     #[error("cannot copy {} to {}: {source}", path.display(), to.display())]
     NotCopied {
-        /// What.
+        /// The file to copy.
         path: PathBuf,
-        /// Where to.
+        /// The destination of the copy.
         to: PathBuf,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is no directory for such a copy.
+    /// No temporary directory is available for the copy of the rpm database.
     #[error("{}: cannot use this directory for a temporary copy of the rpm database: {source}", directory.display())]
     NoScratch {
-        /// Where it was to be.
+        /// The directory in which the temporary one was to be created.
         directory: PathBuf,
-        /// Why not.
+        /// Why the directory cannot be used.
         source: io::Error,
     },
     /// The package database is damaged.
     #[error("{}: {detail}", path.display())]
     Damaged {
-        /// Its file.
+        /// The damaged file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         detail: String,
     },
     /// No free ScID is left above the base.
     #[error("no free ScID at or above {base}")]
     NoScid {
-        /// Where the search began.
+        /// The ScID at which the search began.
         base: u32,
     },
-    /// The existing policy is written in a way that nothing can be added to.
+    /// The existing policy uses an XML namespace prefix, so it cannot be extended.
     #[error("{}: elements with a namespace prefix (`{prefix}:`) are not supported", file.display())]
     Prefixed {
-        /// The policy.
+        /// The policy's file.
         file: PathBuf,
-        /// The prefix.
+        /// The namespace prefix, without its colon.
         prefix: String,
     },
 }
 
 impl InferError {
-    /// What to do about it.
+    /// How to fix the error.
     pub fn help(&self) -> Option<&'static str> {
         match self {
             Self::NoRpm { .. } => Some("install rpm on this machine (Debian package `rpm`)"),

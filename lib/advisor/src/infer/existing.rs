@@ -19,31 +19,31 @@ use super::{
     units::Service,
 };
 
-/// Programs that run other programs, without version numbers. A label on one would apply to all that it runs.
+/// Programs that run other programs, named without version numbers. A label on such a program would apply to all that it runs.
 const INTERPRETERS: &str = "ash bash busybox dash dotnet env escript flock guile ionice java jsvc ksh lua mksh mono nice \
     node nodejs perl php python ruby runuser setpriv sh socat start-stop-daemon su sudo tclsh timeout xargs zsh";
 
 /// A zone of the existing policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Known {
-    /// Its name.
+    /// The zone's name in the policy.
     pub name: String,
-    /// Its ScID.
+    /// The zone's ScID in the policy.
     pub scid: ScId,
-    /// How the service gets into it.
+    /// How the service gets into the zone.
     pub entered: Entered,
 }
 
 /// How a service gets into its zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entered {
-    /// A workload selects it.
+    /// A workload selects the service.
     ByWorkload,
     /// A workload selects one instance of the template. Other instances may be in other zones.
     ByInstance,
-    /// Its program needs a label, for which there is a transition.
+    /// The service's program needs a label, for which there is a transition.
     ByLabel,
-    /// It does not.
+    /// Nothing puts the service into the zone.
     Never,
 }
 
@@ -55,7 +55,7 @@ pub struct Existing<'a> {
 }
 
 impl<'a> Existing<'a> {
-    /// Of a policy and a system.
+    /// Pairs a policy with the system under `root`.
     pub fn new(policy: &'a Compiled, root: &'a Root, label_of: fn(&Path) -> Option<ScId>) -> Self {
         Self {
             policy,
@@ -64,7 +64,7 @@ impl<'a> Existing<'a> {
         }
     }
 
-    /// The policy.
+    /// The existing policy, compiled.
     pub fn compiled(&self) -> &'a Compiled {
         self.policy
     }
@@ -117,7 +117,7 @@ impl<'a> Existing<'a> {
         }
     }
 
-    /// The zone that the label of a service's program names, or else the one called like the service or its program.
+    /// The zone that the label of a service's program names, or else the zone with the name of the service or its program.
     pub fn declares(&self, service: &Service, name: &str) -> Option<Known> {
         let zones = || {
             let contexts = self.document().contexts.iter();
@@ -218,7 +218,7 @@ impl<'a> Existing<'a> {
         })
     }
 
-    /// Whether a rule allows or denies a client a port of a zone.
+    /// Whether a rule allows or denies a client access to a port of a zone.
     pub fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
         let answer = self.policy.answer(&Question::Permission {
             deed: if port.is_tcp() {

@@ -16,7 +16,7 @@ set -eu
 root=${1:-}
 ";
 
-/// The script.
+/// The shell script that labels the programs of a proposal.
 pub fn labels(proposal: &Proposal) -> String {
     let mut script = HEADER.to_owned();
     for zone in &proposal.zones {

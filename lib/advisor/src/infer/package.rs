@@ -6,10 +6,10 @@ use std::path::PathBuf;
 /// An installed package.
 #[derive(Debug)]
 pub struct Package {
-    /// Its name.
+    /// The package's name, without a version.
     pub name: String,
-    /// Whether the distribution says that every system has it: it is part of the operating system.
+    /// Whether the distribution requires the package on every system, as part of the operating system.
     pub base: bool,
-    /// Its files, as it names them.
+    /// The package's files, with the paths that the database lists.
     pub files: Vec<PathBuf>,
 }

@@ -10,13 +10,13 @@ use super::{error::InferError, package::Package, root::Root, rpm};
 const STATUS: &str = "/var/lib/dpkg/status";
 const INFO: &str = "/var/lib/dpkg/info";
 
-/// All of them.
+/// All installed packages.
 pub struct Packages {
     all: Vec<Package>,
 }
 
 impl Packages {
-    /// Reads the database.
+    /// Reads the package database under a root directory.
     pub fn read(root: &Root) -> Result<Self, InferError> {
         let Some(status) = root.read(Path::new(STATUS))? else {
             let all = rpm::packages(root)?.ok_or_else(|| InferError::NoPackages {
@@ -70,7 +70,7 @@ impl Packages {
         Ok(Self { all })
     }
 
-    /// All of them, by name.
+    /// The packages, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Package> {
         self.all.iter()
     }

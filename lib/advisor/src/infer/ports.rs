@@ -27,12 +27,12 @@ const UDP: u8 = 17;
 pub struct Port {
     /// `tcp` or `udp`.
     pub protocol: &'static str,
-    /// The port.
+    /// The port number.
     pub number: u16,
 }
 
 impl Port {
-    /// TCP.
+    /// The TCP port with this number.
     pub fn tcp(number: u16) -> Self {
         Self {
             protocol: "tcp",
@@ -40,7 +40,7 @@ impl Port {
         }
     }
 
-    /// UDP.
+    /// The UDP port with this number.
     pub fn udp(number: u16) -> Self {
         Self {
             protocol: "udp",
@@ -53,7 +53,7 @@ impl Port {
         self.protocol == "tcp"
     }
 
-    /// Its IP protocol.
+    /// The port's IP protocol number.
     pub fn ip_protocol(self) -> u8 {
         if self.is_tcp() { TCP } else { UDP }
     }
@@ -62,9 +62,9 @@ impl Port {
 /// What a service listens on.
 #[derive(Clone, Debug, Default)]
 pub struct Listeners {
-    /// Its ports, each with whether it is bound to loopback addresses only.
+    /// The ports, each with whether it is bound to loopback addresses only.
     pub ports: BTreeMap<Port, bool>,
-    /// Its AF_UNIX sockets.
+    /// The names of the AF_UNIX sockets.
     pub unix: BTreeSet<String>,
 }
 
@@ -86,7 +86,7 @@ impl Listeners {
         }
     }
 
-    /// Adds all of another.
+    /// Adds all ports and sockets of `other`.
     pub fn extend(&mut self, other: &Self) {
         for (port, loopback) in &other.ports {
             self.add_port(*port, *loopback);
@@ -108,7 +108,7 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
         return units;
     }
     let (sockets, unix) = (sockets(root, proc), unix_sockets(root, proc));
-    // What ends while it is looked at has no ports any more; what may not be looked at has none that we know of.
+    // Ignore errors: a process that exits during the scan has no ports, and those of an unreadable process are unknown.
     for process in root.names(proc).unwrap_or_default() {
         if !process.bytes().all(|byte| byte.is_ascii_digit()) {
             continue;
@@ -159,7 +159,7 @@ pub fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
             sockets.insert(inode, (port(at.port()), is_loopback(at.ip())));
         }
     };
-    // `net` leads to the reader's own network; in a tree of files it is a directory.
+    // `/proc/net` links to the reader's own network namespace; in a plain file tree it is a directory.
     for name in ["net/tcp", "net/tcp6"] {
         if let Ok(TcpNetEntries(entries)) =
             TcpNetEntries::from_read(table(name).as_bytes(), current_system_info())
@@ -176,7 +176,7 @@ pub fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
         if let Ok(UdpNetEntries(entries)) =
             UdpNetEntries::from_read(table(name).as_bytes(), current_system_info())
         {
-            // One with a peer is a client's.
+            // A UDP socket with a peer belongs to a client.
             for entry in entries
                 .into_iter()
                 .filter(|entry| entry.remote_address.port() == 0)
@@ -188,7 +188,7 @@ pub fn sockets(root: &Root, proc: &Path) -> HashMap<u64, (Port, bool)> {
     sockets
 }
 
-/// The AF_UNIX sockets with a lasting name, by inode. Abstract names and those in /tmp are often random.
+/// The AF_UNIX sockets with a stable name, by inode. Abstract names and those in /tmp are often random.
 fn unix_sockets(root: &Root, proc: &Path) -> HashMap<u64, String> {
     let table = root.read(&proc.join("net/unix")).ok().flatten();
     let entries = UnixNetEntries::from_read(table.unwrap_or_default().as_bytes());
@@ -207,7 +207,7 @@ fn unix_sockets(root: &Root, proc: &Path) -> HashMap<u64, String> {
     named.collect()
 }
 
-/// Whether an address is this machine's alone.
+/// Whether an address is a loopback address, also in IPv4-mapped form.
 pub fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
@@ -227,12 +227,12 @@ fn ephemeral(root: &Root, proc: &Path) -> RangeInclusive<u16> {
     }
 }
 
-/// The service that a process belongs to, by its control group; of an instance, its template.
+/// The service that a process belongs to, according to its cgroup. For an instance, this is the template.
 fn unit_of(root: &Root, process: &Path) -> Option<String> {
     let text = root.read(&process.join("cgroup")).ok().flatten()?;
     let ProcessCGroups(groups) = ProcessCGroups::from_read(text.as_bytes()).ok()?;
     groups.iter().find_map(|group| {
-        // Services of a user's own manager are below user@.service, and not the system's.
+        // Services below user@.service belong to a user's own service manager, not to the system.
         let mut below_user = false;
         let mut unit = None;
         for part in PathBuf::from(&group.pathname).components() {
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_table_is_read_through_the_root_and_the_kernels_own_only_of_slash() {
-        // This process has a socket, and the tables name it: what is not found elsewhere could have been.
+        // Open a socket and check that the real /proc lists it, so that its absence under another root is meaningful.
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let directory = tempfile::tempdir().unwrap();
         let of_this_machine = Root::open(Path::new("/")).unwrap();
@@ -282,7 +282,7 @@ mod tests {
         let image = Root::open(directory.path()).unwrap();
         assert_eq!(image.read(&proc.join("net/tcp")).unwrap(), None);
         assert!(!image.is_procfs(proc));
-        // One that is mounted in it, as this one is in the machine's root.
+        // A procfs that is really mounted inside a root is detected.
         assert!(Root::open(proc).unwrap().is_procfs(Path::new("/")));
     }
 

@@ -33,34 +33,34 @@ pub struct Proposal {
 /// A service that stays in the default zone.
 #[derive(Clone, Debug, Serialize)]
 pub struct Left {
-    /// Its unit, or else the container or the pods.
+    /// The service's unit, or else the container or the pods.
     pub unit: String,
-    /// Why.
+    /// Why the service gets no zone of its own.
     pub reason: String,
 }
 
 /// The zone of a service and the template of the same name, or of containers.
 #[derive(Debug, Serialize)]
 pub struct Zone {
-    /// Its ScID.
+    /// The zone's ScID, newly assigned unless the existing policy has the zone.
     pub scid: u32,
-    /// Its name.
+    /// The zone's name in the policy.
     pub name: String,
-    /// Whether the existing policy has it. Then only new ports and sockets are proposed.
+    /// Whether the existing policy has the zone. Then only new ports and sockets are proposed.
     pub known: bool,
-    /// The units of its services.
+    /// The units of the zone's services.
     pub units: Vec<String>,
-    /// The packages that install them.
+    /// The packages that install those units.
     pub packages: Vec<String>,
-    /// What the first of them executes.
+    /// The program that the zone's first service executes.
     pub program: PathBuf,
-    /// Its running containers.
+    /// The zone's running containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub containers: Vec<v1::Container>,
-    /// The names of their images.
+    /// The names of the containers' images.
     #[serde(skip)]
     pub images: BTreeSet<String>,
-    /// The `<workload>` that selects them, if the zone is new.
+    /// The `<workload>` that selects the containers, if the zone is new.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
     /// Why the existing policy has the zone and does not put the service in it.
@@ -74,10 +74,10 @@ pub struct Zone {
     /// Whether the existing policy enters the zone by a label on the program.
     #[serde(skip)]
     pub labelled: bool,
-    /// Its `<allow>` rules.
+    /// The zone's `<allow>` rules.
     #[serde(skip)]
     pub allows: Vec<Allow>,
-    /// The system permissions that it needs.
+    /// The system permissions that the zone needs.
     #[serde(skip)]
     pub system: BTreeSet<&'static str>,
 }
@@ -85,13 +85,13 @@ pub struct Zone {
 /// An `<allow>` rule.
 #[derive(Debug, Default)]
 pub struct Allow {
-    /// The clients.
+    /// The rule's `from` attribute: the clients.
     pub from: String,
-    /// The server.
+    /// The rule's `to` attribute: the server.
     pub to: String,
-    /// Its ports.
+    /// The server's TCP and UDP ports.
     pub ports: Vec<Port>,
-    /// Its AF_UNIX sockets.
+    /// The server's AF_UNIX sockets.
     pub unix: Vec<String>,
 }
 
@@ -116,7 +116,7 @@ pub fn propose(
         }
         let known = selected.or_else(|| existing?.declares(&service, &name));
         let name = known.as_ref().map_or(name, |known| known.name.clone());
-        // A service that is left out gets an entry of its own, which a selected one of the zone cannot hide.
+        // A service that the policy leaves out of its zone gets a separate entry, so that a selected service cannot hide it.
         let is_out = known
             .as_ref()
             .is_some_and(|it| it.entered == Entered::Never);
@@ -233,7 +233,7 @@ pub fn extend_known(
                 scid = zone.scid,
                 unit = selector(&zone.units[0]),
             ));
-            // Its ports would be opened to whatever else is in the zone.
+            // A rule for this service's ports would open them for everything else in the zone.
             return;
         }
     }

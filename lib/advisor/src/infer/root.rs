@@ -16,10 +16,10 @@ use rustix::{
 
 use super::error::InferError;
 
-/// Bytes of the largest file that is read: dpkg's list of packages is the largest there is.
+/// The maximum size of a file that is read, in bytes. dpkg's package list is the largest such file.
 const MAX_LEN: u64 = 64 << 20;
 
-/// Bytes of the largest file that is copied: rpm's database takes some 100 MiB of a large system.
+/// The maximum size of a file that is copied, in bytes. rpm's database takes about 100 MiB on a large system.
 const MAX_COPY: u64 = 1 << 30;
 
 /// A root directory.
@@ -29,7 +29,7 @@ pub struct Root {
 }
 
 impl Root {
-    /// Opens it.
+    /// Opens a directory as the root.
     pub fn open(path: &Path) -> Result<Self, InferError> {
         let failed = |source: io::Error| InferError::Read {
             path: path.to_owned(),
@@ -44,12 +44,12 @@ impl Root {
         })
     }
 
-    /// Where it is.
+    /// The root directory's path on this system.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A path of the root's as one of this system's.
+    /// Converts a path inside the root to a path on this system.
     pub fn outer(&self, path: &Path) -> PathBuf {
         self.path.join(path.strip_prefix("/").unwrap_or(path))
     }
@@ -66,7 +66,7 @@ impl Root {
             ) {
                 Ok(file) => return Ok(Some(file)),
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => return Ok(None),
-                // Something was renamed on the way.
+                // A concurrent rename interfered with the path resolution, so try again.
                 Err(Errno::AGAIN) => {}
                 Err(errno) => return Err(self.failed(path, errno.into())),
             }
@@ -80,8 +80,8 @@ impl Root {
         }
     }
 
-    /// A plain file, to be read; none if it is not there or is none. A device or a pipe is not even opened, which could
-    /// do something already.
+    /// Opens a regular file for reading; `None` if it is missing or not a regular file. A device or a pipe is never
+    /// opened, because opening one can have side effects.
     fn plain(&self, path: &Path) -> Result<Option<File>, InferError> {
         let Some(found) = self.open_at(path, OFlags::PATH)? else {
             return Ok(None);
@@ -92,13 +92,13 @@ impl Root {
         }
         match File::open(descriptor(&found)) {
             Ok(file) => Ok(Some(file)),
-            // Of a process that has just ended.
+            // The file belonged to a process that has just exited.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.failed(path, error)),
         }
     }
 
-    /// The first bytes of a plain file; none if it is not there or is none.
+    /// The first `len` bytes of a regular file; `None` if it is missing or not a regular file.
     pub fn head(&self, path: &Path, len: u64) -> Result<Option<Vec<u8>>, InferError> {
         let Some(file) = self.plain(path)? else {
             return Ok(None);
@@ -110,13 +110,13 @@ impl Root {
         Ok(Some(bytes))
     }
 
-    /// The content of a plain file; none if it is not there or is none.
+    /// The content of a regular file; `None` if it is missing or not a regular file.
     pub fn read(&self, path: &Path) -> Result<Option<String>, InferError> {
         let bytes = self.head(path, MAX_LEN)?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Copies a plain file out of the root, to a path of this system's; whether it is there.
+    /// Copies a regular file out of the root, to a path on this system. Returns whether the file exists.
     pub fn copy(&self, path: &Path, to: &Path) -> Result<bool, InferError> {
         let Some(file) = self.plain(path)? else {
             return Ok(false);
@@ -134,7 +134,7 @@ impl Root {
         Ok(true)
     }
 
-    /// Whether a directory is of a kernel's table of processes, which is this machine's whatever root it is mounted in.
+    /// Whether a directory is on a procfs, which shows this machine's processes whichever root it is mounted in.
     pub fn is_procfs(&self, path: &Path) -> bool {
         let directory = self.open_at(path, OFlags::PATH | OFlags::DIRECTORY);
         let Ok(Some(directory)) = directory else {
@@ -143,7 +143,7 @@ impl Root {
         fstatfs(&directory).is_ok_and(|of| of.f_type == PROC_SUPER_MAGIC)
     }
 
-    /// The names in a directory, sorted; none if it is not there.
+    /// The names in a directory, sorted; empty if the directory is missing.
     pub fn names(&self, path: &Path) -> Result<Vec<String>, InferError> {
         let Some(directory) = self.open_at(path, OFlags::PATH | OFlags::DIRECTORY)? else {
             return Ok(Vec::new());
@@ -163,7 +163,7 @@ impl Root {
         Ok(names)
     }
 
-    /// The path, in the root, of the file that a path leads to; none if there is none.
+    /// Resolves the links in a path, and returns the result as a path inside the root; `None` if the file is missing.
     pub fn real(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
         let Some(file) = self.open_at(path, OFlags::PATH)? else {
             return Ok(None);
@@ -173,7 +173,7 @@ impl Root {
         Ok(Some(Path::new("/").join(inner)))
     }
 
-    /// What a symbolic link says; none if it is none.
+    /// The target of a symbolic link; `None` if the path is not a link.
     pub fn link(&self, path: &Path) -> Result<Option<PathBuf>, InferError> {
         let Some(link) = self.open_at(path, OFlags::PATH | OFlags::NOFOLLOW)? else {
             return Ok(None);
@@ -185,7 +185,7 @@ impl Root {
     }
 }
 
-/// A descriptor by the name that it has in /proc.
+/// The path of a file descriptor under /proc/self/fd.
 fn descriptor(file: &impl AsRawFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
@@ -227,7 +227,7 @@ mod tests {
         assert!(!root.copy(Path::new("/usr/bin"), &copy).unwrap());
         assert!(root.copy(Path::new("/usr/bin/out"), &copy).unwrap());
         assert_eq!(std::fs::read(&copy).unwrap(), b"within, too");
-        // Nothing is written over.
+        // An existing file is never overwritten.
         assert!(root.copy(Path::new("/usr/bin/tool"), &copy).is_err());
     }
 }

@@ -19,16 +19,16 @@ use super::{error::InferError, package::Package, root::Root};
 /// Where rpm keeps its database; the newer place first.
 const PLACES: [&str; 2] = ["/usr/lib/sysimage/rpm", "/var/lib/rpm"];
 
-/// Its file, as SQLite, rpm's own format and Berkeley DB have it. There are others beside it, which say nothing more.
+/// The database's file name in the SQLite, rpm-native and Berkeley DB formats. The other files beside it add no information.
 const DATABASES: [&str; 3] = ["rpmdb.sqlite", "Packages.db", "Packages"];
 
-/// What SQLite adds to the file's name for changes that are not in it yet.
+/// The suffix of SQLite's write-ahead log, which holds changes that are not yet in the database file.
 const CHANGES: &str = "-wal";
 
-/// Where dnf and yum read which packages nobody may remove.
+/// The directories in which dnf and yum list the packages that must not be removed.
 const PROTECTED: [&str; 2] = ["/etc/dnf/protected.d", "/etc/yum/protected.d"];
 
-/// One line for each file of each package.
+/// The query format that makes rpm print one line for each file of each package.
 const LINES: &str = "[%{=NAME}\\t%{FILENAMES}\\n]";
 
 /// All packages that have files; none if there is no database.
@@ -41,7 +41,7 @@ pub fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
         .arg("--dbpath")
         .arg(scratch.path())
         .args(["--query", "--all", "--queryformat", LINES])
-        // Nothing of who runs it: no secret, and no macros of his own.
+        // Pass on neither the user's secrets nor their personal rpm macros.
         .env_clear()
         .envs(env::var_os("PATH").map(|path| ("PATH", path)))
         .env("HOME", scratch.path())
@@ -59,7 +59,7 @@ pub fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
             files.entry(name.to_owned()).or_default().push(path.into());
         }
     }
-    // A format that it does not know is an empty database to it, and a warning.
+    // rpm treats a database in an unknown format as empty, and only prints a warning.
     if !listed.status.success() || files.is_empty() {
         let said = String::from_utf8_lossy(&listed.stderr);
         return Err(InferError::Damaged {
@@ -76,7 +76,7 @@ pub fn packages(root: &Root) -> Result<Option<Vec<Package>>, InferError> {
     Ok(Some(packages.collect()))
 }
 
-/// A directory for nobody else, whose path says to rpm what it says to everybody.
+/// Creates a temporary directory whose path has no `%`, which rpm would expand as a macro.
 fn scratch() -> Result<TempDir, InferError> {
     let failed = |source| InferError::NoScratch {
         directory: env::temp_dir(),
@@ -96,7 +96,7 @@ fn scratch() -> Result<TempDir, InferError> {
     Ok(scratch)
 }
 
-/// Copies the database; where it is, or none if there is none.
+/// Copies the database into `scratch`, and returns the original's path; `None` if there is no database.
 fn copied(root: &Root, scratch: &Path) -> Result<Option<PathBuf>, InferError> {
     for place in PLACES {
         for name in DATABASES {
@@ -111,7 +111,7 @@ fn copied(root: &Root, scratch: &Path) -> Result<Option<PathBuf>, InferError> {
     Ok(None)
 }
 
-/// Names of the packages that nobody may remove.
+/// The names of the packages that dnf and yum protect from removal.
 fn protected(root: &Root) -> Result<Vec<String>, InferError> {
     let mut names = Vec::new();
     for directory in PROTECTED.map(Path::new) {

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::system_units::{DHCP_CLIENTS, is_login_unit};
 
-/// Where units are, the first before the others. What is made at run time (/run) is no installation.
+/// The unit directories, in order of precedence. /run is left out, because units made at run time are not installed.
 const DIRECTORIES: [&str; 4] = [
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
@@ -55,14 +55,14 @@ const CONTAINER_PROGRAMS: &str = "containerd ctr docker docker-compose dockerd k
 pub struct Unit(Vec<(String, String, String)>);
 
 impl Unit {
-    /// Reads one, by systemd.syntax(7). What is no setting is passed over, as systemd does.
+    /// Parses a unit file according to systemd.syntax(7). Like systemd, this skips lines that are not settings.
     pub fn parse(text: &str) -> Self {
         let mut unit = Self::default();
         let mut section = String::new();
         let mut begun: Option<String> = None;
         for line in text.lines() {
             let trimmed = line.trim();
-            // Comments may stand between the lines of one setting.
+            // Comments may appear between the continuation lines of a setting.
             if trimmed.starts_with(['#', ';']) {
                 continue;
             }
@@ -97,7 +97,7 @@ impl Unit {
         }
     }
 
-    /// The values of a setting that adds up; an empty one takes back what was before it.
+    /// The values of a list setting. An empty value resets the list.
     pub fn list(&self, section: &str, name: &str) -> Vec<&str> {
         let mut values = Vec::new();
         for (of, setting, value) in &self.0 {
@@ -112,12 +112,12 @@ impl Unit {
         values
     }
 
-    /// The value of a setting of which the last counts.
+    /// The value of a setting whose last assignment wins.
     pub fn last(&self, section: &str, name: &str) -> Option<&str> {
         self.list(section, name).last().copied()
     }
 
-    /// Whether a setting is on.
+    /// Whether a boolean setting is true.
     pub fn on(&self, section: &str, name: &str) -> bool {
         let value = self.last(section, name).map(str::to_ascii_lowercase);
         matches!(
@@ -130,23 +130,23 @@ impl Unit {
 /// A service that is installed.
 #[derive(Debug)]
 pub struct Service {
-    /// The name of its unit file.
+    /// The name of the service's unit file.
     pub unit: String,
-    /// The package that brings it; none if the administrator wrote it.
+    /// The package that installs the service; `None` if the administrator wrote the unit.
     pub package: Option<String>,
-    /// What it executes; as the unit writes it if that is only known at run time.
+    /// The program that the service executes; the unit's literal text if the path is only known at run time.
     pub program: PathBuf,
-    /// The cgroup that it runs in.
+    /// The cgroup that the service runs in.
     pub cgroup: String,
-    /// The uid that it starts with; none if that is only known at run time.
+    /// The uid that the service starts with; `None` if it is only known at run time.
     pub user: Option<u32>,
-    /// Why it stays in the default zone.
+    /// Why the service stays in the default zone, if it does.
     pub stays: Option<String>,
-    /// The socket units that start it.
+    /// The socket units that start the service.
     pub socket_units: Vec<String>,
-    /// What those listen on.
+    /// The ports and sockets that the socket units listen on.
     pub listeners: Listeners,
-    /// The capabilities that its unit asks for, by name.
+    /// The names of the capabilities that the unit requests.
     pub capabilities: BTreeSet<String>,
 }
 
@@ -164,7 +164,7 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
     }
     for name in root.names(Path::new(DIRECTORIES[0]))? {
         let path = Path::new(DIRECTORIES[0]).join(&name);
-        // A link is another name, or how something is switched on.
+        // A link is only an alias of a unit, or enables one.
         if root.link(&path)?.is_none() && root.head(&path, 1)?.is_some() {
             named.entry(name).or_insert(None);
         }
@@ -223,12 +223,12 @@ fn user(unit: &Unit, passwd: &str) -> Option<u32> {
     user.parse().ok().or_else(by_name)
 }
 
-/// A unit with what is dropped in; none if it is switched off for good (masked), another one's alias, or not there.
+/// A unit with its drop-ins applied; `None` if the unit is masked, an alias of another unit, or missing.
 fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
     let mut found = None;
     for directory in DIRECTORIES {
         let path = Path::new(directory).join(name);
-        // A link to another name is that unit by one more name, and one to nothing switches the unit off.
+        // A link to a different name is an alias, and a link to /dev/null masks the unit.
         if let Some(target) = root.link(&path)?
             && target.file_name() != path.file_name()
         {
@@ -247,7 +247,7 @@ fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
     };
     let kind = name.rsplit_once('.').map_or("", |(_, kind)| kind);
     let mut dropped: BTreeMap<String, PathBuf> = BTreeMap::new();
-    // Those of the unit itself before those of all of its kind, and the first directory before the others.
+    // The unit's own drop-ins take precedence over those for its whole type, and earlier directories over later ones.
     for of in [format!("{name}.d"), format!("{kind}.d")] {
         for directory in DIRECTORIES {
             let path = Path::new(directory).join(&of);
@@ -340,8 +340,8 @@ fn program(root: &Root, unit: &Unit) -> Result<Result<PathBuf, String>, InferErr
     Ok(Err(format!("{word} does not exist")))
 }
 
-/// The program of a command line of systemd.service(5), without the prefixes that say how to execute it; none if it
-/// depends on what is only known at run time.
+/// The program in a systemd.service(5) command line, without special prefixes such as `-`; `None` if it is only known
+/// at run time.
 fn first_word(command: &str) -> Option<String> {
     let command = command.trim_start_matches(['@', '-', ':', '+', '!', '|']);
     let word = match command.chars().next()? {
@@ -412,7 +412,7 @@ fn oneshot(unit: &Unit) -> Option<String> {
     (unit.last("Service", "Type") == Some("oneshot")).then(|| "it is a one-shot service".into())
 }
 
-/// Whether a configuration of PAM has sessions in it.
+/// Whether a PAM configuration sets up sessions.
 fn opens_sessions(text: &str) -> bool {
     text.lines().map(str::trim_start).any(|line| {
         line.trim_start_matches('-').starts_with("session")
@@ -420,7 +420,7 @@ fn opens_sessions(text: &str) -> bool {
     })
 }
 
-/// The capabilities that a unit asks for or is limited to. A list of what it is not to have says nothing.
+/// The capabilities that a unit requests or is limited to. The set is empty if any list is inverted (`~`).
 fn capabilities(unit: &Unit) -> BTreeSet<String> {
     let lists = ["AmbientCapabilities", "CapabilityBoundingSet"]
         .map(|setting| unit.list("Service", setting));

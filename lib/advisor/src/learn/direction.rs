@@ -17,10 +17,10 @@ use crate::event::{
     query::{FIRST_EPHEMERAL, is_answer, is_request},
 };
 
-/// Most flows that are kept until all events are read.
+/// The maximum number of flows that are kept until all events are read.
 pub const MAX_FLOWS: usize = 50_000;
 
-/// A zone, or an address outside.
+/// A zone's ScID, with an address if the peer is outside.
 type Peer = (u32, String);
 
 /// A client's use of a server's port.
@@ -33,7 +33,7 @@ struct Service {
 }
 
 impl Service {
-    /// The service if the packet is a request, and the one if it is a reply.
+    /// The service that a packet uses if it is a request, and the service that it uses if it is a reply.
     fn of(event: &Denial) -> [Self; 2] {
         let peer = |scid: u32, address: &str| match ScId(scid) {
             ScId::OUTSIDE => (scid, address.to_owned()),
@@ -56,17 +56,17 @@ impl Service {
 
 /// The events of one direction of a flow.
 pub struct Flow {
-    /// The earliest of them.
+    /// The flow's earliest event.
     pub event: Denial,
-    /// All of them.
+    /// A summary of all the flow's events.
     pub seen: Occurrences,
-    /// Whether they go from the server to the client.
+    /// Whether the packets go from the server to the client.
     pub is_reply: bool,
-    /// Its place in the order of reading.
+    /// The flow's position in the input.
     number: usize,
 }
 
-/// Flows whose direction is not known yet: by the service if they are requests, the source's port, and the nodes.
+/// Flows whose direction is not known yet. The key is the service (assuming a request), the source port, and the nodes.
 #[derive(Default)]
 pub struct Exchanges(BTreeMap<(Service, u32, [u32; 2]), Flow>);
 
@@ -100,9 +100,9 @@ impl Exchanges {
         true
     }
 
-    /// The flows with their directions. Of two opposite ones the request is the one that a process was seen to open, or
-    /// else that to the port which more ephemeral ports use, or else the earlier one. Time comes last because the two
-    /// events may be from different clocks.
+    /// The flows with their directions. Of two opposite flows, the request is the one that a process was seen to
+    /// open, or else the one to the port that more ephemeral ports use, or else the earlier one. Time comes last
+    /// because the two events may be from different clocks.
     pub fn settle(self) -> Vec<Flow> {
         let mut clients: BTreeMap<Service, usize> = BTreeMap::new();
         for (service, port, _) in self.0.keys() {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Learner<'_> {
-    /// Takes flows, which have the ScIDs of the `active` policy.
+    /// Learns from flows, which have the ScIDs of the `active` policy.
     pub fn take_flows(&mut self, live: &LiveFlows, active: &NamedPolicy, gaps: Gaps) {
         self.account.flow_history = Some(gaps);
         let zones = Renumbering::between(active.policy.names(), self.policy.names());
@@ -30,7 +30,7 @@ impl Learner<'_> {
             let flow = recorded.renumbered(&zones);
             let event = event_of(&flow);
             let mut questions = flow.questions(self.policy);
-            // What a temporary rule allows now must not get a permanent one.
+            // An access that a temporary rule allows now must not get a permanent rule.
             let when = live.when(recorded);
             questions.retain(|question| {
                 let answer = self.policy.answer_at(question, &when);
@@ -43,7 +43,7 @@ impl Learner<'_> {
                     self.account.allowed += seen.count;
                     continue;
                 }
-                // An older policy allowed it, and the administrator has since closed it.
+                // An older policy allowed the flow, and the administrator has since blocked it.
                 None if now.allowed.is_empty() && !active.is_permissive() && !self.enforced => {
                     "the active policy denies it; --enforced includes it".to_owned()
                 }
@@ -64,7 +64,7 @@ impl Learner<'_> {
     }
 }
 
-/// What the learner needs of an event to describe a flow.
+/// A synthetic event with the fields that the learner needs to describe a flow.
 fn event_of(flow: &LiveFlow) -> Denial {
     Denial {
         class: flow.deed.class().to_owned(),
@@ -75,8 +75,8 @@ fn event_of(flow: &LiveFlow) -> Denial {
     }
 }
 
-/// A question as an event would ask it, where a reply is the permission to receive. A reply that the active policy denies
-/// is treated as unsolicited.
+/// Converts a flow's question to the query that an event would give, in which a reply is the permission to receive. A
+/// reply that the active policy denies is treated as unsolicited.
 fn query_of(mut question: Question, is_denied: bool) -> Query {
     let mut taken = None;
     if let Question::Permission { deed, receive, .. } = &mut question

@@ -24,19 +24,19 @@ use crate::{
     text::printable,
 };
 
-/// Most rules that are proposed for what comes from outside: strangers choose what they try.
+/// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
 pub(super) const MAX_STRANGE_RULES: usize = 1000;
-/// Most that is remembered of what came from outside, and of everything.
+/// The maximum number of distinct accesses that are kept: from outside, and in total.
 const MAX_STRANGE: usize = 10_000;
 const MAX_WANTED: usize = 50_000;
-/// Most ports that are proposed for one pair: an image has room for 64, with those that the policy has already.
+/// The maximum number of ports proposed for one pair of ends. An image has room for 64, including those already in the policy.
 const MAX_PORTS: usize = 48;
-/// Most answers that are remembered so that they need not be asked for again.
+/// The maximum number of cached query results.
 const MAX_KNOWN: usize = 100_000;
-/// Most kinds of things that are told apart of what is not proposed.
+/// The maximum number of distinct entries in the list of accesses that get no rule.
 const MAX_LEFT_OUT: usize = 10_000;
 
-/// Why no rule is proposed for a packet that looks like an answer.
+/// Why no rule is proposed for a packet that looks like a reply.
 const UNASKED: &str = "the ports suggest a reply, which anyone can send unsolicited; the target's access is learned \
      only from its own requests";
 
@@ -50,21 +50,21 @@ pub struct Learner<'p> {
     pub(super) enforced: bool,
     wider: Widening,
     pub(super) account: EventCounts,
-    /// What a rule could allow, as it was asked.
+    /// The accesses that need a rule, before any widening.
     wanted: BTreeMap<Question, Occurrences>,
-    /// Of what came from outside: the rules that it comes to, each with one of the questions that it is for.
+    /// The rules for traffic from outside, each with the first access that needs it.
     strange: BTreeMap<Question, Question>,
-    /// How many questions there are of these.
+    /// The number of distinct accesses from outside that are kept.
     strangers: usize,
     /// Flows whose server is not known before all events are read.
     exchanges: Exchanges,
-    /// Replies that get no rule of their own, each in words and with its count.
+    /// Replies that get no rule of their own, each with a description and a count.
     replies: BTreeMap<Question, (String, u64)>,
-    /// The ports that rules name, by their ends.
+    /// The ports that the proposed rules name, for each pair of ends.
     ports: BTreeMap<[End; 2], BTreeSet<Question>>,
-    /// What none is proposed for.
+    /// The number of events that get no rule, by description and reason.
     left_out: BTreeMap<(String, String), u64>,
-    /// What was asked before: whether the policy allows it.
+    /// A cache of whether the policy allows a query.
     known: BTreeMap<Question, bool>,
 }
 
@@ -88,7 +88,7 @@ impl<'p> Learner<'p> {
         }
     }
 
-    /// Takes one event.
+    /// Learns from one event.
     pub fn take(&mut self, refusal: &Denial) {
         self.account.told.note(refusal);
         if refusal.reason == "lost" {
@@ -125,7 +125,7 @@ impl<'p> Learner<'p> {
             }
             return;
         }
-        // The events may be older than the policy, so an answer is one even if its connection is allowed by now.
+        // The events may be older than the policy, so a reply counts as a reply even if its connection is allowed by now.
         let asked = match is_answer(refusal) {
             true => asked_of_packet(refusal, true),
             false => asked(refusal, Some(self.policy)),
@@ -133,7 +133,7 @@ impl<'p> Learner<'p> {
         self.learn(refusal, asked, &Occurrences::of(refusal));
     }
 
-    /// Takes events that ask the same; `refusal` is one of them.
+    /// Learns from a group of events with the same query; `refusal` is one of the events.
     pub(super) fn learn(&mut self, refusal: &Denial, asked: Option<Query>, seen: &Occurrences) {
         let outcome = match asked {
             Some(asked) => self.consider(refusal, &asked, seen),
@@ -144,7 +144,7 @@ impl<'p> Learner<'p> {
         }
     }
 
-    /// Notes that a rule is wanted or that none is needed, or says why none is proposed.
+    /// Records that an access needs a rule or is already allowed. The error says why no rule is proposed.
     fn consider(
         &mut self,
         refusal: &Denial,
@@ -153,7 +153,7 @@ impl<'p> Learner<'p> {
     ) -> Result<(), String> {
         let question = from_any_client_port(self.policy.in_its_terms(&asked.question));
         let is_stranger = refusal.source().0 == ScId::OUTSIDE;
-        // Whoever is outside chooses their ports, and so would choose what the zone is then allowed.
+        // An outside sender chooses the ports, so by faking a reply it could choose which outbound access the zone gets.
         let turned_by_a_stranger = asked.taken.is_some() && is_stranger;
         if !turned_by_a_stranger && let Some(all) = self.wanted.get_mut(&question) {
             all.add(seen);
@@ -181,7 +181,7 @@ impl<'p> Learner<'p> {
                 "`<hosting>` explicitly excludes one of the nodes from its zone".to_owned(),
             );
         }
-        // A reply never gets its request allowed: it only adds the replies to a request that is.
+        // A reply never causes its request to be allowed. It only adds the replies to a request that is already allowed.
         if matches!(
             question,
             Question::Permission {
@@ -207,7 +207,8 @@ impl<'p> Learner<'p> {
         self.want(question, is_stranger, seen)
     }
 
-    /// What a staged grant lets pass is learned as if it did not: the grant is there to see what is needed.
+    /// Whether the policy allows an access. A staged grant does not count, because it exists to discover which rules
+    /// are needed.
     fn is_allowed(&mut self, question: Question) -> bool {
         if self.known.len() >= MAX_KNOWN {
             self.known.clear();
@@ -218,7 +219,7 @@ impl<'p> Learner<'p> {
         })
     }
 
-    /// Notes what a rule could allow, as long as there is room.
+    /// Records an access that needs a rule, unless a limit is reached.
     fn want(
         &mut self,
         mut question: Question,
@@ -255,7 +256,7 @@ impl<'p> Learner<'p> {
         if is_stranger {
             let first = *self.strange.entry(rule).or_insert(question);
             match self.strangers >= MAX_STRANGE {
-                // The rule that is for the first one is for this one, too.
+                // The rule for the first such access covers this access too.
                 true => question = first,
                 false => self.strangers += 1,
             }
@@ -264,7 +265,7 @@ impl<'p> Learner<'p> {
         Ok(())
     }
 
-    /// What an event is about, in words.
+    /// Describes an event's access for the report.
     pub(super) fn what(&self, refusal: &Denial) -> String {
         let words = Describer::of(self.policy.names());
         let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
@@ -287,7 +288,7 @@ impl<'p> Learner<'p> {
         *self.left_out.entry(key).or_default() += times;
     }
 
-    /// One rule for all that is wanted between the same ends. A dangerous one stays apart, so that it is easy to delete.
+    /// One rule for all accesses between the same ends. A dangerous rule stays separate, so that it is easy to delete.
     fn additions(&self) -> Result<Vec<Draft>, Obstacle> {
         let mut by_rule: BTreeMap<Question, Occurrences> = BTreeMap::new();
         for (question, seen) in &self.wanted {
@@ -298,7 +299,7 @@ impl<'p> Learner<'p> {
         for (about, seen) in by_rule {
             made.push((danger(&about), self.policy.grant(&about)?, about, seen));
         }
-        // Those about the same ends follow each other.
+        // Sort, so that rules with the same ends are adjacent.
         made.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut additions: Vec<(Addition, Occurrences, _)> = Vec::new();
         for (warning, grant, about, seen) in made {
@@ -320,7 +321,7 @@ impl<'p> Learner<'p> {
         Ok(additions)
     }
 
-    /// Makes rules of what was taken, and tries them.
+    /// Derives rules from the collected events, and tests them against the policy.
     pub fn make(mut self, source: &[u8]) -> Result<LearnedRules, ProposalError> {
         for flow in std::mem::take(&mut self.exchanges).settle() {
             let asked = asked_of_packet(&flow.event, flow.is_reply);
@@ -358,7 +359,7 @@ impl<'p> Learner<'p> {
     }
 }
 
-/// A question about a datagram with all ephemeral ports in place of the client's, which is another one each time.
+/// Replaces the client's port in a datagram query with all ephemeral ports, because that port differs each time.
 fn from_any_client_port(mut question: Question) -> Question {
     if let Question::Permission {
         deed,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::{event::denial::Denial, text::printable, time::moment_ns};
 
-/// Programs that a comment names, and that are told apart.
+/// The maximum number of programs that a rule's comment names, and the maximum number that are tracked.
 const NAMED: usize = 4;
 const MAX_BINARIES: usize = 100;
 

@@ -9,13 +9,13 @@ use serde::Serialize;
 use super::{occurrences::Occurrences, widening::Widening};
 use crate::{event::coverage::Coverage, flows::gaps::Gaps, time::moment_ns};
 
-/// What is left out that people are shown; machines get all of it.
+/// The maximum number of left-out accesses in the text output. The JSON output has all of them.
 const SHOWN: usize = 12;
 
 /// The tested rules, and the events behind them.
 pub struct LearnedRules {
     pub(super) proposal: Proposal,
-    /// Of each rule what it was made of, and the warning about it.
+    /// For each rule, the events that it was derived from, and its warning.
     pub(super) seen: Vec<(Occurrences, Option<&'static str>)>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) account: EventCounts,
@@ -33,15 +33,15 @@ impl LearnedRules {
 pub(super) struct LearnedRule {
     xml: String,
     times: u64,
-    /// RFC 3339.
+    /// The time of the last event, in RFC 3339.
     last: String,
     binaries: Vec<String>,
-    /// Why it would undo the zone's confinement.
+    /// Why the rule would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
 }
 
-/// What no rule is proposed for, and why.
+/// An access for which no rule is proposed, and why.
 #[derive(Serialize)]
 pub(super) struct LeftOut {
     pub(super) what: String,
@@ -49,16 +49,16 @@ pub(super) struct LeftOut {
     pub(super) times: u64,
 }
 
-/// What became of the events.
+/// Counts of the events, by how the learner handled them.
 #[derive(Serialize, Default)]
 pub(super) struct EventCounts {
-    /// Events that were looked at.
+    /// The number of events that were examined.
     pub(super) events: u64,
     #[serde(flatten)]
     pub(super) told: Coverage,
-    /// Events of the server's own refusals in enforcing mode, left out.
+    /// Denials that were left out because they were enforced.
     pub(super) enforced: u64,
-    /// What the policy allows already.
+    /// Events whose access the policy already allows.
     pub(super) allowed: u64,
     /// Replies that the rules for their requests cover.
     pub(super) replies: u64,

@@ -17,7 +17,7 @@ use crate::event::{
     query::{asked, is_for_the_rules},
 };
 
-/// Two zones, what one may not have of the other, and a node that alone speaks for a third.
+/// Three zones: `till` may not connect to `shop`, and only node 1 may host `vault`.
 const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
   <contexts>
     <context ScID="10" name="shop"/>
@@ -232,7 +232,7 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
     let some = of(" unit=\"shop.service\"", 10);
     for (rules, why) in [
         (some.clone(), "unit, cgroup or user"),
-        // Everybody may execute it by now, and not everybody becomes the same.
+        // Now every process may execute the program, but the new zone depends on the unit.
         (some + &of("", 20), ""),
     ] {
         let text = POLICY.replacen("</rules>", &format!("{rules}</rules>"), 1);
@@ -243,7 +243,7 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
             .iter()
             .for_each(|refusal| learner.take(refusal));
         let made = learner.make(text.as_bytes()).unwrap();
-        // The twin is of another program.
+        // The control event is for another program, and gets the only rule.
         assert_eq!(made.proposal.rules.len(), 1, "{:?}", made.proposal.rules);
         assert!(made.proposal.rules[0].contains("<binary_ScID>till</binary_ScID>"));
         let left_out: Vec<&str> = made.left_out.iter().map(|left| left.why.as_str()).collect();
@@ -279,7 +279,7 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
     for left in &made.left_out {
         assert!(left.why.contains("send unsolicited"), "{}", left.why);
     }
-    // Nor does he add to what was learned of the zone's own doing, which is proposed.
+    // Nor does an outside sender add to the rule that is proposed for the zone's own request.
     let own = fetch("192.0.2.66", 443);
     let made = learned(&[own, answers[0].clone()], Widening::default());
     assert_eq!(made.proposal.rules.len(), 1);
@@ -288,7 +288,7 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
         "{:?}",
         made.proposal.rules
     );
-    // What comes in is proposed of him as of anybody: the zone is asked, and asks nobody.
+    // An inbound connection from outside is proposed as usual, because it gives the zone no outbound access.
     let made = learned(&[stranger("connect", 40000, 443)], Widening::default());
     assert!(
         made.proposal.rules[0].contains("<source_ScID>outside</source_ScID>"),
@@ -317,7 +317,7 @@ fn strangers_have_so_many_rules_proposed_and_no_more() {
     assert_eq!(made.proposal.rules.len(), MAX_STRANGE_RULES);
     assert_eq!(made.left_out.iter().map(|left| left.times).sum::<u64>(), 50);
     assert!(made.left_out[0].why.contains("--ipv4-networks"));
-    // The twin: one rule for all of them, if that is asked for.
+    // Control case: with wider networks, one rule covers all the senders.
     let wider = Widening {
         ipv4: Some(16),
         ..Widening::default()
@@ -377,7 +377,7 @@ fn gaps_and_what_was_carried_out_are_counted_and_told() {
     );
 }
 
-/// What kernels note of a small world.
+/// Random denials, drawn from a few zones, permissions and ports.
 fn noted() -> impl Strategy<Value = Denial> {
     let zone = || prop::sample::select(vec![2_u32, 10, 20, 30, u32::MAX]);
     let permissions = vec![
@@ -467,7 +467,7 @@ fn wider() -> impl Strategy<Value = Widening> {
         })
 }
 
-/// Whether one question differs from another in nothing but what may be wider. Knows nothing of spaces.
+/// Whether two queries differ only in what `wider` may generalize. This does not use the analysis code's `Space`.
 fn is_within(question: &Question, seen: &Question, wider: Widening) -> bool {
     let (
         Question::Permission {
@@ -524,7 +524,7 @@ proptest! {
         let mut learned_of = Vec::new();
         for refusal in &seen {
             let Some(asked) = asked(refusal, Some(&before)) else { continue };
-            // Left out, unless something else asked the same.
+            // An apparent reply from outside is left out, unless another event has the same query.
             if refusal.sscid == u32::MAX && asked.taken.is_some() {
                 continue;
             }

@@ -8,18 +8,18 @@ use dsp_schema::analysis::{Compiled, End, Question};
 /// How much wider than the events the rules may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Widening {
-    /// Name no node.
+    /// Leave the nodes out of the rules.
     pub any_node: bool,
-    /// Name no port.
+    /// Leave the ports out of the rules.
     pub any_port: bool,
-    /// Name the network of so many bits instead of an IPv4 address.
+    /// Replace each IPv4 address with its network of this prefix length.
     pub ipv4: Option<u8>,
-    /// The same of IPv6.
+    /// Replace each IPv6 address with its network of this prefix length.
     pub ipv6: Option<u8>,
 }
 
 impl Widening {
-    /// What a rule is to be about instead of a question.
+    /// Widens a query to the access that its rule should allow.
     pub(super) fn of(self, question: &Question, policy: &Compiled) -> Question {
         let mut wider = policy.narrowest(question);
         if let Question::Permission { source, target, .. } = &mut wider {

@@ -11,7 +11,7 @@ use dsp_schema::RuleBody;
 use super::Warning;
 use crate::policy::NamedPolicy;
 
-/// Rules that are reported one by one; the rest are counted.
+/// The maximum number of rules that are reported individually; the rest are counted.
 const SHOWN: usize = 10;
 
 type Network = (IpAddr, u8);

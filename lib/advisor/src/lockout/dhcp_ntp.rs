@@ -27,14 +27,14 @@ const IPV6: Network = Some((IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0));
 const BROADCAST: Network = Some((IpAddr::V4(Ipv4Addr::BROADCAST), 32));
 /// All_DHCP_Relay_Agents_and_Servers of RFC 8415.
 const DHCPV6_SERVERS: Network = Some((IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2)), 128));
-/// Nodes that a warning names.
+/// The maximum number of nodes that a warning names.
 const SHOWN: usize = 5;
 
 /// A UDP protocol that keeps a node working.
 struct Protocol {
     code: &'static str,
     name: &'static str,
-    /// The units of its clients.
+    /// The systemd units of the protocol's clients.
     clients: &'static [&'static str],
     server_port: u16,
     /// What a client has to send, and where to.
@@ -117,7 +117,7 @@ impl Protocol {
         }
     }
 
-    /// The nodes on which it works for a client in a zone.
+    /// The nodes on which the protocol works for a client in a zone.
     fn works_on(&self, policy: &Compiled, zone: ScId) -> Set {
         let mut nodes = every_node();
         if !policy.policy().meta().enforcing() {
@@ -147,7 +147,7 @@ impl Protocol {
         nodes.intersection(&answered)
     }
 
-    /// The rules that allow it, in the form that the policy is written in.
+    /// The rules that allow the protocol, in the form (short or long) that the policy is written in.
     fn rules(&self, policy: &Compiled, zone: &str) -> String {
         let rule = |from: &str, to: &str, port: u16, grant: &str| match policy
             .document()
@@ -235,7 +235,7 @@ fn clock(new: &NamedPolicy) -> impl Iterator<Item = Warning> {
     })
 }
 
-/// The cluster's nodes in a set; `None` if there are none.
+/// Describes which of the cluster's nodes are in a set; `None` if there are none.
 fn in_words(set: &Set, nodes: &[v1::Node]) -> Option<String> {
     if *set == every_node() {
         return Some("every node".to_owned());

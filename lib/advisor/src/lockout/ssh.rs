@@ -10,9 +10,9 @@ use dsp_schema::analysis::{Compiled, End, Operation, Question, Service, When};
 
 use crate::{policy::NamedPolicy, time::now};
 
-/// What `sshd` tells its sessions: both ends of their connection.
+/// The environment variable in which `sshd` gives a session both ends of its connection.
 const VARIABLE: &str = "SSH_CONNECTION";
-/// Parents that are looked at: `sudo` and `su` take the variable away.
+/// The maximum number of ancestor processes to search, because `sudo` and `su` remove the variable.
 const MAX_PARENTS: usize = 32;
 
 /// The TCP connection of an SSH session.
@@ -27,14 +27,14 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Of this process or one that it descends from.
+    /// The SSH connection of this process or of one of its ancestors.
     pub fn found() -> Option<Self> {
         if let Some(text) = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()) {
             return Self::read(&text);
         }
         let mut pid = std::os::unix::process::parent_id();
         for _ in 0..MAX_PARENTS {
-            // Of another administrator's process nobody is told; then nothing is known of a session.
+            // Another user's environment is unreadable, so a session that only it shows stays unknown.
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             if let Some(text) = variable(&environment) {
                 return Self::read(&text);
@@ -44,13 +44,13 @@ impl Connection {
         None
     }
 
-    /// `CLIENT PORT SERVER PORT`
+    /// Parses `CLIENT PORT SERVER PORT`.
     fn read(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let mut address = || {
             let word = words.next()?;
             let port = words.next()?.parse().ok()?;
-            // A link-local one names its interface.
+            // A link-local address is followed by `%` and its interface.
             let bare = word.split('%').next().unwrap_or(word);
             let address: IpAddr = bare.parse().ok()?;
             Some((address.to_canonical(), port))
@@ -87,21 +87,22 @@ pub type MissingAccess = (String, Option<String>);
 /// An SSH session in the terms of a policy.
 #[derive(Clone, Copy, Debug)]
 pub struct SshSession {
-    /// Its connection.
+    /// The session's TCP connection.
     pub connection: Connection,
     /// The zone of the session's processes.
     zone: ScId,
-    /// The node that they are on.
+    /// The node that the session's processes run on.
     pub node: SnId,
-    /// The node that the client is on, if it is one; nothing says which zone the client has there.
+    /// The client's node, if the client is on one. The client's zone there is unknown.
     client: Option<SnId>,
-    /// Whether its port is a fail-safe port, which a perimeter leaves open.
+    /// Whether the server's port is a fail-safe port, which a perimeter leaves open.
     is_fail_safe: bool,
 }
 
 impl SshSession {
-    /// None if the session's end is no node's, so that the policy is not about it, or management's, which nothing cuts off.
-    /// `scid` and `snid` are the calling process's zone and node, if a module reports them.
+    /// Returns `None` if the SSH server is not on a node, so that the policy does not apply, or if the session is in
+    /// the management zone, which no policy cuts off. `scid` and `snid` are the calling process's zone and node, if a
+    /// module reports them.
     pub fn of(
         connection: Connection,
         nodes: &[v1::Node],
@@ -114,7 +115,7 @@ impl SshSession {
             SnId::node(node.snid)
         };
         let node = snid.and_then(SnId::node).or(owner(connection.server))?;
-        // Without a module that could say otherwise, it is what it will be when there is one.
+        // Without a module, assume the default zone, which the session will be in once the module is loaded.
         let zone = scid.map_or(ScId::DEFAULT, ScId);
         if zone == ScId::MANAGEMENT {
             return None;
@@ -142,7 +143,8 @@ impl SshSession {
         }
     }
 
-    /// What it lacks at a closed perimeter, which only a rule opens. `connection` asks about its connection.
+    /// The access that the session lacks at a closed perimeter, which only a rule opens. `connection` is the query
+    /// for its connection.
     fn at_perimeter(
         &self,
         asked: &NamedPolicy,
@@ -173,7 +175,7 @@ impl SshSession {
         })
     }
 
-    /// All that the session needs.
+    /// The queries for all accesses that the session needs.
     fn questions(&self, policy: &Compiled) -> [Question; 4] {
         let client = match self.client {
             Some(node) => End::of(ScId::DEFAULT, node),
@@ -190,13 +192,13 @@ impl SshSession {
         policy.connection(client, service)
     }
 
-    /// What it lacks under a policy, by its questions.
+    /// For each of the session's queries, the access that a policy denies, if any.
     fn answers(&self, asked: &NamedPolicy) -> [Option<MissingAccess>; 4] {
         let policy = &asked.policy;
         if !policy.policy().meta().enforcing() {
             return [const { None }; 4];
         }
-        // In whatever phase: it can be set without a look at this session.
+        // Check every phase, because the phase can be changed without a lockout check.
         let now = When {
             phase: None,
             time: Some(now()),
@@ -208,7 +210,7 @@ impl SshSession {
             let answer = policy.answer_at(&question, &now);
             let refusal = answer.cases.iter().find(|case| !case.is_allowed())?;
             let finding = refusal.findings.iter().find(|f| !f.is_allowed())?;
-            // A rule more helps where none grants, and not against one that denies.
+            // Another rule helps if no rule grants the access, but not if a rule denies it.
             let remedy = (finding.rule == 0)
                 .then(|| policy.remedy(&question))
                 .flatten();
@@ -235,8 +237,8 @@ impl SshSession {
         self.answers(asked).iter().any(Option::is_some)
     }
 
-    /// What a policy would take from it; and what it does not grant, as little as the one in force does. Without one in
-    /// force all is taken.
+    /// The accesses that a policy denies the session, in two lists: those that the active policy allows, and those
+    /// that the active policy denies too. Without an active policy, all are in the first list.
     pub fn lacks(
         &self,
         asked: &NamedPolicy,
@@ -249,7 +251,7 @@ impl SshSession {
                 None => &mut taken,
                 Some(_) => &mut never,
             };
-            // Socket and process may be of one zone.
+            // Avoid duplicates, which occur if the socket and the process are in the same zone.
             list.extend(lack.filter(|lack| !list.contains(lack)));
         }
         (taken, never)
@@ -267,7 +269,7 @@ const fn bits(address: IpAddr) -> u8 {
 mod tests {
     use super::*;
 
-    /// A policy in which what `rules` says is all that is granted.
+    /// A policy that grants only `rules`.
     fn asked(mode: &str, rules: &str) -> NamedPolicy {
         let text = format!(
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}" default="deny"><contexts><context ScID="10" name="shop"/></contexts>
@@ -338,10 +340,10 @@ mod tests {
             (taken.len(), never.len())
         };
         assert_eq!(counts(&new, "enforcing", ""), (0, 1));
-        // The twins: it grants it, or refuses nothing.
+        // Control cases: the active policy grants the access, or is permissive.
         assert_eq!(counts(&new, "enforcing", OUTSIDE_TO_22), (1, 0));
         assert_eq!(counts(&new, "permissive", ""), (1, 0));
-        // A label that the policy in force does not give: each is asked by its own.
+        // The new policy labels the port and the active one does not. Each policy is evaluated with its own labels.
         let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
         let labelled = asked("enforcing", &format!("{OUTSIDE_TO_22}{label}"));
         assert_eq!(counts(&labelled, "enforcing", OUTSIDE_TO_22), (3, 0));
@@ -384,13 +386,13 @@ mod tests {
         assert_eq!(lacks(FROM_COLBY, 2, among), []);
         assert_eq!(lacks(FROM_COLBY, 2, OUTSIDE_TO_22).len(), 1);
         assert_eq!(lacks(FROM_OUTSIDE, 2, among).len(), 1);
-        // A tunnel's other end.
+        // A client on loopback, as at the end of a tunnel.
         assert_eq!(lacks("127.0.0.1 40000 192.0.2.1 22", 2, among), []);
         assert_eq!(
             lacks("::ffff:127.0.0.1 1 ::ffff:192.0.2.1 22", 2, "").len(),
             1
         );
-        // A node that may not speak for the zone any more.
+        // The client's node may no longer host the zone.
         let hosted = format!("{among}<hosting><SnID>1</SnID><ScID>default</ScID></hosting>");
         assert_eq!(lacks(FROM_COLBY, 2, &hosted).len(), 1);
     }
@@ -417,7 +419,7 @@ mod tests {
         let permissive = asked("permissive", "");
         let zone = lifeline(FROM_OUTSIDE, Some(2)).unwrap();
         assert_eq!(zone.lacks(&permissive, None), (vec![], vec![]));
-        // What no module tells is what it will be.
+        // Without a module, the session is assumed to be in the default zone.
         let enforcing = asked("enforcing", "");
         assert_eq!(
             lifeline(FROM_OUTSIDE, None)
@@ -427,7 +429,7 @@ mod tests {
                 .len(),
             1
         );
-        // Nothing cuts the management off, and the policy says nothing of what is no node.
+        // No policy cuts off the management zone, and a policy does not apply to a host that is not a node.
         assert!(lifeline(FROM_OUTSIDE, Some(1)).is_none());
         assert!(lifeline("198.51.100.7 40000 203.0.113.1 22", Some(2)).is_none());
     }

@@ -15,30 +15,30 @@ use crate::limits::MAX_IMAGE;
 /// Why a delta cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
-    /// It says something that none can say.
+    /// The delta violates the format.
     #[error("the delta is malformed: expected {0}")]
     Malformed(&'static str),
-    /// A kind of section comes twice, or out of turn.
+    /// A section kind occurs twice, or out of order.
     #[error(
         "the delta's sections are out of order: expected ascending kinds, found {found} after {before}"
     )]
     SectionOrder {
         /// The kind of the first section that is out of order.
         found: u32,
-        /// The kind of the one before it.
+        /// The kind of the preceding section.
         before: u32,
     },
-    /// Too much would come of it.
+    /// The resulting image would be too large.
     #[error(
         "the delta produces an image that exceeds its declared size or the limit of {MAX_IMAGE} bytes"
     )]
     TooLarge,
 }
 
-/// The policy that comes of a delta and the one that it was made from. Nothing of it has been verified.
+/// Rebuilds a policy from a delta and its base. The result is not verified.
 ///
 /// # Errors
-/// See [`DeltaError`]. Of another base than the right one may come an error, or a policy that nobody has signed.
+/// See [`DeltaError`]. The wrong base gives either an error or a policy whose signature does not verify.
 pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, DeltaError> {
     Ok(PolicyBundle {
         version: delta.version,
@@ -95,7 +95,7 @@ fn image(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
     Ok(image)
 }
 
-/// What an image's header says of a section.
+/// A section's descriptor in an image's header.
 #[derive(Clone, Copy)]
 pub(super) struct Descriptor {
     pub(super) kind: u32,
@@ -105,7 +105,7 @@ pub(super) struct Descriptor {
 }
 
 impl Descriptor {
-    /// All of an image, or of its header.
+    /// All section descriptors of an image, or of its header alone.
     pub(super) fn all(header: &[u8]) -> impl Iterator<Item = Self> {
         let sections = word(header, header::SECTIONS).unwrap_or(0) as usize;
         let descriptors = header.get(HEADER_LEN..).unwrap_or_default();
@@ -121,24 +121,25 @@ impl Descriptor {
         })
     }
 
-    /// The kind; none if this release does not know it, or if its entries say where others stand: such a section goes whole.
+    /// The section's kind; `None` if it is not in `Kind::ALL`, or if its entries refer to other entries by position.
+    /// Such a section is sent whole.
     pub(super) fn kind(&self) -> Option<Kind> {
         let kind = Kind::ALL.into_iter().find(|kind| *kind as u32 == self.kind);
         kind.filter(|kind| *kind != Kind::Instance)
     }
 
-    /// Bytes of the bucket index.
+    /// The size of the bucket index, in bytes.
     fn index_len(&self) -> Option<usize> {
         (self.bits <= MAX_BUCKET_BITS).then(|| 4 * ((1 << self.bits) + 1))
     }
 
-    /// The section's entries, each of so many bytes, in the image that has this descriptor.
+    /// The section's entries, each `entry_len` bytes long, in the image that has this descriptor.
     pub(super) fn entries<'a>(&self, image: &'a [u8], entry_len: usize) -> Option<&'a [u8]> {
         let from = self.offset.checked_add(self.index_len()?)?;
         image.get(from..)?.get(..self.count.checked_mul(entry_len)?)
     }
 
-    /// Writes the section that this describes: the entries that the base has of rules that stay, and the added ones.
+    /// Writes the described section: the base's entries for the rules that are kept, and the added entries.
     fn fill(
         &self,
         base: &[u8],
@@ -151,7 +152,7 @@ impl Descriptor {
         const NOT_WHOLE: DeltaError =
             DeltaError::Malformed("sections of kinds unknown to this release to be sent whole");
         let Some(kind) = self.kind() else {
-            // Of the names of instances there may be none.
+            // A section that is sent whole can be empty, like that of instance names.
             return if self.count == 0 {
                 Ok(())
             } else {
@@ -204,15 +205,15 @@ impl Descriptor {
     }
 }
 
-/// Which rules stay, and their ids from now on.
+/// Which rules are kept, and their new ids.
 struct Renumbering(Vec<Stay>);
 
-/// Rules that stay beside each other.
+/// A run of consecutive rules that are kept.
 struct Stay {
     first: u32,
-    /// The first one behind them.
+    /// The old id of the first rule after the run.
     end: u32,
-    /// What the first one is now.
+    /// The new id of the run's first rule.
     now: u32,
 }
 
@@ -238,7 +239,7 @@ impl Renumbering {
         Ok(Self(runs))
     }
 
-    /// A rule's id now, as entries have it; none if it is gone.
+    /// A rule's new id, in the form that entries store; `None` if the rule was removed.
     fn now(&self, rule: u32) -> Option<u32> {
         let id = rule & !CONDITIONAL;
         let run = self.0.get(self.0.partition_point(|run| run.end <= id))?;
@@ -247,10 +248,10 @@ impl Renumbering {
     }
 }
 
-/// How many stay, go and are new, edit by edit.
+/// Splits a list of numbers into edits, each with the counts of kept, removed and added items.
 ///
 /// # Errors
-/// The numbers are not three for each.
+/// The list's length is not a multiple of three.
 pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaError> {
     match numbers.as_chunks() {
         (edits, []) => Ok(edits),
@@ -258,7 +259,7 @@ pub fn edits(numbers: &[u32]) -> Result<&[[u32; 3]], DeltaError> {
     }
 }
 
-/// The number that stands at an offset.
+/// The little-endian `u32` at an offset.
 pub(super) fn word(bytes: &[u8], at: usize) -> Option<u32> {
     let bytes = bytes.get(at..)?.first_chunk()?;
     Some(u32::from_le_bytes(*bytes))

@@ -15,16 +15,16 @@ use crate::limits::MAX_SOURCE;
 /// Sources with longer lines than this, on average, are compared tag by tag.
 const LONG_LINE: usize = 1024;
 
-/// Rules, or pieces of a source, that are compared at most.
+/// The maximum number of rules, or of pieces of a source, that are compared.
 const MAX_PIECES: usize = 1 << 20;
 
-/// How the edits of a sequence are found: by Myers' algorithm with git's heuristics, which gives up on the shortest edits where
-/// they are dear. It takes as many steps as there are pieces where they have changed, and the number of pieces times its root
-/// where they stand elsewhere: with [`MAX_PIECES`], that is a minute. The patience of the other algorithms looks at all that is
-/// left for each common piece: where every second rule has changed, that is the square.
+/// The diff algorithm: Myers' with git's heuristics, which give up on a minimal diff where it is expensive. For n
+/// pieces it takes O(n) steps if pieces have changed, and O(n * sqrt(n)) if they have moved, which is a minute at
+/// [`MAX_PIECES`]. The patience-style algorithms scan the whole remainder for each common piece, which is quadratic
+/// if every second rule has changed.
 const ALGORITHM: Algorithm = Algorithm::Myers;
 
-/// What changes `base` into `new`; none if nothing can be found that does. The result was applied, and gives every byte.
+/// The delta from `base` to `new`; `None` if none can be found. The delta is checked by applying it and comparing every byte.
 pub fn make(base: Parts<'_>, new: Parts<'_>) -> Option<PolicyDelta> {
     if base.source.len().max(new.source.len()) > MAX_SOURCE {
         return None;
@@ -56,10 +56,11 @@ pub fn make(base: Parts<'_>, new: Parts<'_>) -> Option<PolicyDelta> {
     (made.image == new.image && made.source == new.source).then_some(delta)
 }
 
-/// Of each rule one number that says what its entries are, whatever its id is.
+/// For each rule, a hash of its entries that does not depend on the rule's id.
 fn rules_of(policy: Parts<'_>) -> Option<Vec<u64>> {
     let rules = word(policy.image, header::RULES)? as usize;
-    // Each has a place in the one or in the other. A damaged image is not to cost more than its length.
+    // Every rule takes space in the image or the source. A corrupt rule count must not cost more memory than their
+    // length justifies.
     if rules > MAX_PIECES || rules > policy.image.len().saturating_add(policy.source.len()) {
         return None;
     }
@@ -74,14 +75,14 @@ fn rules_of(policy: Parts<'_>) -> Option<Vec<u64>> {
             let mut hasher = DefaultHasher::new();
             (section.kind, rest, rule & CONDITIONAL).hash(&mut hasher);
             let number = numbers.get_mut(index(rule)?)?;
-            // The order of a rule's entries depends on the seed.
+            // Sum the hashes, because the order of a rule's entries depends on the seed.
             *number = number.wrapping_add(hasher.finish());
         }
     }
     Some(numbers)
 }
 
-/// For each section the entries of the rules that are new, or the whole of one of a kind that this release does not know.
+/// For each section, the entries of the new rules, or the whole section if `Descriptor::kind` gives no kind for it.
 fn added(image: &[u8], changes: &Diff) -> Option<Vec<SectionDelta>> {
     let descriptors: Vec<_> = Descriptor::all(image).collect();
     let ends = descriptors.iter().skip(1).map(|next| next.offset);
@@ -107,20 +108,20 @@ fn added(image: &[u8], changes: &Diff) -> Option<Vec<SectionDelta>> {
     Some(sections)
 }
 
-/// An entry without its rule, and the rule.
+/// Splits an entry into its content and its rule id.
 fn parted(entry: &[u8]) -> Option<(&[u8], u32)> {
     let (rest, rule) = entry.split_last_chunk()?;
     Some((rest, u32::from_le_bytes(*rule)))
 }
 
-/// A rule's place in the sequence of rules.
+/// A rule's index in the sequence of rules.
 fn index(rule: u32) -> Option<usize> {
     (rule & !CONDITIONAL)
         .checked_sub(1)
         .map(|index| index as usize)
 }
 
-/// The edits of the source's bytes, and what they add; none if it has too many pieces.
+/// The byte edits between two sources, and the bytes that they add; `None` if a source has too many pieces.
 fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
     let count = |text: &[u8], end: u8| text.iter().filter(|byte| **byte == end).count();
     let end = match count(new, b'\n').saturating_mul(LONG_LINE) < new.len() {
@@ -149,12 +150,12 @@ fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
         let (gone, rest) = old[same..].split_at(len(&input.before[before]));
         let (come, rest_now) = now[same..].split_at(len(&input.after[after]));
         (old, now) = (rest, rest_now);
-        // Of a piece that changed, most is as it was.
+        // Most of a changed piece is usually the same, so trim the common prefix and suffix.
         let first = alike(gone.iter(), come.iter());
         let last = alike(gone[first..].iter().rev(), come[first..].iter().rev());
         let come = &come[first..come.len() - last];
         let gone = gone.len() - first - last;
-        // No source has as many bytes as 32 bits count.
+        // The length of a source fits into 32 bits.
         edits.extend([stay + same + first, gone, come.len()].map(|number| number as u32));
         added.extend_from_slice(come);
         stay = last;
@@ -162,7 +163,7 @@ fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
     Some((edits, added))
 }
 
-/// How many are the same, from the first on.
+/// The length of the common prefix of two byte sequences.
 fn alike<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a u8>) -> usize {
     one.zip(other)
         .take_while(|(one, other)| one == other)
@@ -173,7 +174,7 @@ fn alike<'a>(one: impl Iterator<Item = &'a u8>, other: impl Iterator<Item = &'a 
 mod tests {
     use super::*;
 
-    /// How many edits change the numbers from 0 into others.
+    /// The number of edits that change the sequence `0..before` into `after`.
     fn edits(before: u64, after: impl Iterator<Item = u64>) -> usize {
         let mut input = InternedInput::default();
         input.update_before(0..before);
@@ -181,7 +182,7 @@ mod tests {
         Diff::compute(ALGORITHM, &input).hunks().count()
     }
 
-    /// By their square these would take 10^12 steps, and the test hours.
+    /// A quadratic algorithm would take 10^12 steps here, and the test would run for hours.
     #[test]
     fn every_second_of_a_million_rules_is_changed_or_missing() {
         const MILLION: u64 = 1_000_000;

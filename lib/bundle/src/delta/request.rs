@@ -18,8 +18,9 @@ use tonic::client::GrpcService;
 use super::make::make;
 use super::parts::{PATIENCE, Parts, SHORT_POLICY, is_worth_it};
 
-/// The same request with deltas instead of its policies; none if it is better sent whole, or the server knows no deltas. Fetches
-/// the policy in force and compares, for [`PATIENCE`] at most. If the server answers it with `ABORTED`, send the other.
+/// The same request with deltas instead of its policies; `None` if it is better sent whole, or the server does not
+/// support deltas. This fetches the active policy and compares for at most [`PATIENCE`]. If the server answers the
+/// shortened request with `ABORTED`, send the original.
 pub async fn shortened(
     client: &mut AdminClient<impl GrpcService<Body, ResponseBody = Body>>,
     request: &ApplyPolicyRequest,
@@ -52,10 +53,10 @@ pub async fn shortened_within(
             let delta = make((&base).into(), policy.into())?;
             is_worth_it(&delta, policy.into()).then_some(delta)
         };
-        // Whoever has waited may have given up.
+        // The receiver may have timed out.
         let _ = tell.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
     };
-    // None of the runtime's, for which a program would wait before it ends.
+    // Use a plain thread, because the program would wait for a runtime thread before it exits.
     thread::Builder::new().spawn(compare).ok()?;
     request.deltas = timeout_at(given_up, found).await.ok()?.ok()??;
     Some(request)

@@ -33,7 +33,7 @@ const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
 pub struct SignerInfo {
     /// Subject of the anchor.
     pub subject: String,
-    /// Its serial number, in hexadecimal digits.
+    /// The certificate's serial number, in hexadecimal digits.
     pub serial: String,
 }
 
@@ -46,10 +46,10 @@ impl SignerInfo {
     }
 }
 
-/// Who signs with a certificate's key.
+/// The subject and serial number of a certificate.
 ///
 /// # Errors
-/// [`SignatureError::Anchor`] if it is no certificate.
+/// [`SignatureError::Anchor`] if the bytes are not a certificate.
 pub fn describe(certificate_der: &[u8]) -> Result<SignerInfo, SignatureError> {
     anchor(certificate_der).map(|certificate| SignerInfo::of(&certificate))
 }
@@ -57,7 +57,8 @@ pub fn describe(certificate_der: &[u8]) -> Result<SignerInfo, SignatureError> {
 /// The public key of a signer's certificate: an uncompressed P-256 point.
 ///
 /// # Errors
-/// [`SignatureError::Anchor`] if it is no certificate, [`SignatureError::Unsupported`] if its key is of another kind.
+/// [`SignatureError::Anchor`] if the bytes are not a certificate, [`SignatureError::Unsupported`] if the key is of
+/// another kind.
 pub fn point(certificate_der: &[u8]) -> Result<Vec<u8>, SignatureError> {
     public_key(&anchor(certificate_der)?)
 }
@@ -72,8 +73,8 @@ pub(super) fn certificate(
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    // Not a CA: it signs policies and nothing else. Left out, not spelled `cA FALSE`: DER omits a default, and the
-    // kernel's parser insists on that. Hence the subject key identifier, too, is made here.
+    // A signer is not a CA: it signs only policies. Basic constraints are omitted, not written as `cA FALSE`, because DER omits
+    // defaults and the kernel's parser enforces that. The subject key identifier must therefore be added here too.
     params.is_ca = IsCa::NoCa;
     let identifier =
         OctetString::new(params.key_identifier(key)).and_then(|octets| octets.to_der());
@@ -84,20 +85,20 @@ pub(super) fn certificate(
         SUBJECT_KEY_IDENTIFIER,
         identifier,
     )];
-    // The anchor lives as long as its cluster; the kernel has no trustworthy clock to judge it by anyway.
+    // The anchor must last as long as its cluster, and the kernel has no trustworthy clock to check expiry anyway.
     params.not_before = rcgen::date_time_ymd(2020, 1, 1);
     params.not_after = rcgen::date_time_ymd(9999, 12, 31);
     let certificate = params.self_signed(key).map_err(key_error)?;
     Ok(certificate.der().to_vec())
 }
 
-/// What a certificate says of who signs with it.
+/// The properties of a certificate that decide whether it can be a signer's.
 pub(crate) struct SignerCertificate {
-    /// Its P-256 point.
+    /// The public key, as a P-256 point.
     pub(crate) key: Vec<u8>,
-    /// Whether it may certify others.
+    /// Whether the certificate may issue other certificates.
     pub(crate) is_authority: bool,
-    /// Why a kernel might refuse it.
+    /// Why a kernel might reject the certificate.
     pub(crate) flaw: Option<&'static str>,
 }
 
@@ -124,12 +125,12 @@ pub(crate) fn signer_certificate(der: &[u8]) -> Result<SignerCertificate, Signat
     })
 }
 
-/// What is wrong with a certificate that is not like those that [`certificate`] makes. A kernel whose parser refuses one knows
-/// no signers from then on but the old ones, whatever follows; so only what every kernel is known to take is taken.
+/// How a certificate differs from those that [`certificate`] makes. A kernel whose parser rejects a certificate keeps
+/// the old signers and can follow no later change, so only what every kernel is known to parse is accepted.
 fn flaw(certificate: &Certificate, der: &[u8], key: &[u8]) -> Option<&'static str> {
     let tbs = &certificate.tbs_certificate;
     let by = |algorithm: &AlgorithmIdentifierOwned| algorithm.oid == ECDSA_WITH_SHA_256;
-    // The same bytes again, or it is not known what was signed.
+    // Re-encoding must give the original bytes; otherwise the signed data is unknown.
     let signed = tbs.to_der().ok();
     let signed = signed.filter(|_| certificate.to_der().is_ok_and(|again| again == der));
     let is_good = |signed: Vec<u8>| {

@@ -71,7 +71,7 @@ pub fn sign_detached(signer: &Signer, data: &[u8]) -> Result<Vec<u8>, SignatureE
 /// Verifies a detached signature over `data` against the anchor.
 ///
 /// # Errors
-/// Tells a missing, a malformed, a foreign and a bad signature apart.
+/// The error distinguishes a missing, a malformed, a foreign and an invalid signature.
 pub fn verify_detached(
     anchor_der: &[u8],
     data: &[u8],
@@ -109,7 +109,7 @@ pub fn verify_detached(
     }
 }
 
-/// Takes the message apart as far as a detached signature goes.
+/// Parses a CMS message, and checks that it is a detached signature.
 fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
     let malformed = |detail: String| SignatureError::Malformed { detail };
     let message = ContentInfo::from_der(signature).map_err(|e| malformed(e.to_string()))?;
@@ -142,7 +142,7 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
         });
     }
     for info in signed.signer_infos.0.iter() {
-        // The kernel insists on the version that goes with the way in which the signer is named.
+        // The kernel requires the version that matches the kind of signer identifier.
         let version = match info.sid {
             SignerIdentifier::IssuerAndSerialNumber(_) => CmsVersion::V1,
             SignerIdentifier::SubjectKeyIdentifier(_) => CmsVersion::V3,
@@ -165,7 +165,7 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
     Ok(signed)
 }
 
-/// Refuses every form but the one that is made here.
+/// Rejects every form of signature except the one that this module creates.
 fn only_plain(info: &CmsSignerInfo) -> Result<(), SignatureError> {
     let unsupported = |what, found, expected| {
         Err(SignatureError::Unsupported {

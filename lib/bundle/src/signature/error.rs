@@ -9,39 +9,39 @@ pub enum SignatureError {
         "the policy is not signed: sign it with the cluster's policy signer (`dsictl policy apply` does)"
     )]
     Missing,
-    /// It is not what it should be, so nothing can be said about it.
+    /// The signature cannot be parsed.
     #[error("the signature is not a detached CMS message in DER: {detail}")]
     Malformed {
-        /// What is wrong with it.
+        /// What is wrong with the encoding.
         detail: String,
     },
-    /// Somebody else than the anchor has signed.
+    /// The signature is by a signer other than the anchor.
     #[error(
         "the signature is by {found}, but this cluster trusts {expected}: sign with the cluster's own signer key"
     )]
     Foreign {
-        /// Whom the signature names.
+        /// The signer that the signature names.
         found: String,
-        /// Whom the anchor names.
+        /// The signer that the anchor names.
         expected: String,
     },
-    /// It names the anchor, but does not fit the data.
+    /// The signature names the anchor, but does not match the data.
     #[error(
         "the signature does not match the data: one of them was modified after signing, or the key is not that of \
          {signer}"
     )]
     Bad {
-        /// Whom the signature names.
+        /// The signer that the signature names.
         signer: String,
     },
-    /// More signers have to agree.
+    /// Fewer signers have signed than the threshold requires.
     #[error(
         "signed only by {}, but {needed} signatures are needed: have other signers sign it too (see `dsictl signer \
          list`)",
         signed.join(", ")
     )]
     TooFew {
-        /// Names of those who have signed.
+        /// The names of the signers who have signed.
         signed: Vec<String>,
         /// How many signatures are needed.
         needed: usize,
@@ -51,21 +51,21 @@ pub enum SignatureError {
     Unsupported {
         /// What is unsupported.
         what: &'static str,
-        /// What it is.
+        /// The value that was found.
         found: String,
-        /// What it should be.
+        /// The only supported value.
         expected: &'static str,
     },
     /// The anchor is not a usable certificate.
     #[error("the policy anchor is not a usable X.509 certificate in DER: {detail}")]
     Anchor {
-        /// What is wrong with it.
+        /// What is wrong with the certificate.
         detail: String,
     },
     /// The signer's key cannot be used.
     #[error("the signer's key cannot be used: {detail}")]
     Key {
-        /// What is wrong with it.
+        /// What is wrong with the key.
         detail: String,
     },
 }

@@ -16,20 +16,21 @@ use super::error::SignatureError;
 
 /// An ECDSA P-256 private key that signs without leaving its token.
 pub trait HeldKey: Send + Sync {
-    /// Its public point, uncompressed: 0x04, then x and y of 32 bytes each.
+    /// The public key as an uncompressed point: 0x04, then x and y of 32 bytes each.
     fn point(&self) -> &[u8];
 
-    /// Where it is, as it can be written into the file of a signer's key. One line.
+    /// The key's location, as one line that can be stored in a signer's key file.
     fn place(&self) -> &str;
 
-    /// Signs a SHA-256 digest; the numbers r and s, big-endian, of the same length each.
+    /// Signs a SHA-256 digest, and returns r followed by s, big-endian and of equal length.
     ///
     /// # Errors
-    /// What its holder says.
+    /// The token's error message.
     fn sign_digest(&self, digest: &[u8]) -> Result<Vec<u8>, String>;
 }
 
-/// Signs `data`; the signature is in DER, and was verified: a holder may find another private key beside the public one.
+/// Signs `data` and returns the signature in DER. The signature is verified, because the token's private key may not
+/// match the public key stored beside it.
 pub(super) fn sign(key: &dyn HeldKey, data: &[u8]) -> Result<Vec<u8>, SignatureError> {
     let refused = |detail: String| SignatureError::Key {
         detail: format!("{}: {detail}", key.place()),
@@ -54,7 +55,7 @@ fn in_der(numbers: &[u8]) -> x509_cert::der::Result<Vec<u8>> {
     pair.to_der()
 }
 
-/// Such a key as `rcgen` takes it, which keeps no reason of others.
+/// Adapts a held key to `rcgen`, and keeps the signing error, which `rcgen`'s error type cannot carry.
 pub(super) struct Certifying<'k> {
     key: &'k dyn HeldKey,
     fault: OnceCell<SignatureError>,
@@ -68,7 +69,7 @@ impl<'k> Certifying<'k> {
         }
     }
 
-    /// Why it did not sign, if it was asked to and did not.
+    /// The signing error, if signing was attempted and failed.
     pub(super) fn fault(self) -> Option<SignatureError> {
         self.fault.into_inner()
     }

@@ -16,7 +16,7 @@ enum Key {
 }
 
 impl Key {
-    /// Its P-256 point.
+    /// The public key, as a P-256 point.
     fn point(&self) -> &[u8] {
         match self {
             Self::Own(key) => key.der_bytes(),
@@ -34,18 +34,18 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// What the file of his key holds: the private key, PKCS #8 in PEM; of a key that is held elsewhere, where. To be
-    /// stored with mode 0600 only.
+    /// The content of the signer's key file: the private key (PKCS #8, PEM), or the location of a held key. Store it
+    /// only with mode 0600.
     pub fn key_pem(&self) -> &str {
         &self.key_text
     }
 
-    /// Whether his key is held elsewhere, and not in a file.
+    /// Whether the signer's key is held by a token, and not stored in a file.
     pub fn is_held(&self) -> bool {
         matches!(self.key, Key::Held(_))
     }
 
-    /// Who he is by his certificate.
+    /// The subject and serial number of the signer's certificate.
     pub fn info(&self) -> SignerInfo {
         SignerInfo::of(&self.certificate)
     }
@@ -86,24 +86,24 @@ impl fmt::Debug for Signer {
 /// Makes a new policy signer.
 ///
 /// # Errors
-/// [`SignatureError::Key`] if the system has no randomness or the name cannot stand in a certificate.
+/// [`SignatureError::Key`] if the system has no randomness or the name is not valid in a certificate.
 pub fn generate_signer(common_name: &str) -> Result<Signer, SignatureError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(key_error)?;
     certify(common_name, key)
 }
 
-/// Makes a signer of a private key (PKCS #8, PEM) that is there already.
+/// Makes a signer from an existing private key (PKCS #8, PEM).
 ///
 /// # Errors
-/// [`SignatureError::Key`] if it is no P-256 key in PKCS #8, or the name cannot stand in a certificate.
+/// [`SignatureError::Key`] if the key is not P-256 in PKCS #8, or the name is not valid in a certificate.
 pub fn certify_pem(common_name: &str, key_pem: &str) -> Result<Signer, SignatureError> {
     certify(common_name, own_key(key_pem)?)
 }
 
-/// Makes a signer of a key that is held elsewhere.
+/// Makes a signer from a key that a token holds.
 ///
 /// # Errors
-/// [`SignatureError::Key`] if its holder does not sign, or the name cannot stand in a certificate.
+/// [`SignatureError::Key`] if the token does not sign, or the name is not valid in a certificate.
 pub fn certify_held(common_name: &str, key: Arc<dyn HeldKey>) -> Result<Signer, SignatureError> {
     let asked = Certifying::new(key.as_ref());
     let certificate = certificate(common_name, &asked);
@@ -118,10 +118,10 @@ fn certify(common_name: &str, key: KeyPair) -> Result<Signer, SignatureError> {
     signer(Key::Own(Box::new(key)), key_text, certificate)
 }
 
-/// Takes a signer's key (PKCS #8, PEM) and certificate (DER) into use.
+/// Loads a signer from its key (PKCS #8, PEM) and certificate (DER).
 ///
 /// # Errors
-/// [`SignatureError::Key`] if it is no P-256 key in PKCS #8, or not the certificate's.
+/// [`SignatureError::Key`] if the key is not P-256 in PKCS #8, or does not match the certificate.
 pub fn load_signer(key_pem: &str, certificate_der: &[u8]) -> Result<Signer, SignatureError> {
     signer(
         Key::Own(Box::new(own_key(key_pem)?)),
@@ -130,10 +130,10 @@ pub fn load_signer(key_pem: &str, certificate_der: &[u8]) -> Result<Signer, Sign
     )
 }
 
-/// Takes a key that is held elsewhere and its certificate (DER) into use.
+/// Loads a signer from a key that a token holds and its certificate (DER).
 ///
 /// # Errors
-/// [`SignatureError::Key`] if it is not the certificate's.
+/// [`SignatureError::Key`] if the key does not match the certificate.
 pub fn hold_signer(
     key: Arc<dyn HeldKey>,
     certificate_der: &[u8],
@@ -178,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    /// A holder whose signatures fit nothing: *ring* hashes what it signs, and it is given a digest.
+    /// A token whose signatures never verify, because *ring* hashes the given digest again before it signs.
     struct Odd {
         key: EcdsaKeyPair,
         point: Vec<u8>,

@@ -56,7 +56,7 @@ fn the_certificate_is_one_that_the_kernel_takes() {
     let certificate = Certificate::from_der(signer.certificate_der())
         .unwrap()
         .tbs_certificate;
-    // What the kernel's parser wants of basic constraints, rcgen does not write; see generate_signer.
+    // rcgen cannot encode basic constraints as the kernel's parser requires, so they are omitted; see certificate.rs.
     assert!(certificate.get::<BasicConstraints>().unwrap().is_none());
     let (_, usage) = certificate.get::<KeyUsage>().unwrap().unwrap();
     assert!(usage.digital_signature() && !usage.key_cert_sign());
@@ -214,7 +214,7 @@ proptest::proptest! {
         let (signer, good) = &*SIGNER;
         let anchor = signer.certificate_der();
         proptest::prop_assert!(verify_detached(anchor, DATA, &junk).is_err());
-        // The beginning of a good one, then anything.
+        // A prefix of a valid signature, followed by arbitrary bytes.
         let mut spliced = good[..at.min(good.len())].to_vec();
         spliced.extend(&junk);
         proptest::prop_assert!(spliced == *good || verify_detached(anchor, DATA, &spliced).is_err());

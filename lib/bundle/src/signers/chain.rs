@@ -17,9 +17,9 @@ pub const FIRST: &str = "first";
 /// The result of a successful signature check: who signed, and which version of the signers accepts that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
-    /// The version of the signers under which it is believed.
+    /// The version of the signer set that accepts the signatures.
     pub signers_version: u64,
-    /// Who has signed it.
+    /// The signers whose signatures were verified.
     pub by: Vec<SignerInfo>,
 }
 
@@ -35,7 +35,7 @@ pub struct Signers {
 }
 
 impl Signers {
-    /// Those of a new cluster: who has the anchor's key.
+    /// The signers of a new cluster: only the holder of the anchor's key.
     pub fn new(anchor_der: Vec<u8>) -> Self {
         let first = NamedSigner {
             name: FIRST.to_owned(),
@@ -54,7 +54,7 @@ impl Signers {
     /// Follows all changes from the anchor on.
     ///
     /// # Errors
-    /// The first change that is not believed.
+    /// The error of the first change that is rejected.
     pub fn follow(
         anchor_der: Vec<u8>,
         cluster: Uuid,
@@ -67,7 +67,7 @@ impl Signers {
         Ok(signers)
     }
 
-    /// Takes a change; nothing has changed if it is not believed.
+    /// Verifies and applies a change. A rejected change has no effect.
     ///
     /// # Errors
     /// See [`SignersError`].
@@ -98,7 +98,7 @@ impl Signers {
             .map_err(SignersError::NotAuthorised)?;
         next.signed(&change.set, &change.signature)
             .map_err(SignersError::NotProven)?;
-        // INVARIANT: just authorised.
+        // INVARIANT: the previous set has just authorised `next`.
         self.sets.push(next);
         self.changes.push(change);
         Ok(())
@@ -113,7 +113,7 @@ impl Signers {
         self.changes.len() as u64
     }
 
-    /// Signatures that a policy needs.
+    /// The number of signatures that a policy needs.
     pub fn needed(&self) -> usize {
         self.in_force().needed
     }
@@ -129,7 +129,7 @@ impl Signers {
         self.changes.get(from..).unwrap_or_default()
     }
 
-    /// The set that comes next, to be signed. The image of the policy in force stays believed.
+    /// Encodes the next signer set, for signing. The set keeps the image of the active policy trusted.
     pub fn next(
         &self,
         cluster: Uuid,
@@ -143,7 +143,7 @@ impl Signers {
         set.extend((self.version() + 1).to_le_bytes());
         set.extend(cluster.as_bytes());
         set.extend(keeps.unwrap_or_default());
-        // What does not fit is refused where it is read, as 0 signers or 255.
+        // A count that does not fit into a byte becomes 255, which the reader rejects, as it does 0.
         let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
         set.extend([byte(needed), byte(signers.len())]);
         set.resize(HEADER_LEN, 0);
@@ -158,19 +158,19 @@ impl Signers {
         set
     }
 
-    /// Checks the signatures over an image: as many as are needed, each of another signer in force, or it is the image
-    /// that the last change has kept.
+    /// Checks that enough distinct current signers have signed an image, or that it is the image that the last change
+    /// kept trusted.
     ///
     /// # Errors
-    /// Tells missing, malformed, foreign, bad and too few signatures apart.
+    /// The error distinguishes missing, malformed, foreign, invalid and too few signatures.
     pub fn verify(&self, image: &[u8], signature: &[u8]) -> Result<Verification, SignatureError> {
         self.verify_at(self.sets.len() - 1, image, signature)
     }
 
-    /// The same for what was believed once: by the newest signers under whom it is.
+    /// Like [`Signers::verify`], but falls back to the newest former signer set that accepts the image.
     ///
     /// # Errors
-    /// As of [`Signers::verify`], by the signers in force.
+    /// The error of [`Signers::verify`] for the current signers.
     pub fn verify_former(
         &self,
         image: &[u8],
@@ -196,7 +196,7 @@ impl Signers {
             if set.keeps != Some(Sha256::digest(image).into()) {
                 return Err(fault);
             }
-            // Those who have signed it may be signers no more.
+            // The kept image may have been signed by former signers.
             let former = self.sets[..at].iter().rev();
             let mut by = former.filter_map(|set| set.signed(image, signature).ok());
             Ok(by.next().unwrap_or_default())
@@ -207,7 +207,7 @@ impl Signers {
         })
     }
 
-    /// Who of the signers in force has signed something, enough or not.
+    /// The names of the current signers who have signed `data`, whether or not they reach the threshold.
     pub fn who_signed(&self, data: &[u8], signature: &[u8]) -> Vec<&str> {
         let set = self.in_force();
         let good = set.good(data, signature).0;

@@ -8,23 +8,23 @@ use crate::signature::SignatureError;
 /// Why a change of the signers was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignersError {
-    /// It is no set of signers.
+    /// The signer set is malformed.
     #[error(transparent)]
     Set(#[from] SetError),
-    /// It is another cluster's.
+    /// The signer set is for another cluster.
     #[error("the set of signers is for cluster {found}, but this cluster is {own}")]
     ForeignCluster {
         /// Cluster in the set.
         found: Uuid,
-        /// This cluster.
+        /// The UUID of this cluster.
         own: Uuid,
     },
-    /// It does not follow the set in force.
+    /// The set's version is not the successor of the current version.
     #[error(
         "the set of signers has version {found}, but the current version is {newest}: start the change again"
     )]
     NotNext {
-        /// Its version.
+        /// The version of the submitted set.
         found: u64,
         /// The version in force.
         newest: u64,
@@ -32,44 +32,45 @@ pub enum SignersError {
     /// A signer's certificate cannot be used.
     #[error("signer `{name}`: {source}")]
     Certificate {
-        /// The signer.
+        /// The signer's name.
         name: String,
-        /// Why not.
+        /// Why the certificate cannot be used.
         source: SignatureError,
     },
-    /// Whoever has the key would count twice.
+    /// Two signers have the same key, so its holder would count twice.
     #[error("signers `{name}` and `{other}` have the same key: each signer needs a separate key")]
     SameKey {
-        /// A signer.
+        /// The name of one of the two signers.
         name: String,
-        /// Another one.
+        /// The name of the other signer.
         other: String,
     },
-    /// A CA could make more signers, and the cluster's own certificates are for connections.
+    /// The certificate is not a dedicated signing certificate. A CA could create more signers, and the cluster's own
+    /// certificates are for connections.
     #[error(
         "signer `{name}`: the certificate is {what}; create a dedicated policy signing certificate with `dsictl signer \
          create`"
     )]
     NoSigner {
-        /// The signer.
+        /// The signer's name.
         name: String,
-        /// What it is instead.
+        /// What kind of certificate was found.
         what: &'static str,
     },
-    /// No kernel takes so much.
+    /// The signatures are longer than a kernel accepts.
     #[error(
         "the change has {found} bytes of signatures, but the limit is {limit}: start the change again"
     )]
     SignatureTooLong {
-        /// Their length.
+        /// The size of the signatures, in bytes.
         found: usize,
-        /// The bound.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// Those in force have not agreed.
+    /// Too few of the current signers have signed the change.
     #[error("the current signers have not signed the change: {0}")]
     NotAuthorised(SignatureError),
-    /// Those who are to sign from now on have not shown that they can.
+    /// The new signers have not signed the change, which would prove that they hold their keys.
     #[error("the new signers have not signed the change: {0}")]
     NotProven(SignatureError),
 }

@@ -8,9 +8,9 @@ use crate::signature::{self, SignatureError, Signer, SignerInfo};
 /// A member of a set of signers: its name and certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedSigner {
-    /// Its name.
+    /// The signer's name within the set.
     pub name: String,
-    /// Its X.509 certificate, DER.
+    /// The signer's X.509 certificate, DER.
     pub certificate_der: Vec<u8>,
 }
 
@@ -24,10 +24,10 @@ impl From<dsi_engine::signers::Signer<'_>> for NamedSigner {
 }
 
 impl NamedSigner {
-    /// Who he is by his certificate.
+    /// The subject and serial number of the signer's certificate.
     ///
     /// # Errors
-    /// [`SignatureError::Anchor`] if it is none.
+    /// [`SignatureError::Anchor`] if the certificate cannot be parsed.
     pub fn info(&self) -> Result<SignerInfo, SignatureError> {
         signature::describe(&self.certificate_der)
     }
@@ -41,7 +41,7 @@ pub(super) struct Set {
 }
 
 impl Set {
-    /// Whether each is one that can sign, and nothing else.
+    /// Checks that each signer has a distinct key, and a certificate that is usable only for signing policies.
     pub(super) fn check(&self) -> Result<(), SignersError> {
         let mut keys: Vec<(Vec<u8>, &str)> = Vec::new();
         for NamedSigner {
@@ -82,7 +82,7 @@ impl Set {
         Ok(())
     }
 
-    /// Who has signed some bytes, if they are enough.
+    /// The signers who have signed `data`, if they reach the threshold.
     pub(super) fn signed(
         &self,
         data: &[u8],
@@ -93,7 +93,7 @@ impl Set {
             return Ok(good.into_iter().map(|(_, info)| info).collect());
         }
         Err(match fault {
-            // That of a key that is to be a signer's lies beside those of today's.
+            // A foreign signature beside valid ones is not the error: it may be a future signer's.
             Some(fault) if good.is_empty() || !matches!(fault, SignatureError::Foreign { .. }) => {
                 fault
             }
@@ -108,7 +108,7 @@ impl Set {
         })
     }
 
-    /// The signers whose signatures are good, each once, and the gravest fault of the other signatures.
+    /// The signers whose signatures are valid, each once, and an error of the other signatures.
     pub(super) fn good(
         &self,
         data: &[u8],
@@ -125,7 +125,7 @@ impl Set {
                         if !good.iter().any(|(known, _)| *known == index) {
                             good.push((index, info));
                         }
-                        // A message is of one signer, for a kernel too.
+                        // A message counts for one signer only, as in the kernel.
                         break;
                     }
                     Err(SignatureError::Foreign { found, expected }) => match &mut worst {
@@ -147,7 +147,7 @@ impl Set {
     }
 }
 
-/// Adds a signer's signature to those of others, unless it is among them.
+/// Appends a signer's signature to the existing ones, unless it is already among them.
 ///
 /// # Errors
 /// [`SignatureError::Key`] if the key refuses to sign.

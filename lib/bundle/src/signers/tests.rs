@@ -70,7 +70,7 @@ fn as_many_signers_as_needed_and_each_counts_once() {
         matches!(fault, Err(SignatureError::Foreign { .. })),
         "{fault:?}"
     );
-    // Whose signature is good is told, whoever else has signed.
+    // The error names the valid signers, even if an unknown key has signed too.
     let fault = signers.verify(DATA, &sign(DATA, &[a, &stranger]));
     assert!(
         matches!(&fault, Err(SignatureError::TooFew { signed, .. }) if signed == &["anna"]),
@@ -103,7 +103,7 @@ fn only_the_signers_in_force_change_the_signers() {
         let fault = refused(by);
         assert!(matches!(fault, SignersError::NotAuthorised(_)), "{fault}");
     }
-    // Those whom it names have to show that they have their keys.
+    // The new signers must prove that they hold their keys.
     let mut locked_out = signers.clone();
     let only_stranger = change(&signers, 1, &[("dora", &stranger)], &[a, b]);
     let fault = locked_out.change(CLUSTER, only_stranger).unwrap_err();
@@ -114,7 +114,7 @@ fn only_the_signers_in_force_change_the_signers() {
     changed.change(CLUSTER, revoke.clone()).unwrap();
     assert!(changed.verify(DATA, &sign(DATA, &[a])).is_err());
     changed.verify(DATA, &sign(DATA, &[b])).unwrap();
-    // What she has signed is still known to have been believed.
+    // What a removed signer signed still verifies under the former set.
     let former = changed.verify_former(DATA, &sign(DATA, &[a])).unwrap();
     assert_eq!(former.signers_version, 0);
     // Versions only rise, one by one.
@@ -188,7 +188,7 @@ fn certificates_that_are_for_something_else_are_refused() {
     let client = authority.issue_client(&anna, &key, now).unwrap();
     assert!(refused(&client).contains("connections"));
     assert!(refused(b"rubbish").contains("signer `other`"));
-    // The same certificate is no second signer, nor is the same key in another one.
+    // The same certificate cannot be a second signer, nor can the same key in another certificate.
     assert!(refused(a.certificate_der()).contains("a unique signer"));
     let again = signature::certify_pem("again", a.key_pem()).unwrap();
     assert!(refused(again.certificate_der()).contains("same key"));
@@ -228,7 +228,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
     taken(good.der(), a).unwrap();
 
     let own = "signed by its own key";
-    // Another signer's key would have it count as his own, and no kernel knows Ed25519.
+    // A certificate issued by another signer's key could count as that signer, and no kernel supports Ed25519.
     let annas = KeyPair::from_pem(a.key_pem()).unwrap();
     let ed25519 = KeyPair::generate_for(&PKCS_ED25519).unwrap();
     for issuer in [annas, ed25519] {

@@ -95,7 +95,7 @@ mod tests {
         }
     }
 
-    /// How many of them such a socket delivers.
+    /// The number of acknowledgements that fit into the test socket's receive buffer.
     fn capacity() -> u64 {
         let subscription = subscription();
         let (socket, mut delivered) = (subscription.channel.socket(), 0);

@@ -10,7 +10,7 @@ pub fn caller<T>(request: &Request<T>, cluster: Uuid) -> Result<Identity, Status
     Ok(certified(request, cluster)?.0)
 }
 
-/// The same, with his chain.
+/// Like [`caller`], and also returns the caller's certificate chain.
 fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8>), Status> {
     let certificates = request
         .extensions()
@@ -38,7 +38,7 @@ fn certified<T>(request: &Request<T>, cluster: Uuid) -> Result<(Identity, Vec<u8
     Ok((identity, chain.collect()))
 }
 
-/// The SnID of the node whose manager calls, and his certificate; anybody else is refused.
+/// The SnID and certificate of the calling manager. Any other caller is rejected.
 pub fn require_manager<T>(request: &Request<T>, cluster: Uuid) -> Result<(u32, Vec<u8>), Status> {
     match certified(request, cluster)? {
         (
@@ -54,7 +54,7 @@ pub fn require_manager<T>(request: &Request<T>, cluster: Uuid) -> Result<(u32, V
     }
 }
 
-/// The name of the server that calls, and whether it is an arbiter; anybody else is refused.
+/// The name of the calling server, and whether it is an arbiter. Any other caller is rejected.
 pub fn require_peer<T>(request: &Request<T>, cluster: Uuid) -> Result<(String, bool), Status> {
     let caller = caller(request, cluster)?;
     match caller.role {
@@ -66,7 +66,7 @@ pub fn require_peer<T>(request: &Request<T>, cluster: Uuid) -> Result<(String, b
     }
 }
 
-/// The name of the administrator who calls, and his certificate; anybody else is refused.
+/// The name and certificate of the calling administrator. Any other caller is rejected.
 pub fn require_administrator<T>(
     request: &Request<T>,
     cluster: Uuid,

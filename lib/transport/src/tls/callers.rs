@@ -1,8 +1,7 @@
-//! Connection limits for unauthenticated peers and for each manager, and the choice of which connection to close at a
-//! limit.
+//! Connection limits for unauthenticated peers and for each manager, and the choice of which connection to close at a limit.
 //!
-//! A *stranger* is a peer that has not presented a certificate of the cluster, or not yet: every connection starts as
-//! one. Nothing that strangers do may close a member's connection.
+//! An unauthenticated peer (a *stranger* in the public names) has not presented a certificate of the cluster, or not
+//! yet: every connection starts that way. Nothing that such peers do may close a member's connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, IoSlice};
@@ -18,37 +17,38 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Connections of strangers at the same time.
+/// The maximum number of concurrent unauthenticated connections.
 pub const MAX_STRANGERS: usize = 256;
 
-/// Bytes that a stranger may send over one connection: a node that joins asks three times, with 64 KiB at most.
+/// The maximum number of bytes that an unauthenticated peer may send over one connection. A joining node makes three
+/// requests of at most 64 KiB.
 pub const MAX_FROM_STRANGER: usize = 256 << 10;
 
-/// Connections by one key of a manager's. It needs two, and some may be dead.
+/// The maximum number of connections with one manager's key. A manager needs two, and some may be dead.
 pub const MAX_OF_MANAGER: usize = 16;
 
-/// So long a stranger keeps his place against those who wait in the listen queue: thousands of managers that come at once must
-/// not break off each other's handshakes.
+/// How long an unauthenticated connection keeps its slot against those in the listen queue. Thousands of managers
+/// that connect at once must not abort each other's handshakes.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// How often it is looked for a place while there is none.
+/// How often a new connection checks for a free slot while all are taken.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// So many such pauses are earned by each handshake of a member's, and can be saved up. The listen queue waits for members that
-/// come all at once, and never stands still.
+/// The number of waits for a free slot that each member's handshake earns, and the most that can accumulate. The
+/// listen queue thus waits for members that connect all at once, but never stalls.
 const EARNED: u32 = 2;
 const SAVED: u32 = 500;
 
-/// Dropped, it ends a connection.
+/// A handle that closes its connection when dropped.
 type Hold = oneshot::Sender<()>;
 
 /// Receives the outcome of each connection to a server's port, for metrics and logs.
 pub trait AcceptObserver: Send + Sync + 'static {
     /// A handshake succeeded.
     fn accepted(&self);
-    /// A handshake failed: the caller is no member, or talks something else.
+    /// A handshake failed: the caller is not a member, or speaks another protocol.
     fn refused(&self, why: &io::Error);
-    /// A connection was ended for one of the bounds in this module; `cause` is one of a few words.
+    /// A connection was closed because of a limit in this module. `cause` is one of a few fixed strings.
     fn cut(&self, cause: &'static str) {
         let _ = cause;
     }
@@ -62,17 +62,18 @@ struct Stranger {
 
 #[derive(Default)]
 struct Places {
-    /// By the number of the connection.
+    /// The unauthenticated connections, by connection number.
     strangers: BTreeMap<u64, Stranger>,
-    /// By the hash of the key, and that number.
+    /// The managers' connections, by key hash and connection number.
     managers: BTreeMap<([u8; 32], u64), Hold>,
     numbered: u64,
-    /// See [`EARNED`].
+    /// How many more times a new connection may wait for a free slot. See [`EARNED`].
     pauses: u32,
 }
 
 impl Places {
-    /// Which stranger goes for one who calls from there: the oldest of the address that has most. None if he has to wait.
+    /// The unauthenticated connection to evict for a new one from `from`: the oldest of the address that has the
+    /// most. `None` if the new connection has to wait.
     fn in_the_way_of(&self, from: IpAddr) -> Option<u64> {
         let mut counts = HashMap::<IpAddr, usize>::new();
         for stranger in self.strangers.values() {
@@ -101,7 +102,7 @@ impl Callers {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives a new connection a place, if there is one soon.
+    /// Gives a new connection a slot, if one is free or soon becomes free.
     pub(super) async fn admit(self: &Arc<Self>, tcp: TcpStream, from: IpAddr) -> Option<Caller> {
         let from = network(from);
         loop {
@@ -139,7 +140,7 @@ impl Callers {
     }
 }
 
-/// Who has one address of IPv6 has 2^64.
+/// The address to count connections by. For IPv6 this is the /64, because a host with one address usually has all 2^64.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -167,7 +168,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The handshake has verified this certificate. One that names no role leaves him a stranger.
+    /// Records the certificate that the handshake verified. A certificate without a role leaves the connection unauthenticated.
     pub(super) fn has_shown(&mut self, certificate_der: &[u8]) {
         let Ok(identity) = Identity::of_certificate(certificate_der) else {
             return;
@@ -191,7 +192,7 @@ impl Caller {
         self.standing = Standing::Manager(key);
     }
 
-    /// The connection, unless it has lost its place; the task is woken when it does.
+    /// The TCP stream, unless the connection was evicted. An eviction wakes the task.
     fn tcp(&mut self, task: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
         let is_cut = match self.standing {
             Standing::Unbounded => false,

@@ -21,7 +21,7 @@ use crate::resolve;
 /// How long a connection may take to be made, name look-up and handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Between servers it is asked sooner, and given up sooner.
+/// The keep-alive interval and timeout between servers, which are shorter than those for clients.
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Why no connection to the cluster could be made.
@@ -30,10 +30,10 @@ pub enum ConnectError {
     /// The credentials are not usable.
     #[error(transparent)]
     Credentials(#[from] CredentialError),
-    /// No server answered as it should.
+    /// No server could be reached and authenticated.
     #[error("cannot reach any server of the cluster: {}", .0.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; "))]
     Unreachable(Vec<(ServerAddress, String)>),
-    /// Some servers answer, and none of them leads.
+    /// Some servers are reachable, but none of them is the leader.
     #[error(
         "no leader: a majority of the voting servers must be reachable (reached: {}){}",
         listed(waiting.iter().map(ToString::to_string)),
@@ -43,9 +43,9 @@ pub enum ConnectError {
         }
     )]
     Leaderless {
-        /// These answer.
+        /// The servers that are reachable.
         waiting: Vec<ServerAddress>,
-        /// These do not.
+        /// The unreachable servers, each with its error.
         failures: Vec<(ServerAddress, String)>,
     },
 }
@@ -54,8 +54,8 @@ fn listed(texts: impl Iterator<Item = String>) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
-/// Connects to the first of the servers that answers as one of the cluster, whether it leads or not: who wants something
-/// done asks [`crate::servers::connect`].
+/// Connects to the first server that authenticates as one of the cluster, whether or not it is the leader. To make
+/// requests, use [`crate::servers::connect`].
 pub async fn connect(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
@@ -80,17 +80,17 @@ pub(crate) async fn connect_one(
     connect_as(server, name, config).await
 }
 
-/// Whether an arbiter answers there. It serves nobody but servers: that the handshake succeeds is all that it says.
+/// Whether an arbiter listens at this address. An arbiter serves only servers, so a successful handshake is the only evidence.
 pub async fn is_arbiter_there(server: &ServerAddress, config: Arc<ClientConfig>) -> bool {
     connect_as(server.clone(), arbiter(), config).await.is_ok()
 }
 
-/// As what an arbiter proves itself.
+/// The host name in every arbiter's certificate.
 fn arbiter() -> ServerName<'static> {
     ServerName::try_from(ARBITER_HOST).expect("it is a name")
 }
 
-/// Connects, once, to who has a certificate for this name.
+/// Makes one attempt to connect to a peer whose certificate must have this name.
 pub async fn connect_as(
     server: ServerAddress,
     name: ServerName<'static>,
@@ -107,11 +107,11 @@ pub async fn connect_as(
     }
 }
 
-/// A channel to another server, or an arbiter, that connects when it is used, and again whenever the connection is lost. An attempt to
-/// connect goes on when the request that began it is given up, so that one that takes long comes about all the same.
+/// A channel to another server or an arbiter, which connects on first use and reconnects whenever the connection is lost. A
+/// connection attempt continues when the request that started it is cancelled, so that a slow attempt still completes.
 ///
 /// # Errors
-/// The address makes no URI.
+/// The address does not form a valid URI.
 pub fn keep_connected(
     server: &ServerAddress,
     is_arbiter: bool,
@@ -132,7 +132,7 @@ fn endpoint(server: &ServerAddress) -> Result<Endpoint, String> {
         let uri = format!("{scheme}://{server}").parse::<Uri>();
         uri.map_err(|error| error.to_string())
     };
-    // TLS is the connector's; to the layer above, the stream is plain.
+    // The connector does the TLS, so tonic must treat the stream as plain HTTP.
     Ok(Endpoint::from(uri("http")?)
         .origin(uri("https")?)
         .keep_alive_while_idle(true))
@@ -165,7 +165,7 @@ fn connector(
     })
 }
 
-/// The text of the error at the bottom of a chain: the fault itself, not who passed it on.
+/// The text of the innermost error in a chain, which is the root cause.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

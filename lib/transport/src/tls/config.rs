@@ -14,16 +14,16 @@ use rustls_pki_types::UnixTime;
 use super::credentials::{ClientCredentials, CredentialError, provider, roots};
 use super::root_selection::{CertificateResolver, RootHintingVerifier};
 
-/// A silent connection is asked for a sign of life so often.
+/// How often a keep-alive ping is sent on an idle connection.
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// It is given up when no sign came for so long.
+/// How long to wait for the reply to a keep-alive ping before the connection is closed.
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Protocol that both ends must agree on (RFC 7301).
 const ALPN: &[u8] = b"h2";
 
-/// The time by which certificates are judged.
+/// The clock against which certificates' validity is checked.
 struct Time<F>(F);
 
 impl<F> std::fmt::Debug for Time<F> {
@@ -39,8 +39,8 @@ impl<F: Fn() -> SystemTime + Send + Sync> TimeProvider for Time<F> {
     }
 }
 
-/// The TLS side of a server, which judges callers' certificates by the time that `now` tells. Replace it in the channel given
-/// to [`accept`](super::accept) to change credentials at run time. Of its own certificates the best comes first.
+/// A server's TLS configuration, which checks client certificates against the clock `now`. Replace it in the channel given to
+/// [`accept`](super::accept) to change credentials at run time. `own` lists the server's certificates, the preferred one first.
 pub fn server_config(
     ca_der: &[u8],
     own: &[OwnCredentials],
@@ -56,21 +56,21 @@ pub fn server_config(
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(CertificateResolver::new(own)?);
     config.alpn_protocols = vec![ALPN.to_vec()];
-    // A resumed session would carry yesterday's verdict on a certificate; every connection is verified anew.
+    // Disable session resumption, which would reuse an old verdict on a certificate. Every connection is verified again.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.time_provider = Arc::new(Time(now));
     Ok(Arc::new(config))
 }
 
-/// The TLS side of a caller.
+/// A client's TLS configuration.
 pub fn client_config(
     credentials: &ClientCredentials,
 ) -> Result<Arc<ClientConfig>, CredentialError> {
     caller_config(&credentials.ca_der, credentials.own.as_slice())
 }
 
-/// The same of one who may have certificates under several roots, the best first.
+/// The TLS configuration of a client that may have certificates under several roots, the preferred one first.
 pub fn caller_config(
     ca_der: &[u8],
     own: &[OwnCredentials],

@@ -9,16 +9,16 @@ use rustls::crypto::CryptoProvider;
 /// Why credentials cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
-    /// The authority's certificate is no trust anchor.
+    /// The CA's certificate is not a valid trust anchor.
     #[error("the cluster CA's certificate cannot be used: {0}")]
     Authority(rustls::Error),
-    /// Client certificates cannot be verified with it.
+    /// Client certificates cannot be verified with the CA's certificate.
     #[error("cannot verify clients with the cluster CA's certificate: {0}")]
     Verifier(rustls::server::VerifierBuilderError),
-    /// The own certificate and key do not fit.
+    /// The local certificate and private key are unusable or do not match.
     #[error("the local certificate and private key cannot be used: {0}")]
     Own(rustls::Error),
-    /// One of the certificates is none.
+    /// A certificate cannot be parsed.
     #[error(transparent)]
     Certificate(#[from] PkiError),
 }
@@ -26,9 +26,9 @@ pub enum CredentialError {
 /// What a client needs to connect: the roots that it trusts and, once enrolled, its own certificate.
 #[derive(Clone, Debug)]
 pub struct ClientCredentials {
-    /// The cluster's root, and behind it the next one if there is one, DER.
+    /// The cluster's root certificate, followed by the next root if there is one, DER.
     pub ca_der: Vec<u8>,
-    /// The caller's own; none while joining.
+    /// The client's own certificate and key; `None` while joining.
     pub own: Option<OwnCredentials>,
 }
 

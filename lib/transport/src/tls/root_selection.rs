@@ -15,7 +15,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::credentials::{CredentialError, provider};
 
-/// Certificates of one key, the best first.
+/// The certificates for one key, the preferred one first.
 #[derive(Debug)]
 pub(super) struct CertificateResolver(Vec<(RootId, Arc<CertifiedKey>)>);
 
@@ -31,7 +31,8 @@ impl CertificateResolver {
         Ok(Arc::new(Self(all?)))
     }
 
-    /// Who names none of the roots is of an earlier release, or no program of ours: he gets what he got before.
+    /// The preferred certificate under a root that the peer names. A peer that names none of the roots is of an earlier release
+    /// or not a DSI program, and gets the last certificate, which it got before the new root was added.
     fn under(&self, named: &[impl AsRef<[u8]>]) -> Option<Arc<CertifiedKey>> {
         let is_named = |root| {
             named
@@ -59,7 +60,7 @@ impl ResolvesClientCert for CertificateResolver {
     }
 }
 
-/// rustls' own verifier of servers, which by itself does not name its roots.
+/// Wraps rustls' server certificate verifier, which by itself does not send the names of its trusted roots.
 #[derive(Debug)]
 pub(super) struct RootHintingVerifier(Arc<WebPkiServerVerifier>, Vec<DistinguishedName>);
 

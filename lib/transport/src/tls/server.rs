@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use super::callers::{AcceptObserver, Caller, Callers};
 use super::config::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 
-/// How long a caller may take for his part of the handshake.
+/// How long a client may take for its part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Accepts callers on a listener; each item is a connection whose handshake is done.
@@ -35,14 +35,15 @@ pub fn accept(
                 accepted = listener.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // Out of descriptors, or a caller who left already: neither may end the service.
+                        // Accepting fails if descriptors run out or the client has already disconnected. Neither may
+                        // stop the service.
                         observer.refused(&error);
                         tokio::time::sleep(Duration::from_millis(20)).await;
                         continue;
                     }
                 },
             };
-            // It fails for who has left already, as the handshake will.
+            // This fails only if the client has already disconnected, and then the handshake fails too.
             let _ = tcp.set_nodelay(true);
             let Some(caller) = callers.admit(tcp, from.ip()).await else {
                 continue;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Imported policies, compiled and asked through the engine, against the independent evaluator.
+//! Compares the engine's verdicts under imported policies with those of the independent evaluator.
 
 use dsi_engine::{
     Image, Peer, Policy, Remote, ScId, SnId,
@@ -70,7 +70,7 @@ fn engine_allows(policy: &Policy<'_>, from: Peer, to: Peer, connection: Connecti
     request
 }
 
-/// Connections whose verdicts had to be equal and were: denied ones, and allowed ones.
+/// Compares the verdicts for one random case. Returns how many denied and how many allowed connections had to agree and did.
 fn compare(seed: u64) -> [usize; 2] {
     let rng = &mut Rng::with_seed(seed);
     let case = generator::case(rng);
@@ -106,7 +106,7 @@ fn compare(seed: u64) -> [usize; 2] {
         if client == Peer::OUTSIDE && server == Peer::OUTSIDE {
             continue;
         }
-        // Each gap and option excuses only the connections that it is about.
+        // Each gap and option excuses a mismatch only for the connections that it affects.
         let is_internal = client != Peer::OUTSIDE && server != Peer::OUTSIDE;
         let (from_node, own_node, between_pods) = match (&from.host, &to.host) {
             (Host::Node(node), Host::Pod(pod)) => (true, *node == pod.node, false),

@@ -20,7 +20,7 @@ pub struct Pod {
     pub namespace: String,
     pub labels: Labels,
     pub node: u16,
-    /// The number of its TCP port named `http`.
+    /// The number of the pod's TCP port named `http`.
     pub http: u16,
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::evaluator::{Cluster, Endpoint, Host, Labels, Pod};
 
 const NAME: &str = "kubernetes.io/metadata.name";
-/// Policies are in the first three, and selectors name the first four.
+/// Policies are in the first three namespaces, and selectors name the first four.
 const NAMESPACES: [&str; 6] = [
     "shop",
     "default",
@@ -18,7 +18,7 @@ const NAMESPACES: [&str; 6] = [
 ];
 const POD_KEYS: [&str; 3] = ["app", "tier", "example.com/canary"];
 const NAMESPACE_KEYS: [&str; 2] = ["team", "env"];
-/// Selectors never use the last.
+/// Label values. Selectors never use the last one.
 const VALUES: [&str; 5] = ["a", "b", "true", "", "unlisted"];
 const RULE_PORTS: [u16; 6] = [1, 53, 80, 81, 8080, 65535];
 /// The ends of all ranges, and their neighbours.
