@@ -220,12 +220,12 @@ impl Machine {
             Link::Down { retry } if self.ready => Some(*retry),
             _ => None,
         };
-        let way_back = match (&self.module, &self.trial) {
+        let rollback_due = match (&self.module, &self.trial) {
             (Module::Present { .. }, Some(trial)) if !self.operating => Some(trial.next(self.now)),
             _ => None,
         };
         let storage = self.storage.next();
-        let all = kernel.into_iter().chain(link).chain(way_back);
+        let all = kernel.into_iter().chain(link).chain(rollback_due);
         all.chain(storage).chain(self.lease.next(self.now)).min()
     }
 

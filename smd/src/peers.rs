@@ -211,14 +211,14 @@ impl StoredPeers {
     ///
     /// # Errors
     /// The map is malformed, or the update has a different base. Nothing changes then.
-    pub fn take(&mut self, told: v1::Peers) -> Result<(), PeersFault> {
-        let is_all = told.base.is_empty();
-        if !is_all && told.base != self.tag {
+    pub fn take(&mut self, update: v1::Peers) -> Result<(), PeersFault> {
+        let is_all = update.base.is_empty();
+        if !is_all && update.base != self.tag {
             return Err(PeersFault::OtherBase);
         }
-        let mut map = told.map().map_err(|_| PeersFault::Map)?;
+        let mut map = update.map().map_err(|_| PeersFault::Map)?;
         let different = map.nodes.iter().map(|node| node.snid);
-        let different: BTreeSet<u32> = different.chain(told.gone).collect();
+        let different: BTreeSet<u32> = different.chain(update.gone).collect();
         let stays = |snid: u32| !is_all && !different.contains(&snid);
         let known = self.map.take().unwrap_or_default();
         if !is_all {
@@ -226,10 +226,10 @@ impl StoredPeers {
         }
         let known = known.nodes.into_iter();
         map.nodes.extend(known.filter(|node| stays(node.snid)));
-        let mut merged = self.merged_keys(told.keys, stays);
+        let mut merged = self.merged_keys(update.keys, stays);
         std::mem::swap(&mut self.keys, &mut merged.keys);
         self.map = Some(map);
-        (self.tag, self.on_demand) = (told.tag, told.on_demand);
+        (self.tag, self.on_demand) = (update.tag, update.on_demand);
         Ok(())
     }
 
@@ -387,8 +387,8 @@ mod tests {
         let handed_out = vec![keys(4, true, &[2, 3]), keys(5, false, &[])];
         assert_eq!(epochs(handed_out), (5, 4));
         // Epoch 5 is active, but node 3 is offline.
-        let away = vec![keys(4, false, &[2, 3]), keys(5, true, &[2])];
-        assert_eq!(epochs(away), (5, 4));
+        let offline = vec![keys(4, false, &[2, 3]), keys(5, true, &[2])];
+        assert_eq!(epochs(offline), (5, 4));
         let back = vec![keys(4, false, &[2, 3]), keys(5, true, &[2, 3])];
         assert_eq!(epochs(back), (5, 5));
         // The cluster has no other node.
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn unsound_keys_are_refused_and_sound_ones_not_shown() {
+    fn invalid_keys_are_refused_and_valid_ones_are_not_printed() {
         let good = v1::Keys {
             epoch: 1,
             receive_secret: vec![0xab; 16],

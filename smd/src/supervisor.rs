@@ -73,15 +73,15 @@ impl Service {
     {
         let mut running = ServiceHandle::default();
         running.0.spawn(async move {
-            let mut life = JoinSet::from_iter([start()]);
-            while life
+            let mut running_task = JoinSet::from_iter([start()]);
+            while running_task
                 .join_next()
                 .await
                 .is_some_and(|end| end.is_err_and(|end| end.is_panic()))
             {
                 self.died();
                 tokio::time::sleep(PAUSE).await;
-                life.spawn(start());
+                running_task.spawn(start());
             }
         });
         running
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn task_that_dies_is_started_again_until_it_is_stopped() {
+    async fn task_that_panics_is_restarted_until_it_is_stopped() {
         let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
         let running = Service::announce("frail", &Arc::default()).keep(move || {
             started.send(()).unwrap();

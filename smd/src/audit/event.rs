@@ -6,7 +6,7 @@ use dsi_netlink::Event;
 /// Converts a denial to the audit event that servers receive. Its ID is the one that the kernel log shows. If an older
 /// module does not report its instance, the boot ID `boot` takes the instance's place in the ID.
 pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
-    let life = match event.instance {
+    let module_load = match event.instance {
         0 => boot.to_owned(),
         // The kernel log shows only the low 32 bits of the instance.
         instance => format!("{:08x}", instance as u32),
@@ -14,7 +14,7 @@ pub fn message(event: &Event, snid: u32, boot: &str) -> AuditEvent {
     AuditEvent {
         source_process: None,
         target_process: None,
-        id: format!("{snid}-{life}-{}", event.id),
+        id: format!("{snid}-{module_load}-{}", event.id),
         node_snid: snid,
         node_name: String::new(),
         time_unix_ns: i64::try_from(event.time_ns).unwrap_or(i64::MAX),
@@ -63,7 +63,7 @@ mod tests {
     use dsi_netlink::Class;
 
     #[test]
-    fn id_is_the_one_in_the_kernels_log_and_differs_from_load_to_load() {
+    fn id_matches_the_kernel_log_and_differs_between_module_loads() {
         let mut event = Event {
             id: 5,
             time_ns: 1,

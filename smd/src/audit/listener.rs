@@ -16,7 +16,7 @@ use crate::supervisor::{self, Service};
 const NOTICES: usize = 1024;
 
 /// The receive timeout, after which the listening thread checks whether to stop or subscribe again.
-const PATIENCE: Duration = Duration::from_millis(250);
+const RECEIVE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The pause before the listening thread tries to subscribe again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl Listener {
         access: Arc<dyn KernelAccess>,
         service: Service,
     ) -> std::io::Result<(Self, mpsc::Receiver<Notice>)> {
-        let (notices, heard) = mpsc::channel(NOTICES);
+        let (notices, receiver) = mpsc::channel(NOTICES);
         let shared = Arc::new(Shared::default());
         let ours = shared.clone();
         let thread = thread::Builder::new().name("audit".into()).spawn(move || {
@@ -57,7 +57,7 @@ impl Listener {
             shared: ours,
             thread: Some(thread),
         };
-        Ok((listener, heard))
+        Ok((listener, receiver))
     }
 
     /// Makes the thread subscribe again after the module was set up: the current subscription may belong to an unloaded
@@ -93,7 +93,7 @@ fn listen(
     progress: &Progress,
 ) {
     let ended = || shared.stop.load(Ordering::Relaxed) || notices.is_closed();
-    let tell = |notice| {
+    let forward = |notice| {
         let events = match notice {
             Notice::Dropped(count) => count,
             _ => 1,
@@ -115,7 +115,7 @@ fn listen(
                 // subscriptions are reported twice rather than lost.
                 if let Some(mut former) = former.take() {
                     while let Ok(Some(notice)) = former.receive(Duration::ZERO) {
-                        tell(notice);
+                        forward(notice);
                     }
                 }
                 events
@@ -132,9 +132,9 @@ fn listen(
         };
         while current() && !ended() {
             progress.report();
-            match events.receive(PATIENCE) {
+            match events.receive(RECEIVE_TIMEOUT) {
                 Ok(None) => {}
-                Ok(Some(notice)) => tell(notice),
+                Ok(Some(notice)) => forward(notice),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read an audit event from the kernel");
                     shared.lost.fetch_add(1, Ordering::Relaxed);

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn alarms_overtake_all_else_and_neither_kind_pushes_the_other_out() {
+    fn alarms_are_sent_first_and_neither_kind_displaces_the_other() {
         let alarm = |id: usize| AuditEvent {
             id: format!("alarm {id}"),
             reason: Reason::BadMac.to_string(),
@@ -222,14 +222,14 @@ mod tests {
         assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 0));
         queue.push(alarm(ALARMS));
         assert_eq!((queue.len(), queue.dropped), (QUEUE + ALARMS, 1));
-        let told = |queue: &mut Queue| queue.next_batch().unwrap().events;
-        assert_eq!(told(&mut queue)[0].id, "alarm 1");
+        let next_events = |queue: &mut Queue| queue.next_batch().unwrap().events;
+        assert_eq!(next_events(&mut queue)[0].id, "alarm 1");
         let mut few = queue_of(AUDIT_BATCH);
         few.push(alarm(7));
-        let batch = told(&mut few);
+        let batch = next_events(&mut few);
         assert_eq!(batch.len(), AUDIT_BATCH);
         assert_eq!((&*batch[0].id, &*batch[1].id), ("alarm 7", "0"));
-        assert_eq!(told(&mut few).len(), 1);
+        assert_eq!(next_events(&mut few).len(), 1);
     }
 
     #[test]
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_alone_is_told_too() {
+    fn loss_is_reported_even_without_events() {
         let mut queue = Queue::new(9);
         queue.lose(2);
         assert_eq!(
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_server_has_answered_is_sent_again_and_nothing_else() {
+    fn only_unacknowledged_batches_are_sent_again() {
         let mut queue = queue_of(3 * AUDIT_BATCH);
         let sequences = |queue: &mut Queue| -> Vec<u64> {
             std::iter::from_fn(|| queue.next_batch())
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn server_that_does_not_answer_is_not_sent_everything() {
+    fn unacknowledged_batches_are_limited_to_the_window() {
         let mut queue = queue_of((AUDIT_WINDOW + 1) * AUDIT_BATCH);
         for _ in 0..AUDIT_WINDOW {
             assert!(queue.next_batch().is_some());
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn next_life_takes_over_all_that_was_not_answered() {
+    fn next_run_takes_over_all_unacknowledged_events() {
         let mut queue = queue_of(AUDIT_BATCH + 2);
         queue.lose(3);
         queue.next_batch().unwrap();

@@ -44,7 +44,7 @@ impl Connection {
     /// Connects to the leader among `servers`, and sends `hello` first.
     pub fn start(directory: Directory, servers: Vec<ServerAddress>, hello: Hello) -> Self {
         let (outgoing, to_server) = mpsc::channel(QUEUE);
-        let (tell, heard) = mpsc::channel(QUEUE);
+        let (to_driver, heard) = mpsc::channel(QUEUE);
         let first = FromManager {
             body: Some(from_manager::Body::Hello(hello)),
         };
@@ -52,12 +52,12 @@ impl Connection {
         let _ = outgoing.try_send(first);
         let answer = outgoing.downgrade();
         let task = tokio::spawn(async move {
-            let why = match run(&directory, &servers, to_server, &answer, &tell).await {
+            let why = match run(&directory, &servers, to_server, &answer, &to_driver).await {
                 Ok(()) => "the server closed the stream".to_owned(),
                 Err(why) => why,
             };
             // The send fails only if the driver has dropped the connection.
-            let _ = tell.send(ConnectionEvent::Ended(why)).await;
+            let _ = to_driver.send(ConnectionEvent::Ended(why)).await;
         })
         .abort_handle();
         Self {
@@ -80,7 +80,7 @@ async fn run(
     servers: &[ServerAddress],
     to_server: mpsc::Receiver<FromManager>,
     answer: &mpsc::WeakSender<FromManager>,
-    tell: &mpsc::Sender<ConnectionEvent>,
+    to_driver: &mpsc::Sender<ConnectionEvent>,
 ) -> Result<(), String> {
     // The credentials are read for each connection, so that a renewed certificate needs no restart.
     let credentials = directory.credentials().map_err(|error| error.to_string())?;
@@ -88,7 +88,7 @@ async fn run(
         .await
         .map_err(|error| error.to_string())?;
     let mut known = leader.servers;
-    if tell
+    if to_driver
         .send(ConnectionEvent::Servers(known.clone()))
         .await
         .is_err()
@@ -102,13 +102,13 @@ async fn run(
         .await
         .map_err(described)?
         .into_inner();
-    if tell.send(ConnectionEvent::Connected).await.is_err() {
+    if to_driver.send(ConnectionEvent::Connected).await.is_err() {
         return Ok(());
     }
     while let Some(message) = incoming.message().await.map_err(described)? {
         let heard = match &message.body {
-            Some(to_manager::Body::Servers(told)) => {
-                known = servers::merged(&known, servers::parsed(&told.addresses));
+            Some(to_manager::Body::Servers(list)) => {
+                known = servers::merged(&known, servers::parsed(&list.addresses));
                 ConnectionEvent::Servers(known.clone())
             }
             Some(to_manager::Body::Heartbeat(heartbeat)) => {
@@ -121,7 +121,7 @@ async fn run(
             }
             _ => ConnectionEvent::Message(message),
         };
-        if tell.send(heard).await.is_err() {
+        if to_driver.send(heard).await.is_err() {
             break;
         }
     }

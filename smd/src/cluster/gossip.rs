@@ -28,7 +28,7 @@ const ASKED: usize = 3;
 const ANSWERED: usize = 32;
 
 /// The time limit for sending or fetching one answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of the manager's state that gossip needs.
 #[derive(Default)]
@@ -101,7 +101,7 @@ impl Gossip {
                 .as_ref()
                 .map(Revocations::encode_to_vec);
             if let Some(answer) = answer {
-                answering.spawn(async move { timeout(PATIENCE, asker.write_all(&answer)).await });
+                answering.spawn(async move { timeout(TIMEOUT, asker.write_all(&answer)).await });
             }
         }
     }
@@ -112,7 +112,7 @@ impl Gossip {
             let mut asking: JoinSet<_> = self
                 .some()
                 .into_iter()
-                .map(|other| async move { (other, timeout(PATIENCE, fetch(other)).await) })
+                .map(|other| async move { (other, timeout(TIMEOUT, fetch(other)).await) })
                 .collect();
             while let Some(answer) = asking.join_next().await {
                 // The other manager may be offline, or know of no revocation.

@@ -33,7 +33,7 @@ use crate::store::directory::Directory;
 use crate::time::Clock;
 
 /// The longest time that a relay can delay a policy.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often a relay issues itself a new certificate and rereads the root certificates.
 const REFRESH: Duration = Duration::from_secs(60);
@@ -93,7 +93,7 @@ impl Upstream {
             }
             Ok::<_, Failure>(whole)
         };
-        let fetched = timeout(PATIENCE, fetching)
+        let fetched = timeout(TIMEOUT, fetching)
             .await
             .unwrap_or_else(|late| Err(late.into()));
         fetched.map_err(|error| format!("relay {}: {:.200}", self.address, error.to_string()))
@@ -124,13 +124,13 @@ pub(crate) struct Relay {
 impl Relay {
     /// Serves policies, and starts again after a failure. Never returns.
     pub async fn run(self) {
-        let (mut told, mut pause) = (String::new(), self.pause);
+        let (mut last_error, mut pause) = (String::new(), self.pause);
         loop {
             let failure = self.serve().await.err();
             if let Some(error) = &failure
-                && told != error.to_string()
+                && last_error != error.to_string()
             {
-                told = error.to_string();
+                last_error = error.to_string();
                 tracing::warn!(address = %self.address, %error, "cannot run the relay; retrying");
             }
             pause = longer(pause, failure.as_ref()).unwrap_or(self.pause);
@@ -200,7 +200,7 @@ impl relay_server::Relay for Relay {
                 .as_ref()
                 .is_some_and(|it| it.version() >= version)
         };
-        let _ = timeout(PATIENCE, stock.wait_for(has)).await;
+        let _ = timeout(TIMEOUT, stock.wait_for(has)).await;
         let RelayState { policy, peers } = &*stock.borrow();
         if !peers
             .as_ref()
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relay_asks_ever_less_often_for_a_ca_that_it_cannot_have() {
+    fn relay_backs_off_while_it_gets_no_usable_ca() {
         let first = Duration::from_secs(5);
         let useless = RenewalError::Pki(dsi_pki::PkiError::Certificate("path length".into()));
         for error in [useless, Status::resource_exhausted("").into()] {

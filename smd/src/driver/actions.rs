@@ -49,7 +49,7 @@ impl<F: FnOnce()> Driver<F> {
             Action::StorePolicy(policy) => {
                 let stored = self.directory.save_policy(policy.bundle());
                 let stored = stored.and_then(|()| self.save_selectors(&policy));
-                return Some(told(StateFile::Policy, stored));
+                return Some(stored_event(StateFile::Policy, stored));
             }
             // Written synchronously, so that the rollback policy is on disk before the state machine acts on the
             // result.
@@ -66,10 +66,13 @@ impl<F: FnOnce()> Driver<F> {
             }
             Action::StoreSigners(changes) => {
                 let stored = self.directory.save_signers(&changes);
-                return Some(told(StateFile::Signers, stored));
+                return Some(stored_event(StateFile::Signers, stored));
             }
             Action::StorePeers(peers) => {
-                return Some(told(StateFile::Peers, self.directory.save_peers(&peers)));
+                return Some(stored_event(
+                    StateFile::Peers,
+                    self.directory.save_peers(&peers),
+                ));
             }
             Action::Ready => {
                 if let Some(ready) = self.ready.take() {
@@ -148,6 +151,6 @@ impl<F: FnOnce()> Driver<F> {
 }
 
 /// The event that reports the result of a write to the state machine.
-fn told(kept: StateFile, stored: Result<(), FileError>) -> Event {
+fn stored_event(kept: StateFile, stored: Result<(), FileError>) -> Event {
     Event::Stored(kept, stored.map_err(|error| error.to_string()))
 }

@@ -141,7 +141,8 @@ impl<F: FnOnce()> Driver<F> {
         }
         self.workload.follow(&self.machine, &new.identity);
         self.address_settings.send_replace(new.addresses);
-        let anew = new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
+        let must_reconnect =
+            new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
         if new.servers != old.servers {
             // Without the `servers` setting, use the stored list, as a restart would.
             let stored = || self.directory.identity().map(|it| it.node.servers);
@@ -152,7 +153,7 @@ impl<F: FnOnce()> Driver<F> {
                 }
             }
         }
-        anew.then(|| Event::Disconnected("the configuration has changed".to_owned()))
+        must_reconnect.then(|| Event::Disconnected("the configuration has changed".to_owned()))
     }
 
     pub(super) fn tell_services(&self) {

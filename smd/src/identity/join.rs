@@ -154,11 +154,11 @@ pub async fn join(
         .save_joining(&which, &key)
         .map_err(JoinError::Directory)?;
     let csr_der = key.signing_request(&token.name)?;
-    let strangers = ClientCredentials {
+    let anonymous = ClientCredentials {
         ca_der: token.ca_der.clone(),
         own: None,
     };
-    let mut leader = servers::connect(&token.servers, &strangers).await?;
+    let mut leader = servers::connect(&token.servers, &anonymous).await?;
     let (mut addresses, required) = match applicant.addresses.as_slice() {
         [] => {
             let found = own_addresses(token).await.map_err(JoinError::Address)?;
@@ -196,7 +196,7 @@ pub async fn join(
         response = ask(&leader, request.clone()).await?;
     }
     if response.waits {
-        response = await_approval(token, &strangers, &key, &mut leader, request).await?;
+        response = await_approval(token, &anonymous, &key, &mut leader, request).await?;
     }
     let (mut node, credentials, mut anchor_der) = check(response, token, addresses, key)?;
     if let Some(member) = member {

@@ -91,14 +91,14 @@ impl Renewal {
         // True until a server has seen the newest certificate. Until then, the previous key is still valid.
         let mut unused = false;
         loop {
-            match self.look(&mut unused).await {
+            match self.renew_if_due(&mut unused).await {
                 Ok(()) => {
                     pause = self.timing.reconnect_first;
                     tokio::time::sleep(self.timing.poll).await;
                 }
                 Err(error) => {
                     self.metrics.renewals_failed.inc();
-                    self.tell(&error);
+                    self.log_failure(&error);
                     tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
                     pause = (pause * 2).min(self.longest());
                 }
@@ -106,7 +106,7 @@ impl Renewal {
         }
     }
 
-    async fn look(&self, unused: &mut bool) -> Result<(), RenewalError> {
+    async fn renew_if_due(&self, unused: &mut bool) -> Result<(), RenewalError> {
         // The credentials are read each time, because `smd join` may have replaced them.
         let mut credentials = self.directory.credentials()?;
         let servers = self.servers.borrow().clone();
@@ -152,7 +152,7 @@ impl Renewal {
         share.map_or(LONGEST, |share| LONGEST.min(Duration::from_secs(share)))
     }
 
-    fn tell(&self, error: &RenewalError) {
+    fn log_failure(&self, error: &RenewalError) {
         let ends = self.directory.credentials().ok();
         let ends = ends.and_then(|credentials| Some(life(&credentials).ok()?.ends));
         if ends.is_some_and(|ends| ends > self.now()) {

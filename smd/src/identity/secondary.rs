@@ -34,19 +34,19 @@ pub async fn certify(
         })
     };
     // A stored CA that cannot be read or used is replaced.
-    let by_the_kept_one = || {
+    let issue_from_stored = || {
         let kept = directory.secondary().ok();
         (kept.as_ref().and_then(|ca| issue(ca).ok()), kept)
     };
-    let (mut made, mut kept) = by_the_kept_one();
-    let mut _turn = None;
+    let (mut made, mut kept) = issue_from_stored();
+    let mut _lock = None;
     if made.is_none() {
         // A node gets only a few CAs. Of programs that start together, one requests a CA and the others use it.
-        _turn = turn(directory).await;
-        (made, kept) = by_the_kept_one();
+        _lock = lock_directory(directory).await;
+        (made, kept) = issue_from_stored();
     }
     let is_fresh = kept.is_some_and(|ca| is_fresh(&ca, &credentials, now));
-    let by_a_new_one = async {
+    let issue_from_new = async {
         let ca = ask(servers, &credentials).await?;
         // Issue before storing, so that an unusable CA never replaces a usable one.
         let made = issue(&ca)?;
@@ -55,7 +55,7 @@ pub async fn certify(
     };
     match made {
         Some(made) if is_fresh => Ok(made),
-        made => match (by_a_new_one.await, made) {
+        made => match (issue_from_new.await, made) {
             (Ok(made), _) => Ok(made),
             (Err(error), Some(made)) => {
                 tracing::warn!(%error, "cannot renew this node's CA; using the current one until it expires");
@@ -68,7 +68,7 @@ pub async fn certify(
 
 /// Waits for an exclusive lock on the node's directory, which lasts until the file is closed. On a file system without locks, it
 /// returns without one.
-async fn turn(directory: &Directory) -> Option<File> {
+async fn lock_directory(directory: &Directory) -> Option<File> {
     let file = File::open(directory.path()).ok()?;
     while let Err(TryLockError::WouldBlock) = file.try_lock() {
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -51,7 +51,7 @@ impl Levels {
 
     /// Gives the newest levels to the module.
     pub(super) async fn apply(&self) -> Result<(), InspectError> {
-        let turn = self.applying.clone().lock_owned().await;
+        let guard = self.applying.clone().lock_owned().await;
         let Some(wanted) = self.wanted.borrow().clone() else {
             return Ok(());
         };
@@ -62,7 +62,7 @@ impl Levels {
         let is_default = default == Level::Flows && zones.is_empty();
         let access = self.access.clone();
         let set = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             Ok(access.inspect()?.set_levels(default, &zones)?)
         });
         match set.await.unwrap_or(Err(InspectError::Crashed)) {

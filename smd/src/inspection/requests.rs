@@ -102,10 +102,10 @@ impl Replies {
         inspector: &Inspector,
         request: v1::StartCapture,
     ) -> Result<(), InspectError> {
-        let turn = timeout(HANDOVER, inspector.capturing.clone().acquire_owned()).await;
-        let turn = turn.map_err(|_| InspectError::Capturing)?;
+        let capture_permit = timeout(HANDOVER, inspector.capturing.clone().acquire_owned()).await;
+        let capture_permit = capture_permit.map_err(|_| InspectError::Capturing)?;
         self.stream(inspector, move |module, replies| {
-            let _turn = turn;
+            let _capture_permit = capture_permit;
             capture::run(module, &request, replies)
         })
         .await

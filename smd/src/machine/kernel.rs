@@ -84,7 +84,7 @@ impl Machine {
                     );
                     self.faults.peers.clone_from(&fault.message);
                     self.report_due = true;
-                    self.look_at(&fault, now);
+                    self.check_gone(&fault, now);
                 }
             },
             Outcome::SignersSet(Ok(status)) => {
@@ -94,7 +94,7 @@ impl Machine {
                 );
                 self.faults.signers.clear();
                 self.report_due = true;
-                self.look_after(status, false, now);
+                self.record_status(status, false, now);
             }
             Outcome::SignersSet(Err(fault)) => {
                 // The signers are sent again after each poll, so log only a new error.
@@ -106,11 +106,11 @@ impl Machine {
                     self.faults.signers.clone_from(&fault.message);
                     self.report_due = true;
                 }
-                self.look_at(&fault, now);
+                self.check_gone(&fault, now);
             }
             Outcome::Installed(policy, result) => self.installed(policy, result, now, actions),
             Outcome::Polled(Ok(status)) => self.polled(status, now),
-            Outcome::Polled(Err(fault)) => self.look_at(&fault, now),
+            Outcome::Polled(Err(fault)) => self.check_gone(&fault, now),
         }
         if !std::mem::replace(&mut self.ready, true) {
             actions.push(Action::Ready);
@@ -185,7 +185,7 @@ impl Machine {
         match result {
             Ok(status) => {
                 tracing::info!(version = policy.version(), mode = %status.mode, "policy installed");
-                self.look_after(status, false, now);
+                self.record_status(status, false, now);
                 self.faults.policy.clear();
                 self.report_due = true;
                 // A policy that is already stored was only reinstalled in a kernel that had lost it.
@@ -231,12 +231,12 @@ impl Machine {
         // A module that has refused the stored configuration or policy is not set up again at every poll.
         let forgot = !configured || (status.policy_version == 0 && known > 0);
         let refuses = !self.faults.kernel.is_empty() || !self.faults.policy.is_empty();
-        self.look_after(status, forgot && !refuses, now);
+        self.record_status(status, forgot && !refuses, now);
     }
 
     /// Records the module's newest status. If the module was reloaded or has lost its configuration, it is set up
     /// again.
-    fn look_after(&mut self, status: Status, forgot: bool, now: Instant) {
+    fn record_status(&mut self, status: Status, forgot: bool, now: Instant) {
         let anew = self
             .status()
             .is_some_and(|former| former.instance != status.instance);
@@ -252,7 +252,7 @@ impl Machine {
     }
 
     /// Marks the module as absent if the error shows that it is gone.
-    fn look_at(&mut self, fault: &OperationError, now: Instant) {
+    fn check_gone(&mut self, fault: &OperationError, now: Instant) {
         if fault.gone {
             self.lost_module(fault, now);
         }

@@ -60,8 +60,8 @@ impl Machine {
         }
     }
 
-    pub(super) fn told_of_peers(&mut self, told: StoredPeers, actions: &mut Vec<Action>) {
-        match self.peers.replace(told, self.identity.node.snid) {
+    pub(super) fn told_of_peers(&mut self, new_peers: StoredPeers, actions: &mut Vec<Action>) {
+        match self.peers.replace(new_peers, self.identity.node.snid) {
             Ok(()) => {
                 self.want_peers();
                 self.store(StateFile::Peers, actions);

@@ -32,7 +32,7 @@ impl Machine {
     pub(super) fn offered(&mut self, bundle: v1::PolicyBundle, actions: &mut Vec<Action>) {
         let claimed = bundle.version;
         match self.verify(bundle) {
-            Ok(policy) => self.believed(Arc::new(policy), actions),
+            Ok(policy) => self.accept_verified(Arc::new(policy), actions),
             Err(fault) => self.refuse(claimed, &fault.to_string()),
         }
     }
@@ -54,7 +54,7 @@ impl Machine {
                 if policy.version() == version
                     && announced.signature == policy.bundle().signature =>
             {
-                return self.believed(Arc::new(policy), actions);
+                return self.accept_verified(Arc::new(policy), actions);
             }
             Ok(Ok(_)) => {
                 "the relay's policy does not match the one that the server announced".to_owned()
@@ -70,7 +70,7 @@ impl Machine {
         self.unusable = Some(v1::DeltaUnusable { version, why });
     }
 
-    fn believed(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
+    fn accept_verified(&mut self, policy: Arc<VerifiedPolicy>, actions: &mut Vec<Action>) {
         if self.lacks(policy.version()) {
             self.keep(policy, actions);
         } else if let Some(policy) = self.admit(policy) {
@@ -149,10 +149,10 @@ impl Machine {
     /// The policy of a version, if the manager has it in any role: stored, waiting, being installed or for a rollback.
     fn held(&self, version: u64) -> Option<&VerifiedPolicy> {
         let roles = [&self.good, &self.wanted_policy, &self.installing];
-        let ways_back = self.trial.iter().map(|trial| &trial.way_back);
+        let rollbacks = self.trial.iter().map(|trial| &trial.way_back);
         let waiting = self.on_trial.iter();
         let waiting = waiting.flat_map(|(policy, trial)| policy.iter().chain([&trial.way_back]));
-        let mut held = roles.into_iter().flatten().chain(ways_back).chain(waiting);
+        let mut held = roles.into_iter().flatten().chain(rollbacks).chain(waiting);
         held.find(|policy| policy.version() == version)
             .map(|policy| &**policy)
     }

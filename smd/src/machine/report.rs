@@ -20,7 +20,7 @@ impl Machine {
             services,
         } = &self.faults;
         let storage = self.storage.faults();
-        let told: Vec<&str> = [kernel, signers, policy, peers]
+        let errors: Vec<&str> = [kernel, signers, policy, peers]
             .into_iter()
             .chain(&storage)
             .chain(services)
@@ -33,7 +33,7 @@ impl Machine {
             mode: status.map_or(String::new(), |status| status.mode.to_string()),
             key_epoch: status.map_or(0, |status| status.key_epoch),
             node_map_version: taken.node_map_version,
-            error: told.join("; "),
+            error: errors.join("; "),
             refused_policy_version: self.refused_policy_version,
             newest_key_epoch: taken.newest_epoch,
             oldest_key_epoch: taken.oldest_epoch,

@@ -15,8 +15,8 @@ impl Machine {
     pub(super) fn found(&mut self, stored: StoredRollback) {
         let deadline = PendingRollback::deadline(&stored, &self.boot, self.now);
         let version = stored.version;
-        let way_back = match self.verify_stored(stored.way_back.unwrap_or_default()) {
-            Ok(way_back) => way_back,
+        let rollback = match self.verify_stored(stored.way_back.unwrap_or_default()) {
+            Ok(rollback) => rollback,
             Err(fault) => {
                 tracing::error!(%fault, "the stored rollback policy failed verification");
                 self.faults.policy =
@@ -25,41 +25,41 @@ impl Machine {
             }
         };
         let good = self.good.as_ref().map_or(0, |policy| policy.version());
-        if good >= way_back.version() || way_back.version() <= version {
+        if good >= rollback.version() || rollback.version() <= version {
             self.forget_trial = true;
             return;
         }
         tracing::info!(
             version,
-            way_back = way_back.version(),
+            way_back = rollback.version(),
             left = ?deadline.saturating_sub(self.now.since_boot),
             "the policy is awaiting confirmation"
         );
         self.trial = Some(PendingRollback {
             version,
-            way_back: Arc::new(way_back),
+            way_back: Arc::new(rollback),
             deadline,
             retry: None,
         });
     }
 
     /// Handles a policy that requires confirmation, sent whole or as deltas.
-    pub(super) fn on_trial(&mut self, told: v1::Trial, actions: &mut Vec<Action>) {
-        if let [policy, way_back] = told.deltas.as_slice() {
+    pub(super) fn on_trial(&mut self, message: v1::Trial, actions: &mut Vec<Action>) {
+        if let [policy, rollback] = message.deltas.as_slice() {
             let version = policy.version;
             // A duplicate is not applied again, so a missing base is not reported for it.
             let known = self.trial.as_ref().is_some_and(|t| t.version == version);
             if (!known || self.rises(version))
                 && let Some(policy) = self.made(policy, version)
-                && let Some(way_back) = self.made(way_back, version)
+                && let Some(rollback) = self.made(rollback, version)
             {
-                self.try_out(policy, way_back, told.left_ms, actions);
+                self.store_rollback(policy, rollback, message.left_ms, actions);
             }
             return;
         }
-        let bundle = told.policy.unwrap_or_default();
+        let bundle = message.policy.unwrap_or_default();
         let claimed = bundle.version;
-        let Some(way_back) = told.way_back else {
+        let Some(rollback) = message.way_back else {
             return self.refuse(
                 claimed,
                 "it requires confirmation but has no rollback policy",
@@ -69,30 +69,30 @@ impl Machine {
             Ok(policy) => Arc::new(policy),
             Err(fault) => return self.refuse(claimed, &fault.to_string()),
         };
-        let way_back = match self.verify(way_back) {
-            Ok(way_back) => Arc::new(way_back),
+        let rollback = match self.verify(rollback) {
+            Ok(rollback) => Arc::new(rollback),
             Err(fault) => return self.refuse(claimed, &format!("its rollback policy: {fault}")),
         };
-        self.try_out(policy, way_back, told.left_ms, actions);
+        self.store_rollback(policy, rollback, message.left_ms, actions);
     }
 
     /// Checks that a verified rollback policy matches its unconfirmed policy, and starts storing it.
-    fn try_out(
+    fn store_rollback(
         &mut self,
         policy: Arc<VerifiedPolicy>,
-        way_back: Arc<VerifiedPolicy>,
+        rollback: Arc<VerifiedPolicy>,
         left_ms: u64,
         actions: &mut Vec<Action>,
     ) {
         let version = policy.version();
-        if Some(way_back.version()) != version.checked_add(1) {
-            let found = way_back.version();
+        if Some(rollback.version()) != version.checked_add(1) {
+            let found = rollback.version();
             return self.refuse(
                 version,
                 &format!("its rollback policy has version {found}, which is not the next version"),
             );
         }
-        let mut trial = PendingRollback::new(version, way_back, left_ms, self.now);
+        let mut trial = PendingRollback::new(version, rollback, left_ms, self.now);
         // Receiving the same policy again does not extend its deadline.
         let known = self
             .trial
@@ -159,18 +159,18 @@ impl Machine {
         let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_due(self.now)) else {
             return;
         };
-        let way_back = &trial.way_back;
+        let rollback = &trial.way_back;
         let wanted = self
             .wanted_policy
             .as_ref()
             .map_or(0, |policy| policy.version());
-        if wanted < way_back.version() {
+        if wanted < rollback.version() {
             tracing::warn!(
                 version = trial.version,
-                way_back = way_back.version(),
+                way_back = rollback.version(),
                 "the policy was not confirmed in time; rolling back"
             );
-            self.wanted_policy = Some(way_back.clone());
+            self.wanted_policy = Some(rollback.clone());
         }
     }
 }

@@ -121,21 +121,23 @@ impl Machine {
             Some(to_manager::Body::Policy(bundle)) => self.offered(bundle, actions),
             Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
             Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
-            Some(to_manager::Body::Signers(told)) => self.told_of_signers(told.changes, actions),
+            Some(to_manager::Body::Signers(signers)) => {
+                self.told_of_signers(signers.changes, actions)
+            }
             Some(to_manager::Body::Peers(update)) => self.peers_received(update, actions),
             // Only servers of earlier releases send the node map and the keys as separate messages.
             Some(to_manager::Body::Nodes(map)) => {
                 self.accepts_reports = map.network.is_some();
-                let mut told = self.peers.stored.clone();
-                told.map = Some(map);
-                told.tag.clear();
-                told.on_demand = false;
-                self.told_of_peers(told, actions);
+                let mut peers = self.peers.stored.clone();
+                peers.map = Some(map);
+                peers.tag.clear();
+                peers.on_demand = false;
+                self.told_of_peers(peers, actions);
             }
             Some(to_manager::Body::Keys(keys)) => {
-                let mut told = self.peers.stored.clone();
-                told.take_keys(keys);
-                self.told_of_peers(told, actions);
+                let mut peers = self.peers.stored.clone();
+                peers.take_keys(keys);
+                self.told_of_peers(peers, actions);
             }
             Some(to_manager::Body::Revocations(revocations)) => {
                 self.peers.stored.revocations = Some(revocations);

@@ -115,7 +115,7 @@ struct World {
     /// The policy versions that the kernel may have only while a rollback policy is on disk.
     trials: BTreeSet<u64>,
     disk_peers: u64,
-    disk_told: StoredPeers,
+    disk_stored_peers: StoredPeers,
     /// The peers that were last loaded into the kernel.
     peers: Option<Arc<Peers>>,
     connects: Vec<v1::Hello>,
@@ -149,7 +149,7 @@ impl World {
             writes: 0,
             trials: BTreeSet::new(),
             disk_peers: 0,
-            disk_told: StoredPeers::default(),
+            disk_stored_peers: StoredPeers::default(),
             peers: None,
             connects: Vec::new(),
             disconnects: 0,
@@ -174,7 +174,7 @@ impl World {
         self.start(Stored {
             policy: self.disk_bundle.clone(),
             trial: self.disk_trial.clone(),
-            peers: self.disk_told.clone(),
+            peers: self.disk_stored_peers.clone(),
             ..Stored::default()
         });
     }
@@ -298,7 +298,7 @@ impl World {
                     let stored = self.write();
                     if stored.is_ok() {
                         self.disk_peers = peers.map.as_ref().map_or(0, |map| map.version);
-                        self.disk_told = peers;
+                        self.disk_stored_peers = peers;
                     }
                     then.push(Event::Stored(StateFile::Peers, stored));
                 }

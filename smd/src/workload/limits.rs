@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn turns_are_no_faster_than_the_rate() {
+    async fn calls_are_no_faster_than_the_rate() {
         let zone = ZoneLimits::new(10, Arc::default());
         let start = Instant::now();
         for _ in 0..=200 {

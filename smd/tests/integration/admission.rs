@@ -113,7 +113,7 @@ async fn token_for(cluster: &Cluster, machine: Machine) -> JoinToken {
     .await
 }
 
-async fn come(
+async fn try_join(
     cluster: &Cluster,
     token: &JoinToken,
     applicant: JoinOptions,
@@ -173,19 +173,19 @@ async fn node_gets_the_addresses_of_its_token_and_no_other() {
     )
     .await;
     denied(
-        come(&cluster, &token, at("192.0.2.2")).await,
+        try_join(&cluster, &token, at("192.0.2.2")).await,
         ", not 192.0.2.2;",
     );
     alarmed(&cluster, "other-address", 1).await;
-    come(&cluster, &token, at("192.0.2.1")).await.unwrap();
+    try_join(&cluster, &token, at("192.0.2.1")).await.unwrap();
     assert_eq!(cluster.nodes().await[0].addresses, addresses);
-    let twice = come(&cluster, &token, at("192.0.2.1")).await;
+    let twice = try_join(&cluster, &token, at("192.0.2.1")).await;
     assert_refused(refusal(twice), Code::Unauthenticated, "was already used");
     alarmed(&cluster, "spent-token", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn token_is_worthless_from_another_address() {
+async fn token_is_refused_from_another_address() {
     let cluster = Cluster::start().await;
     let from = async |address: &str| {
         let token = token(
@@ -196,7 +196,7 @@ async fn token_is_worthless_from_another_address() {
             },
         )
         .await;
-        come(&cluster, &token, at("192.0.2.1")).await
+        try_join(&cluster, &token, at("192.0.2.1")).await
     };
     denied(
         from("192.0.2.1").await,
@@ -211,19 +211,22 @@ async fn only_the_machine_with_the_tpm_joins_and_only_as_it_had_started() {
     let (cluster, own, other) = tokio::join!(Cluster::start(), Swtpm::start(), Swtpm::start());
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
     denied(
-        come(&cluster, &token, other.applicant()).await,
+        try_join(&cluster, &token, other.applicant()).await,
         "a different TPM",
     );
     own.start_something_else();
-    denied(come(&cluster, &token, own.applicant()).await, "PCRs 7,16");
+    denied(
+        try_join(&cluster, &token, own.applicant()).await,
+        "PCRs 7,16",
+    );
     alarmed(&cluster, "not-attested", 2).await;
     assert!(cluster.nodes().await.is_empty());
     own.run("pcrreset 16");
-    come(&cluster, &token, own.applicant()).await.unwrap();
+    try_join(&cluster, &token, own.applicant()).await.unwrap();
 }
 
 #[tokio::test]
-async fn quote_is_good_for_one_token_one_key_and_the_registers_that_were_named() {
+async fn quote_is_valid_only_for_one_token_one_key_and_the_named_pcrs() {
     let own = Swtpm::start().await;
     let (identity, secret) = (own.identity(), TokenSecret::generate());
     let challenge = Challenge::new(&secret, b"request");
@@ -250,24 +253,24 @@ async fn quote_is_good_for_one_token_one_key_and_the_registers_that_were_named()
 async fn attested_node_is_restored_only_when_it_is_attested_again() {
     let (cluster, own) = tokio::join!(Cluster::start(), Swtpm::start());
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
-    come(&cluster, &token, own.applicant()).await.unwrap();
+    try_join(&cluster, &token, own.applicant()).await.unwrap();
     let early = cluster.make_token("munster", true).await;
     hold(&cluster, true).await.unwrap();
     assert_refused(
-        refusal(come(&cluster, &early, own.applicant()).await),
+        refusal(try_join(&cluster, &early, own.applicant()).await),
         Code::Unauthenticated,
         "not valid",
     );
     let again = cluster.make_token("munster", true).await;
     own.start_something_else();
-    denied(come(&cluster, &again, own.applicant()).await, "PCRs");
+    denied(try_join(&cluster, &again, own.applicant()).await, "PCRs");
     assert_refused(
         hold(&cluster, false).await,
         Code::FailedPrecondition,
         "--again",
     );
     own.run("pcrreset 16");
-    come(&cluster, &again, own.applicant()).await.unwrap();
+    try_join(&cluster, &again, own.applicant()).await.unwrap();
     assert!(cluster.nodes().await[0].quarantine.is_some());
     for left in ["still needed: 2", "still needed: 1"] {
         assert_refused(hold(&cluster, false).await, Code::FailedPrecondition, left);
@@ -302,7 +305,7 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
             files.join(format!("{certificate}.pem")),
             files.join(format!("{key}.key")),
         ));
-        come(
+        try_join(
             &cluster,
             &token,
             JoinOptions {
@@ -312,7 +315,7 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
         )
         .await
     };
-    let without = come(&cluster, &token, at("192.0.2.1")).await;
+    let without = try_join(&cluster, &token, at("192.0.2.1")).await;
     assert!(matches!(without, Err(JoinError::NoCertificate)));
     denied(
         by("foreign", "foreign").await,

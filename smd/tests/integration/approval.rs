@@ -11,9 +11,9 @@ use tonic::{Code, Status};
 use crate::support::ClusterExt as _;
 
 /// A node's join that is running in a task.
-type Coming = JoinHandle<Result<NodeDescription, JoinError>>;
+type JoinTask = JoinHandle<Result<NodeDescription, JoinError>>;
 
-fn come(cluster: &Cluster, token: &JoinToken, directory: &str) -> Coming {
+fn spawn_join(cluster: &Cluster, token: &JoinToken, directory: &str) -> JoinTask {
     let directory = smd::store::directory::Directory::new(&cluster.node_directory(directory));
     let token = token.clone();
     tokio::spawn(async move {
@@ -63,14 +63,14 @@ async fn token_with_approval(cluster: &Cluster) -> JoinToken {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_waits_for_an_administrator_who_names_its_key_also_past_a_restart_of_the_server() {
+async fn node_waits_for_approval_of_its_key_even_across_a_server_restart() {
     let mut cluster = Cluster::start().await;
     let token = token_with_approval(&cluster).await;
     assert_eq!(
         approve(&cluster, &"0".repeat(64)).await.unwrap_err().code(),
         Code::NotFound
     );
-    let node = come(&cluster, &token, "munster");
+    let node = spawn_join(&cluster, &token, "munster");
     let key = key(&cluster, "").await;
     for wrong in [&"0".repeat(64), &key[..15]] {
         let refused = approve(&cluster, wrong).await.unwrap_err();
@@ -90,16 +90,17 @@ async fn node_waits_for_an_administrator_who_names_its_key_also_past_a_restart_o
 async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another() {
     let cluster = Cluster::start().await;
     let token = token_with_approval(&cluster).await;
-    let node = come(&cluster, &token, "munster");
+    let node = spawn_join(&cluster, &token, "munster");
     let honest = key(&cluster, "").await;
-    let thief = come(&cluster, &token, "thief");
+    let thief = spawn_join(&cluster, &token, "thief");
     let stolen = key(&cluster, &honest).await;
     // The administrator has seen the node's own key.
     let refused = approve(&cluster, &honest).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-    let told = within("the node is told", node).await.unwrap();
+    let result = within("the node is told", node).await.unwrap();
     assert!(
-        told.unwrap_err()
+        result
+            .unwrap_err()
             .to_string()
             .contains("another machine has since presented")
     );

@@ -33,8 +33,8 @@ async fn started() -> (Cluster, Node, Node) {
     let munster = cluster.node("munster", "192.0.2.1").await;
     let colby = cluster.node("colby", "192.0.2.2").await;
     cluster.apply(cluster.policy(1)).await.unwrap();
-    let told = cluster.request(canary(&cluster, &["munster"])).await;
-    let last = told.unwrap().pop().unwrap();
+    let response = cluster.request(canary(&cluster, &["munster"])).await;
+    let last = response.unwrap().pop().unwrap();
     assert_eq!(
         (last.enforcing, last.expected),
         (1, 1),
@@ -75,8 +75,8 @@ async fn refusals_take_a_canary_back_and_the_others_never_had_the_policy() {
     assert_eq!(colby.kernel.state().installs, 2, "policies 1 and 3 alone");
     assert_eq!(pending(&cluster).await, None);
     let request = v1::GetPolicyRequest { version: 3 };
-    let told = cluster.admin().await.get_policy(request).await.unwrap();
-    let info = told.into_inner().info.unwrap();
+    let response = cluster.admin().await.get_policy(request).await.unwrap();
+    let info = response.into_inner().info.unwrap();
     assert!(info.comment.contains("2 denials"), "{info:?}");
 }
 

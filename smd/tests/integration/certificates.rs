@@ -36,13 +36,13 @@ fn servers(cluster: &Cluster) -> Vec<ServerAddress> {
 }
 
 /// Presents a certificate to a server, and returns whether the server accepts it.
-async fn come(cluster: &Cluster, credentials: &ClientCredentials) -> Result<(), Status> {
-    let came = within(
+async fn present(cluster: &Cluster, credentials: &ClientCredentials) -> Result<(), Status> {
+    let result = within(
         "the server answers",
         take_up(&servers(cluster), credentials),
     )
     .await;
-    came.map_err(|error| match error {
+    result.map_err(|error| match error {
         RenewalError::Refused(status) => *status,
         other => panic!("not refused by the server: {other}"),
     })
@@ -90,7 +90,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
     let node = cluster.node("munster", "192.0.2.1").await;
     let directory = Directory::new(&node.directory);
     let former = directory.credentials().unwrap();
-    assert!(come(&cluster, &former).await.is_ok());
+    assert!(present(&cluster, &former).await.is_ok());
     cluster.advance(HALF);
     let renewed = until("the certificate is renewed", async || {
         let now = directory.credentials().unwrap();
@@ -113,7 +113,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
         .unwrap()
         .into_inner();
     let refused = async || {
-        let refused = come(&cluster, &former).await;
+        let refused = present(&cluster, &former).await;
         assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     };
     // This may be the node's own connection attempt from before the renewal, so no alarm is raised.
@@ -138,7 +138,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
     let metrics = cluster.metrics().await;
     let counted = "dsi_ssd_certificates_refused_total{cause=\"replaced\"} 4";
     assert!(metrics.contains(counted), "{metrics}");
-    assert!(come(&cluster, &renewed).await.is_ok());
+    assert!(present(&cluster, &renewed).await.is_ok());
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
     assert_eq!(node.kernel.state().policy_version, 1);
 }
@@ -151,9 +151,9 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
     let directory = Directory::new(&munster.directory);
     let first = directory.credentials().unwrap();
     let second = renew(&directory, &servers(&cluster), &first).await.unwrap();
-    assert!(come(&cluster, &second).await.is_ok());
+    assert!(present(&cluster, &second).await.is_ok());
     let refused = async || {
-        let refused = come(&cluster, &first).await;
+        let refused = present(&cluster, &first).await;
         assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     };
     let policy = |version, word: &str| {
@@ -178,7 +178,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
     refused().await;
     let quiet = cluster.apply(policy(3, "quarantine")).await.unwrap();
     assert_eq!((quiet.enforcing, quiet.expected), (2, 2));
-    assert!(come(&cluster, &second).await.is_ok());
+    assert!(present(&cluster, &second).await.is_ok());
 
     refused().await;
     let held = cluster
@@ -194,7 +194,7 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
             "a client at 127.0.0.1 used one of the node's earlier keys"
         )
     );
-    let late = come(&cluster, &second).await;
+    let late = present(&cluster, &second).await;
     assert_refused(late, Code::PermissionDenied, "is quarantined");
     until("the other kernel knows it no more", async || {
         let known: Vec<u32> = colby.kernel.state().nodes.into_keys().collect();
@@ -204,13 +204,13 @@ async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_pol
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stream_goes_on_through_a_renewal_and_past_the_end_of_its_own_certificate() {
+async fn stream_survives_a_renewal_and_the_expiry_of_its_own_certificate() {
     let cluster = Cluster::start().await;
     let (directory, former) = joined(&cluster).await;
     let mut stream = stream(&mut connect(&cluster, &former).await).await;
     cluster.advance(HALF);
     let renewed = renew(&directory, &servers(&cluster), &former).await;
-    assert!(come(&cluster, &renewed.unwrap()).await.is_ok());
+    assert!(present(&cluster, &renewed.unwrap()).await.is_ok());
     // The stream's certificate has expired. The node's newest one has not, but is due for renewal.
     cluster.advance(DAY * 70);
     until("the server has looked", async || {
@@ -237,10 +237,10 @@ async fn clock_that_is_set_back_by_days_cuts_nobody_off_and_the_newest_certifica
     cluster.advance(DAY * 6);
     let (directory, first) = joined(&cluster).await;
     cluster.set_back();
-    assert!(come(&cluster, &first).await.is_ok());
+    assert!(present(&cluster, &first).await.is_ok());
     let second = renew(&directory, &servers(&cluster), &first).await;
-    assert!(come(&cluster, &second.unwrap()).await.is_ok());
-    let refused = come(&cluster, &first).await;
+    assert!(present(&cluster, &second.unwrap()).await.is_ok());
+    let refused = present(&cluster, &first).await;
     assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
 }
 
@@ -254,27 +254,27 @@ async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
     let request = v1::RenewRequest { csr_der };
     let mut client = connect(&cluster, &first).await;
     client.renew(request).await.unwrap();
-    assert!(come(&cluster, &first).await.is_ok());
+    assert!(present(&cluster, &first).await.is_ok());
 
     // A new certificate is stored but not yet used: the manager finds it, and the server has not seen it in use.
     renew(&directory, &servers(&cluster), &first).await.unwrap();
     cluster.first.stop().await;
     cluster.first.start().await;
-    assert!(come(&cluster, &first).await.is_ok());
+    assert!(present(&cluster, &first).await.is_ok());
     let second = directory.credentials().unwrap();
     assert_ne!(key(&second), key(&first));
-    assert!(come(&cluster, &second).await.is_ok());
+    assert!(present(&cluster, &second).await.is_ok());
 
     // The revocation of the first certificate survives a restart of the server.
     cluster.first.stop().await;
     cluster.first.start().await;
-    let refused = come(&cluster, &first).await;
+    let refused = present(&cluster, &first).await;
     assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
-    assert!(come(&cluster, &second).await.is_ok());
+    assert!(present(&cluster, &second).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_certifies_only_new_keys_and_not_without_end() {
+async fn server_certifies_only_new_keys_and_limits_renewals() {
     let cluster = Cluster::start().await;
     let (_, credentials) = joined(&cluster).await;
     let mut client = connect(&cluster, &credentials).await;
@@ -362,7 +362,7 @@ async fn node_that_has_lost_everything_is_let_in_again_as_it_was_and_its_former_
     let (_, former) = joined(&cluster).await;
     let mut old = stream(&mut connect(&cluster, &former).await).await;
     let stranger = cluster.make_token("munster", true).await;
-    assert!(come(&cluster, &former).await.is_ok(), "until it is used");
+    assert!(present(&cluster, &former).await.is_ok(), "until it is used");
     let again = cluster.join(&stranger, "new disk", "192.0.2.7").await;
     let again = again.unwrap();
     assert_eq!(
@@ -371,14 +371,14 @@ async fn node_that_has_lost_everything_is_let_in_again_as_it_was_and_its_former_
     );
     let ended = within("the former stream ends", collect(&mut old)).await;
     assert_refused(ended.map(|_| ()), Code::Unavailable, "session was closed");
-    let refused = come(&cluster, &former).await;
+    let refused = present(&cluster, &former).await;
     assert_refused(refused, Code::Unauthenticated, "a newer one has been used");
     let new = Directory::new(&cluster.node_directory("new disk"));
-    assert!(come(&cluster, &new.credentials().unwrap()).await.is_ok());
+    assert!(present(&cluster, &new.credentials().unwrap()).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificate_as_earlier_releases_keep_it_is_read_and_renewed() {
+async fn certificate_stored_by_an_earlier_release_is_read_and_renewed() {
     let cluster = Cluster::start().await;
     let (directory, credentials) = joined(&cluster).await;
     let path = directory.path().join("node.key");

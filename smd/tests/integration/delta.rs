@@ -57,7 +57,7 @@ async fn next_policy_comes_as_a_delta_and_is_in_the_kernel_and_on_the_disk_whole
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_has_lost_the_base_gets_the_whole() {
+async fn node_that_has_lost_the_base_gets_the_full_policy() {
     let (cluster, mut node) = started().await;
     node.stop().await;
     std::fs::remove_file(node.directory.join("policy.bin")).unwrap();
@@ -80,7 +80,7 @@ async fn node_that_has_lost_the_base_gets_the_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policy_on_trial_its_way_back_and_what_follows_are_deltas() {
+async fn unconfirmed_policy_its_rollback_policy_and_later_ones_are_deltas() {
     let (cluster, node) = started().await;
     let request = v1::ApplyPolicyRequest {
         policy: Some(cluster.policy(2)),
@@ -98,8 +98,8 @@ async fn policy_on_trial_its_way_back_and_what_follows_are_deltas() {
         ..v1::TakePolicyBackRequest::default()
     };
     let mut admin = cluster.admin().await;
-    let mut told = admin.take_policy_back(request).await.unwrap().into_inner();
-    support::collect(&mut told).await.unwrap();
+    let mut progress = admin.take_policy_back(request).await.unwrap().into_inner();
+    support::collect(&mut progress).await.unwrap();
     assert_eq!(node.kernel.state().policy_version, 3);
     cluster.apply(cluster.policy(4)).await.unwrap();
     assert_eq!(node.kernel.state().policy_version, 4);
@@ -281,7 +281,7 @@ impl ByHand {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_manager_that_says_so_is_sent_deltas_and_each_is_replaced_once() {
+async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once() {
     let cluster = Cluster::start().await;
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();

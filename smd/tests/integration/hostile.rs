@@ -37,7 +37,7 @@ async fn counted(cluster: &Cluster, cause: &str, least: usize) {
 }
 
 /// The credentials of a node that has joined and is then compromised.
-async fn rooted(cluster: &Cluster) -> ClientCredentials {
+async fn compromised(cluster: &Cluster) -> ClientCredentials {
     let token = cluster.token("rooted").await;
     cluster.join(&token, "rooted", "192.0.2.66").await.unwrap();
     Directory::new(&cluster.node_directory("rooted"))
@@ -45,7 +45,7 @@ async fn rooted(cluster: &Cluster) -> ClientCredentials {
         .unwrap()
 }
 
-fn stranger(cluster: &Cluster) -> ClientCredentials {
+fn anonymous(cluster: &Cluster) -> ClientCredentials {
     ClientCredentials {
         own: None,
         ..cluster.profile().credentials
@@ -106,15 +106,15 @@ async fn flood_of_silent_connections_keeps_nobody_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn neither_a_stranger_nor_a_manager_has_more_than_his_share() {
+async fn unauthenticated_peers_and_managers_are_held_to_their_limits() {
     let cluster = Cluster::start().await;
-    let (rooted, mut held) = (rooted(&cluster).await, Vec::new());
+    let (compromised, mut held) = (compromised(&cluster).await, Vec::new());
     for _ in 0..MAX_OF_MANAGER + 3 {
-        held.push(connect(&cluster, &rooted).await);
+        held.push(connect(&cluster, &compromised).await);
     }
     counted(&cluster, "too-many-of-a-manager", 3).await;
 
-    let mut client = EnrolmentClient::new(connect(&cluster, &stranger(&cluster)).await);
+    let mut client = EnrolmentClient::new(connect(&cluster, &anonymous(&cluster)).await);
     for _ in 0..9 {
         let csr_der = vec![0; MAX_FROM_STRANGER / 8];
         client
@@ -132,8 +132,8 @@ async fn neither_a_stranger_nor_a_manager_has_more_than_his_share() {
 async fn gigabyte_is_refused_by_its_first_five_bytes() {
     let cluster = Cluster::start().await;
     for (who, method) in [
-        (stranger(&cluster), "Enrolment/Join"),
-        (rooted(&cluster).await, "Manager/Sync"),
+        (anonymous(&cluster), "Enrolment/Join"),
+        (compromised(&cluster).await, "Manager/Sync"),
         (cluster.profile().credentials, "Admin/ApplyPolicy"),
     ] {
         let request = http::Request::post(format!("/dsi.v1.{method}"))
@@ -151,9 +151,9 @@ async fn gigabyte_is_refused_by_its_first_five_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manager_that_breaks_the_protocol_is_told_and_one_that_lies_is_not_counted() {
+async fn manager_that_breaks_the_protocol_gets_an_error_and_one_that_lies_is_not_counted() {
     let cluster = Cluster::start().await;
-    let channel = connect(&cluster, &rooted(&cluster).await).await;
+    let channel = connect(&cluster, &compromised(&cluster).await).await;
     let long = v1::State {
         error: "x".repeat(1 << 19),
         ..v1::State::default()
@@ -187,7 +187,7 @@ async fn manager_that_breaks_the_protocol_is_told_and_one_that_lies_is_not_count
 async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
     let cluster = Cluster::start().await;
     let _munster = cluster.node("munster", "192.0.2.1").await;
-    let channel = connect(&cluster, &rooted(&cluster).await).await;
+    let channel = connect(&cluster, &compromised(&cluster).await).await;
     let _deaf = say(channel, Body::State(v1::State::default())).await;
     let long = format!("{}<!-- {} -->", source("enforcing"), "x".repeat(1 << 20));
     for version in 1..=16 {

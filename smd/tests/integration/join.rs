@@ -167,7 +167,7 @@ async fn joining_node_talks_to_no_server_of_another_authority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn joining_node_believes_in_no_policy_signer_that_only_the_server_names() {
+async fn joining_node_trusts_no_policy_signer_that_only_the_server_names() {
     let cluster = Cluster::start().await;
     let mut token = cluster.token("munster").await;
     token.anchor_der = signature::generate_signer("another")

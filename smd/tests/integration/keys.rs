@@ -96,8 +96,8 @@ async fn rotate(cluster: &Cluster, force: bool) -> Result<v1::RotateKeysProgress
         .rotate_keys(request)
         .await?
         .into_inner();
-    let told = within("the keys are changed", collect(&mut progress)).await?;
-    Ok(told.last().expect("there is a last message").clone())
+    let messages = within("the keys are changed", collect(&mut progress)).await?;
+    Ok(messages.last().expect("there is a last message").clone())
 }
 
 /// Rotates the keys as soon as the nodes have completed the previous rotation.
@@ -109,7 +109,7 @@ async fn rotate_when_settled(cluster: &Cluster) -> v1::RotateKeysProgress {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_changed_under_traffic_and_those_of_two_changes_ago_are_worthless() {
+async fn keys_rotate_under_traffic_and_those_of_two_rotations_ago_are_rejected() {
     let cluster = Cluster::start().await;
     let (nodes, traffic) = talking(&cluster).await;
     let [munster, colby, _] = &nodes;
@@ -135,7 +135,7 @@ async fn keys_are_changed_under_traffic_and_those_of_two_changes_ago_are_worthle
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_is_away_during_a_change_loses_nothing_and_holds_up_the_next() {
+async fn node_that_is_offline_during_a_rotation_loses_nothing_and_delays_the_next() {
     let cluster = Cluster::start().await;
     let (mut nodes, traffic) = talking(&cluster).await;
     nodes[2].stop().await;
@@ -166,7 +166,7 @@ async fn node_that_is_away_during_a_change_loses_nothing_and_holds_up_the_next()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_that_stops_in_a_change_goes_on_with_it() {
+async fn server_that_stops_during_a_rotation_resumes_it() {
     let mut cluster = Cluster::start().await;
     let (mut nodes, traffic) = talking(&cluster).await;
     // Stop the node's manager, so that its kernel gets no new keys.

@@ -12,7 +12,7 @@ use crate::support::kernel::FakeKernel;
 use crate::support::{ClusterExt as _, Node, assert_refused, collect, greet, next};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
+async fn removed_node_is_gone_from_every_kernel_and_cannot_return() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let others = [
@@ -28,8 +28,8 @@ async fn expelled_node_is_gone_from_every_kernel_and_has_no_way_back() {
     let mut remove = async |name: &str| {
         let request = v1::RemoveNodeRequest { name: name.into() };
         let mut progress = admin.remove_node(request).await?.into_inner();
-        let told = within("the others refuse it", collect(&mut progress)).await?;
-        Ok(told.last().expect("there is a last message").clone())
+        let messages = within("the others refuse it", collect(&mut progress)).await?;
+        Ok(messages.last().expect("there is a last message").clone())
     };
     assert_refused(
         remove("cork").await,
@@ -88,8 +88,8 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
             reason: "it scans".into(),
         };
         let mut progress = admin.set_quarantine(request).await?.into_inner();
-        let told = within("the others know", collect(&mut progress)).await?;
-        Ok(told.last().expect("there is a last message").clone())
+        let messages = within("the others know", collect(&mut progress)).await?;
+        Ok(messages.last().expect("there is a last message").clone())
     };
     let known = || -> Vec<u32> { colby.kernel.state().nodes.into_keys().collect() };
     assert_refused(
@@ -125,7 +125,7 @@ async fn node_in_quarantine_is_gone_from_every_kernel_until_it_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_machine() {
+async fn phase_is_in_the_kernel_when_acknowledged_and_survives_a_reboot_without_a_server() {
     let mut cluster = Cluster::start().await;
     let mut munster = cluster.node("munster", "192.0.2.1").await;
     let colby = cluster.node("colby", "192.0.2.2").await;
@@ -141,8 +141,8 @@ async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_mach
             names: names.iter().map(ToString::to_string).collect(),
         };
         let mut progress = admin.set_phase(request).await?.into_inner();
-        let told = within("the kernels know", collect(&mut progress)).await?;
-        Ok(told.last().expect("there is a last message").clone())
+        let messages = within("the kernels know", collect(&mut progress)).await?;
+        Ok(messages.last().expect("there is a last message").clone())
     };
     let running = set("running", &[]).await;
     assert_refused(running, Code::InvalidArgument, "installation, activation");
@@ -175,7 +175,7 @@ async fn phase_is_in_the_kernel_when_it_is_answered_and_outlives_server_and_mach
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_away_refuses_an_expelled_one_when_it_is_back() {
+async fn offline_node_refuses_a_removed_one_after_it_reconnects() {
     let cluster = Cluster::start().await;
     let mut colby = cluster.node("colby", "192.0.2.1").await;
     let _munster = cluster.node("munster", "192.0.2.2").await;
@@ -192,9 +192,9 @@ async fn node_that_was_away_refuses_an_expelled_one_when_it_is_back() {
         name: "munster".into(),
     };
     let mut progress = admin.remove_node(request).await.unwrap().into_inner();
-    let told = next("the answer", &mut progress).await;
-    assert!(told.done, "nobody is waited for in vain");
-    assert_eq!(told.away, ["colby"]);
+    let answer = next("the answer", &mut progress).await;
+    assert!(answer.done, "nobody is waited for in vain");
+    assert_eq!(answer.away, ["colby"]);
     colby.start().await;
     until("colby's kernel has forgotten it", async || {
         (colby.kernel.state().nodes.len() == 1).then_some(())

@@ -9,7 +9,7 @@ use dsi_testing::{Cluster, figure, until};
 use crate::support::{ClusterExt as _, denial, next};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_later() {
+async fn denials_of_all_nodes_reach_an_administrator_live_and_after_an_outage() {
     let mut cluster = Cluster::start().await;
     let nodes = [
         cluster.node("munster", "192.0.2.1").await,
@@ -69,7 +69,7 @@ async fn denials_of_all_nodes_reach_an_administrator_live_and_those_meanwhile_la
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_refusal_is_lost_while_a_server_goes_and_comes() {
+async fn no_denial_is_lost_while_a_server_restarts() {
     const EVENTS: u64 = 600;
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
@@ -104,7 +104,7 @@ async fn no_refusal_is_lost_while_a_server_goes_and_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
+async fn denials_survive_a_manager_restart_without_a_server() {
     let mut cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -141,7 +141,7 @@ async fn refusals_outlive_a_manager_that_has_nobody_to_tell() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_are_shown_as_prometheus_reads_them() {
+async fn metrics_are_served_in_the_prometheus_format() {
     let cluster = Cluster::start().await;
     let _node = cluster.node("munster", "192.0.2.1").await;
     cluster

@@ -83,7 +83,7 @@ async fn applied_policy_is_enforced_by_every_kernel_before_apply_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_refuses_every_policy_that_is_not_as_it_should_be() {
+async fn server_refuses_every_invalid_policy() {
     let cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -221,7 +221,7 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kernel_that_refuses_is_named_with_its_words_and_keeps_what_it_has() {
+async fn kernel_that_refuses_is_reported_with_its_error_and_keeps_its_policy() {
     let cluster = Cluster::start().await;
     let (munster, colby) = (
         cluster.node("munster", "192.0.2.1").await,
@@ -239,12 +239,12 @@ async fn kernel_that_refuses_is_named_with_its_words_and_keeps_what_it_has() {
     let last = cluster.apply(cluster.policy(2)).await.unwrap();
     assert!(last.done, "apply ends although one node refuses");
     assert_eq!((last.enforcing, last.expected), (1, 2));
-    let told = cluster
+    let reported = cluster
         .until_node("colby", "the fault is told", |node| {
             node.last_error.contains("out of memory")
         })
         .await;
-    assert_eq!(told.policy_version, 1);
+    assert_eq!(reported.policy_version, 1);
     assert_eq!(
         (
             munster.kernel.state().policy_version,

@@ -62,7 +62,7 @@ async fn node_that_restarts_without_a_server_enforces_from_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policy_that_the_disk_did_not_take_is_there_when_it_does_and_after_a_restart() {
+async fn failed_policy_write_is_retried_and_the_policy_survives_a_restart() {
     let mut cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     // A directory in the file's place makes the write fail.
@@ -86,7 +86,7 @@ async fn policy_that_the_disk_did_not_take_is_there_when_it_does_and_after_a_res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_policy_on_the_disk_is_not_installed_and_the_server_mends_it() {
+async fn damaged_policy_on_the_disk_is_not_installed_and_the_server_replaces_it() {
     let mut cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -121,7 +121,7 @@ async fn damaged_policy_on_the_disk_is_not_installed_and_the_server_mends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_away_catches_up_when_the_server_is_back() {
+async fn offline_node_catches_up_when_the_server_is_back() {
     let mut cluster = Cluster::start().await;
     let mut away = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -187,7 +187,7 @@ async fn module_loaded_anew_after_a_refusal_is_brought_up_and_gets_the_refused_p
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn module_that_comes_goes_and_comes_again_is_brought_up_each_time() {
+async fn module_is_set_up_each_time_it_is_loaded() {
     let cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -195,17 +195,17 @@ async fn module_that_comes_goes_and_comes_again_is_brought_up_each_time() {
         .await;
     assert!(cluster.apply(cluster.policy(2)).await.unwrap().done);
     node.kernel.unload();
-    let told = cluster
+    let reported = cluster
         .until_node("munster", "the absence is told", |node| {
             !node.last_error.is_empty()
         })
         .await;
     assert!(
-        told.last_error.contains("insmod dsm.ko"),
+        reported.last_error.contains("insmod dsm.ko"),
         "{}",
-        told.last_error
+        reported.last_error
     );
-    assert_eq!(told.policy_version, 0);
+    assert_eq!(reported.policy_version, 0);
     let last = cluster.apply(cluster.policy(3)).await.unwrap();
     assert_eq!((last.enforcing, last.expected, last.done), (0, 1, true));
 

@@ -12,7 +12,11 @@ use crate::support::{ClusterExt as _, assert_refused, bundle, collect, source, u
 
 /// Applies a permissive policy that requires confirmation. Its rollback policy is [`Cluster::policy`] of the next
 /// version.
-async fn try_out(cluster: &Cluster, version: u64, within: Duration) -> Result<(), Status> {
+async fn apply_unconfirmed(
+    cluster: &Cluster,
+    version: u64,
+    within: Duration,
+) -> Result<(), Status> {
     let request = v1::ApplyPolicyRequest {
         policy: Some(bundle(
             &cluster.signer,
@@ -28,7 +32,7 @@ async fn try_out(cluster: &Cluster, version: u64, within: Duration) -> Result<()
     cluster.request(request).await.map(drop)
 }
 
-/// Confirms a policy of [`try_out`].
+/// Confirms a policy of [`apply_unconfirmed`].
 async fn confirm(cluster: &Cluster, version: u64, confirms: u64) -> Result<(), Status> {
     let request = v1::ApplyPolicyRequest {
         policy: Some(bundle(
@@ -45,7 +49,7 @@ async fn confirm(cluster: &Cluster, version: u64, confirms: u64) -> Result<(), S
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
+async fn nodes_without_a_server_roll_back_an_unconfirmed_policy() {
     let mut cluster = Cluster::start().await;
     let (munster, mut colby) = (
         cluster.node("munster", "192.0.2.1").await,
@@ -58,7 +62,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
     }
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
     let hour = Duration::from_secs(3600);
-    try_out(&cluster, 5, hour).await.unwrap();
+    apply_unconfirmed(&cluster, 5, hour).await.unwrap();
     cluster.first.stop().await;
     for node in [&munster, &colby] {
         let state = node.kernel.state();
@@ -94,7 +98,7 @@ async fn policy_that_nobody_confirms_is_left_by_nodes_without_a_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
+async fn confirmed_policy_stays_and_reaches_nodes_that_were_offline() {
     let mut cluster = Cluster::start().await;
     let (munster, mut colby) = (
         cluster.node("munster", "192.0.2.1").await,
@@ -111,10 +115,10 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
         (0, Code::InvalidArgument, "needs both a rollback policy"),
         (25 * 3600, Code::InvalidArgument, "86400 seconds"),
     ] {
-        let refused = try_out(&cluster, 5, Duration::from_secs(bad)).await;
+        let refused = apply_unconfirmed(&cluster, 5, Duration::from_secs(bad)).await;
         assert_refused(refused, code, word);
     }
-    try_out(&cluster, 5, hour).await.unwrap();
+    apply_unconfirmed(&cluster, 5, hour).await.unwrap();
     until_in_force(&[&munster, &colby], 5).await;
     // The node reboots and rolls back, because it cannot know how long it was down.
     colby.stop().await;
@@ -164,7 +168,7 @@ async fn policy_that_was_confirmed_stays_and_comes_to_who_was_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_takes_back_what_nobody_confirms_in_time() {
+async fn server_rolls_back_a_policy_that_is_not_confirmed_in_time() {
     let mut cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     cluster
@@ -175,7 +179,7 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
     // The deadline passes once while the server runs and once while it is stopped. The nodes get the rollback in both
     // cases.
     for (version, runs) in [(5, true), (7, false)] {
-        try_out(&cluster, version, hour).await.unwrap();
+        apply_unconfirmed(&cluster, version, hour).await.unwrap();
         until_in_force(&[&munster], version).await;
         if !runs {
             cluster.first.stop().await;
@@ -189,7 +193,7 @@ async fn server_takes_back_what_nobody_confirms_in_time() {
         assert_eq!(cluster.newest_policy().await, version + 1);
     }
     // An administrator can roll back immediately, but only once.
-    try_out(&cluster, 9, hour).await.unwrap();
+    apply_unconfirmed(&cluster, 9, hour).await.unwrap();
     let take_back = async || {
         let request = v1::TakePolicyBackRequest {
             version: 9,

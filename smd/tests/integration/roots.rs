@@ -130,7 +130,7 @@ async fn nodes_come_under_the_next_root_also_those_that_were_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificate_under_a_retired_root_opens_nothing_and_its_node_is_let_in_again() {
+async fn certificate_under_a_retired_root_is_refused_and_its_node_can_rejoin() {
     let cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     node.stop().await;

@@ -94,7 +94,7 @@ async fn servers_that_joined_and_never_came_are_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn token_of_a_server_is_good_for_a_day_at_most() {
+async fn server_token_is_valid_for_at_most_a_day() {
     let cluster = Cluster::start().await;
     let mut admin = cluster.admin().await;
     let mut ask = async |ttl_seconds| {
@@ -220,7 +220,7 @@ async fn audit_levels_survive_the_loss_of_the_leader() {
 }
 
 /// Adds these servers, removes the leader, and stops it as soon as the removal is acknowledged.
-async fn take_out_the_leader(others: &[&'static str], votes: usize) {
+async fn remove_the_leader(others: &[&'static str], votes: usize) {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
     let mut joined = Vec::new();
@@ -247,17 +247,17 @@ async fn take_out_the_leader(others: &[&'static str], votes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_of_two_is_taken_out_and_the_other_one_goes_on() {
-    take_out_the_leader(&["b"], 1).await;
+async fn leader_of_two_is_removed_and_the_other_continues() {
+    remove_the_leader(&["b"], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_of_three_is_taken_out_and_the_others_go_on() {
-    take_out_the_leader(&["b", "c"], 3).await;
+async fn leader_of_three_is_removed_and_the_others_continue() {
+    remove_the_leader(&["b", "c"], 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_that_is_taken_out_is_not_needed_and_not_heard_any_more() {
+async fn removed_server_is_not_needed_and_is_ignored() {
     let cluster = Cluster::start().await;
     let mut others = cluster.grow().await;
     // One of three servers is down, and then a running one is removed.
@@ -334,8 +334,8 @@ async fn server_renews_its_certificate_while_it_runs() {
     certify(&cluster.first.directory, ago);
     // The certificate is new by the server's clock, and expired by all other clocks.
     let slow = Arc::new(AtomicBool::new(true));
-    let told = slow.clone();
-    cluster.first.clock = Clock::new(move || match told.load(Ordering::Relaxed) {
+    let is_slow = slow.clone();
+    cluster.first.clock = Clock::new(move || match is_slow.load(Ordering::Relaxed) {
         true => SystemTime::now() - ago,
         false => SystemTime::now(),
     });

@@ -146,12 +146,12 @@ async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
     cluster
         .until_node("munster", "the manager is back", |node| node.connected)
         .await;
-    let told = cluster.apply(policy(&cluster, 4, &[&bert])).await.unwrap();
-    assert_eq!((told.enforcing, told.expected), (2, 2));
+    let progress = cluster.apply(policy(&cluster, 4, &[&bert])).await.unwrap();
+    assert_eq!((progress.enforcing, progress.expected), (2, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn module_that_had_no_memory_for_new_signers_is_told_again() {
+async fn signer_change_is_retried_after_the_module_ran_out_of_memory() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let bert = generate_signer("bert").unwrap();
@@ -163,7 +163,7 @@ async fn module_that_had_no_memory_for_new_signers_is_told_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_signatures_where_two_are_asked_for() {
+async fn threshold_of_two_requires_two_signatures() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let [bert, carl] = ["bert", "carl"].map(|name| generate_signer(name).unwrap());
@@ -184,11 +184,11 @@ async fn two_signatures_where_two_are_asked_for() {
             "signatures are needed",
         );
     }
-    let told = cluster
+    let progress = cluster
         .apply(policy(&cluster, 1, &[&carl, anna]))
         .await
         .unwrap();
-    assert_eq!((told.enforcing, told.expected), (1, 1));
+    assert_eq!((progress.enforcing, progress.expected), (1, 1));
     // One signer alone cannot change the signers either, even by signing twice.
     for by in [&[anna][..], &[anna, anna]] {
         let alone = change(&cluster, 1, &three[..1], by).await;
@@ -248,8 +248,8 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
         .await
         .unwrap();
     for version in [2, 3] {
-        let told = cluster.apply(cluster.policy(version)).await.unwrap();
-        assert_eq!((told.enforcing, told.expected), (1, 1));
+        let progress = cluster.apply(cluster.policy(version)).await.unwrap();
+        assert_eq!((progress.enforcing, progress.expected), (1, 1));
     }
     until_kernel(&munster, "it knows policy and signers", 3, 1).await;
     assert_eq!(connected("the manager is there").await, "");
@@ -258,10 +258,11 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
     closed().await;
     std::fs::write(&store, backup).unwrap();
     cluster.first.start().await;
-    let told = "policy signers version 1 (this server has 0): this server's data is out of date";
+    let expected_error =
+        "policy signers version 1 (this server has 0): this server's data is out of date";
     cluster
         .until_node("munster", "the server is told", |node| {
-            node.last_error.contains(told) && node.last_error.contains("add another")
+            node.last_error.contains(expected_error) && node.last_error.contains("add another")
         })
         .await;
 
@@ -274,14 +275,17 @@ async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes
             "nodes already have policy 3",
         );
     }
-    let told = cluster.apply(cluster.policy(4)).await.unwrap();
-    assert_eq!((told.enforcing, told.expected), (1, 1));
+    let progress = cluster.apply(cluster.policy(4)).await.unwrap();
+    assert_eq!((progress.enforcing, progress.expected), (1, 1));
     until_kernel(&munster, "it has a policy above its own", 4, 1).await;
 
     // The node also has a different signer change with this version.
     let anna = [("anna", &cluster.signer)];
-    let told = changed(&cluster, 1, &anna, &[&cluster.signer]).await;
-    let told = told.unwrap();
-    assert!(told.finished && told.done.is_empty(), "{told:?}");
-    assert_eq!(told.waiting, ["munster"]);
+    let progress = changed(&cluster, 1, &anna, &[&cluster.signer]).await;
+    let progress = progress.unwrap();
+    assert!(
+        progress.finished && progress.done.is_empty(),
+        "{progress:?}"
+    );
+    assert_eq!(progress.waiting, ["munster"]);
 }

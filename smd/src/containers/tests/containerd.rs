@@ -180,7 +180,7 @@ fn lists_do_not_call_containerd_for_a_while_after_a_timeout_but_starts_do() {
 }
 
 #[test]
-fn digest_of_a_replaced_image_is_remembered_or_refuses() {
+fn digest_of_a_replaced_image_is_cached_or_the_container_is_refused() {
     let mut node = Node::new();
     let containerd = Containerd::start(&node);
     containerd.image("team", NGINX, digest(0xB), 99);

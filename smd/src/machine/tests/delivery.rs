@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn deltas_give_what_is_installed_and_stored_whole() {
+fn deltas_are_installed_and_stored_as_full_policies() {
     let mut world = World::started();
     let policies: Vec<_> = (3..6).map(|version| world.bundle(version)).collect();
     world.tell(policy(policies[0].clone()));
@@ -20,7 +20,7 @@ fn deltas_give_what_is_installed_and_stored_whole() {
 }
 
 #[test]
-fn of_a_delta_that_nothing_comes_of_the_whole_is_asked_for_and_no_policy_is_refused() {
+fn unusable_delta_requests_the_full_policy_without_a_rejection() {
     let mut world = World::started();
     let [base, former, next] = [3, 2, 4].map(|version| world.bundle(version));
     world.tell(policy(base.clone()));
@@ -86,7 +86,7 @@ fn waiting_by_delta() -> (World, Vec<v1::PolicyBundle>) {
 }
 
 #[test]
-fn base_of_a_node_on_trial_is_the_policy_on_trial_and_after_it_the_way_back() {
+fn delta_base_is_the_unconfirmed_policy_and_later_the_rollback_policy() {
     // The policy is confirmed in time.
     let (mut world, policies) = waiting_by_delta();
     world.tell(policy_delta(delta(&policies[5], &policies[7])));
@@ -116,7 +116,7 @@ fn base_of_a_node_on_trial_is_the_policy_on_trial_and_after_it_the_way_back() {
 }
 
 #[test]
-fn trial_whose_base_is_gone_is_asked_for_whole_and_changes_nothing() {
+fn unconfirmed_delta_without_its_base_is_requested_in_full_and_changes_nothing() {
     let mut world = World::started();
     let policies: Vec<_> = (3..7).map(|version| world.bundle(version)).collect();
     world.tell(policy(policies[1].clone()));

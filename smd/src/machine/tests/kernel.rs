@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn kernel_is_looked_after_before_a_server_is_called() {
+fn module_is_set_up_before_connecting_to_a_server() {
     let mut world = World::new();
     world.tell(Event::Started(Stored::default()));
     assert!(world.connects.is_empty() && world.operation.is_some());
@@ -13,7 +13,7 @@ fn kernel_is_looked_after_before_a_server_is_called() {
 }
 
 #[test]
-fn module_that_is_absent_is_looked_for_and_then_brought_up() {
+fn absent_module_is_retried_and_then_set_up() {
     let mut world = World::new();
     world.kernel = None;
     let stored = Stored {
@@ -45,7 +45,7 @@ fn module_that_is_absent_is_looked_for_and_then_brought_up() {
 }
 
 #[test]
-fn module_that_was_loaded_anew_gets_everything_back() {
+fn reloaded_module_is_restored() {
     let mut world = World::started();
     world.tell(Event::Received(map(9, &[1, 2])));
     world.tell(Event::Received(keys(1)));
@@ -60,7 +60,7 @@ fn module_that_was_loaded_anew_gets_everything_back() {
 }
 
 #[test]
-fn module_that_was_loaded_anew_after_a_refusal_gets_everything_back() {
+fn module_reloaded_after_a_refusal_is_restored() {
     let mut world = World::started();
     world.tell(Event::Received(map(9, &[1, 2])));
     world.tell(Event::Received(keys(1)));
@@ -87,7 +87,7 @@ fn module_that_was_loaded_anew_after_a_refusal_gets_everything_back() {
 }
 
 #[test]
-fn module_that_was_loaded_anew_with_a_policy_of_its_own_gets_everything_back() {
+fn reloaded_module_with_its_own_policy_is_restored() {
     let mut world = World::started();
     world.tell(Event::Received(map(9, &[1, 2])));
     world.tell(policy(world.bundle(3)));

@@ -25,7 +25,7 @@ fn peers_go_to_the_kernel_before_a_policy() {
 }
 
 #[test]
-fn broken_peers_are_told_and_those_known_stay() {
+fn invalid_peers_are_reported_and_the_known_ones_stay() {
     let mut world = World::started();
     world.tell(Event::Received(map(1, &[1, 2])));
     world.settle();
@@ -57,7 +57,7 @@ fn peers(base: &str, tag: &str, version: u64, nodes: &[u32]) -> Event {
 }
 
 #[test]
-fn server_is_told_what_this_node_knows_of_the_others_and_changes_only_that() {
+fn hello_reports_the_map_tag_and_updates_apply_only_to_that_base() {
     let mut world = World::started();
     assert_eq!(world.connects[0].peers.as_deref(), Some(&[][..]));
     world.tell(peers("", "first", 1, &[1, 2]));
@@ -161,9 +161,9 @@ fn lease(length: Duration) -> Event {
 
 impl World {
     /// The SnIDs in the kernel's node map, and those in the stored one.
-    fn believed(&self) -> (Vec<u32>, Vec<u32>) {
+    fn trusted_nodes(&self) -> (Vec<u32>, Vec<u32>) {
         let in_kernel = self.peers.as_ref().map(|peers| peers.map.nodes.keys());
-        let on_disk = self.disk_told.map.iter().flat_map(|map| &map.nodes);
+        let on_disk = self.disk_stored_peers.map.iter().flat_map(|map| &map.nodes);
         let mut on_disk: Vec<u32> = on_disk.map(|node| node.snid).collect();
         on_disk.sort_unstable();
         (in_kernel.into_iter().flatten().copied().collect(), on_disk)
@@ -171,7 +171,7 @@ impl World {
 }
 
 #[test]
-fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() {
+fn gossiped_revocations_apply_only_without_a_server_and_if_newer() {
     let mut world = World::started();
     world.tell(peers("", "first", 5, &[1, 2, 3]));
     let after = |world: &mut World, node_map_version, snids: &[u32]| {
@@ -181,7 +181,7 @@ fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() 
             ..Default::default()
         }));
         world.settle();
-        let (in_kernel, on_disk) = world.believed();
+        let (in_kernel, on_disk) = world.trusted_nodes();
         assert_eq!(in_kernel, on_disk);
         in_kernel
     };
@@ -204,17 +204,17 @@ fn revocations_that_are_passed_on_count_without_a_server_and_if_they_are_news() 
 }
 
 #[test]
-fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
+fn other_nodes_are_trusted_without_a_server_until_the_lease_expires() {
     let mut world = World::started();
     world.tell(lease(MINUTE));
     world.tell(peers("", "first", 1, &[1, 2, 3]));
     // While a server is connected, the lease does not expire, however long the server is silent.
     world.pass(10 * MINUTE);
     let all = (vec![1, 2, 3], vec![1, 2, 3]);
-    assert_eq!(world.believed(), all);
+    assert_eq!(world.trusted_nodes(), all);
     world.tell(Event::Disconnected("it stops".into()));
     world.pass(MINUTE / 2);
-    assert_eq!(world.believed(), all);
+    assert_eq!(world.trusted_nodes(), all);
     // A server that sends the node map in time renews the lease.
     world.tell(Event::Connected);
     world.tell(peers("", "first", 1, &[1, 2, 3]));
@@ -224,23 +224,23 @@ fn others_are_believed_for_as_long_without_a_server_as_one_has_said() {
     world.tell(Event::Connected);
     world.tell(lease(MINUTE));
     world.tell(Event::Disconnected("it is silent".into()));
-    assert_eq!(world.believed(), all);
+    assert_eq!(world.trusted_nodes(), all);
     world.pass(MINUTE / 4);
-    assert_eq!(world.believed(), (vec![1], vec![1]));
+    assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));
     // A restart does not restore trust in the other nodes, and the next server sends the whole map.
     world.restart();
     world.pass(MINUTE / 4);
-    assert_eq!(world.believed(), (vec![1], vec![1]));
+    assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));
     let hello = world.connects.last().unwrap();
     assert_eq!(hello.peers.as_deref(), Some(&[][..]));
     world.tell(Event::Connected);
     world.tell(peers("", "second", 1, &[1, 2]));
     world.settle();
-    assert_eq!(world.believed(), (vec![1, 2], vec![1, 2]));
+    assert_eq!(world.trusted_nodes(), (vec![1, 2], vec![1, 2]));
 }
 
 #[test]
-fn time_without_a_server_runs_from_the_start_of_the_manager_and_not_if_a_server_says_so() {
+fn lease_starts_with_the_manager_and_a_zero_lease_never_expires() {
     for (length, after) in [(MINUTE, vec![1]), (Duration::ZERO, vec![1, 2])] {
         let mut world = World::started();
         world.tell(lease(length));
@@ -248,8 +248,8 @@ fn time_without_a_server_runs_from_the_start_of_the_manager_and_not_if_a_server_
         world.settle();
         world.restart();
         world.pass(MINUTE / 2);
-        assert_eq!(world.believed().0, [1, 2]);
+        assert_eq!(world.trusted_nodes().0, [1, 2]);
         world.pass(10 * MINUTE);
-        assert_eq!(world.believed(), (after.clone(), after));
+        assert_eq!(world.trusted_nodes(), (after.clone(), after));
     }
 }

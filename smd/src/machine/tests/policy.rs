@@ -42,7 +42,7 @@ fn a_node_without_a_policy_takes_whatever_version_its_cluster_has() {
 }
 
 #[test]
-fn unbelievable_policies_are_refused_and_change_nothing() {
+fn invalid_policies_are_refused_and_change_nothing() {
     let mut world = World::started();
     world.tell(policy(world.bundle(3)));
     world.settle();
@@ -109,7 +109,7 @@ fn unbelievable_policies_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn policy_that_the_kernel_refuses_is_not_stored_and_told_in_its_words() {
+fn policy_that_the_kernel_refuses_is_not_stored_and_its_error_is_reported() {
     let mut world = World::started();
     world.kernel_refuses = Some("image: bucket 7 is too long");
     world.tell(policy(world.bundle(3)));
@@ -132,7 +132,7 @@ fn policy_that_the_kernel_refuses_is_not_stored_and_told_in_its_words() {
 }
 
 #[test]
-fn of_policies_that_come_together_the_newest_is_installed() {
+fn newest_of_several_waiting_policies_is_installed() {
     let mut world = World::started();
     for version in [3, 4, 6, 5] {
         world.tell(policy(world.bundle(version)));

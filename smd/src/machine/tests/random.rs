@@ -55,7 +55,7 @@ proptest! {
     /// The assertions in [`World`] hold for any sequence of steps, and once the failures end, the newest policy becomes
     /// active.
     #[test]
-    fn any_story_keeps_the_promises_and_ends_well(steps in prop::collection::vec(any_step(), 0..40)) {
+    fn any_event_sequence_keeps_the_invariants_and_recovers(steps in prop::collection::vec(any_step(), 0..40)) {
         let mut world = World::started();
         for step in steps {
             match step {

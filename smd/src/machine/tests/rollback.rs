@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn policy_that_is_not_confirmed_is_in_force_until_its_time_is_out() {
+fn unconfirmed_policy_is_active_until_its_deadline() {
     let mut world = waiting();
     world.tell(Event::Disconnected("gone".into()));
     world.pass(MINUTE - Duration::from_millis(1));
@@ -39,7 +39,7 @@ fn confirmed_policy_stays() {
 }
 
 #[test]
-fn way_back_that_is_taken_early_is_all() {
+fn early_rollback_ends_the_wait_for_confirmation() {
     let mut world = waiting();
     world.tell(policy(world.bundle(6)));
     world.settle();
@@ -50,7 +50,7 @@ fn way_back_that_is_taken_early_is_all() {
 }
 
 #[test]
-fn manager_that_is_killed_goes_back_all_the_same() {
+fn killed_manager_still_rolls_back() {
     // The manager restarts before the deadline.
     let mut world = waiting();
     world.pass(MINUTE / 2);
@@ -106,7 +106,7 @@ fn manager_that_is_killed_goes_back_all_the_same() {
 }
 
 #[test]
-fn node_that_is_started_anew_goes_back_at_once() {
+fn rebooted_node_rolls_back_at_once() {
     let mut world = waiting();
     world.reboot();
     assert_eq!(world.installed, [3, 5, 6]);
@@ -129,7 +129,7 @@ fn node_that_is_started_anew_goes_back_at_once() {
 }
 
 #[test]
-fn confirmation_that_did_not_reach_the_disk_leaves_the_way_back_there() {
+fn unstored_confirmation_keeps_the_rollback_policy_on_disk() {
     enum Lost {
         Outcome,
         Disk,
@@ -173,7 +173,7 @@ fn confirmation_that_did_not_reach_the_disk_leaves_the_way_back_there() {
 }
 
 #[test]
-fn module_that_is_reloaded_after_a_confirmation_does_not_get_the_way_back() {
+fn module_reloaded_after_a_confirmation_does_not_get_the_rollback_policy() {
     for confirmed in [true, false] {
         let mut world = waiting();
         world.kernel = Some(fresh_module());
@@ -198,7 +198,7 @@ fn module_that_is_reloaded_after_a_confirmation_does_not_get_the_way_back() {
 }
 
 #[test]
-fn policy_whose_way_back_cannot_be_kept_is_refused() {
+fn policy_whose_rollback_policy_cannot_be_stored_is_refused() {
     let mut world = World::started();
     world.tell(policy(world.bundle(3)));
     world.settle();
@@ -221,7 +221,7 @@ fn policy_whose_way_back_cannot_be_kept_is_refused() {
 }
 
 #[test]
-fn way_back_that_is_none_is_refused_with_its_policy() {
+fn invalid_rollback_policy_is_refused_with_its_policy() {
     let mut world = World::started();
     world.tell(policy(world.bundle(3)));
     world.settle();
@@ -269,7 +269,7 @@ fn way_back_that_is_none_is_refused_with_its_policy() {
 }
 
 #[test]
-fn kernel_that_does_not_take_the_way_back_is_asked_again() {
+fn rollback_policy_that_the_kernel_refuses_is_retried() {
     for absent in [false, true] {
         let mut world = waiting();
         let kernel = world.kernel.clone();
@@ -293,7 +293,7 @@ fn kernel_that_does_not_take_the_way_back_is_asked_again() {
 }
 
 #[test]
-fn policy_that_waited_for_the_module_is_not_handed_over_after_the_way_back() {
+fn policy_that_waited_for_the_module_is_not_installed_after_the_rollback() {
     let mut world = World::started();
     world.kernel = None;
     world.try_out(10, MINUTE);
@@ -311,7 +311,7 @@ fn policy_that_waited_for_the_module_is_not_handed_over_after_the_way_back() {
 }
 
 #[test]
-fn way_back_that_was_lost_is_given_again_and_makes_the_time_no_longer() {
+fn lost_rollback_policy_is_resent_without_extending_the_deadline() {
     let mut world = waiting();
     world.disk_trial = None;
     world.restart();

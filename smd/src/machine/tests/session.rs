@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn lost_connections_are_made_again_later_and_later_until_a_server_speaks() {
+fn reconnects_back_off_until_a_server_sends_a_message() {
     let mut world = World::started();
     let mut pauses = Vec::new();
     for _ in 0..12 {
@@ -73,7 +73,7 @@ fn events_wait_for_a_server_and_come_after_the_report() {
     else {
         panic!("{bodies:?}")
     };
-    let told = batch.clone();
+    let sent = batch.clone();
     assert_eq!(batch.events[0].id, "1-0badcafe-5");
     assert_eq!(
         (
@@ -86,8 +86,8 @@ fn events_wait_for_a_server_and_come_after_the_report() {
     // The connection is lost before the server has acknowledged the batch.
     world.tell(Event::Disconnected("gone".into()));
     world.tell(Event::Connected);
-    assert_eq!(world.last_batch(), Some(told.clone()));
-    let sequence = told.sequence;
+    assert_eq!(world.last_batch(), Some(sent.clone()));
+    let sequence = sent.sequence;
     let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence });
     world.tell(Event::Received(ToManager { body: Some(taken) }));
     world.tell(Event::Disconnected("gone".into()));

@@ -15,7 +15,7 @@ fn stored_policy_is_in_force_again_without_any_server() {
 }
 
 #[test]
-fn stored_policy_that_is_not_believed_is_not_installed() {
+fn stored_policy_that_fails_verification_is_not_installed() {
     let mut world = World::new();
     let mut policy = world.bundle(3);
     policy.image[200] ^= 1;
@@ -35,7 +35,7 @@ fn stored_policy_that_is_not_believed_is_not_installed() {
 }
 
 #[test]
-fn what_a_full_disk_did_not_take_is_stored_when_there_is_room() {
+fn failed_writes_are_retried_until_the_disk_has_room() {
     let mut world = World::started();
     world.tell(policy(world.bundle(3)));
     world.tell(Event::Received(map(1, &[1, 2])));
@@ -47,8 +47,8 @@ fn what_a_full_disk_did_not_take_is_stored_when_there_is_room() {
     assert_eq!((world.in_force(), world.disk_policy), (4, 3));
     let report = world.last_report().unwrap();
     for what in ["the policy", "the node map"] {
-        let told = format!("{what} could not be stored: the disk is full");
-        assert!(report.error.contains(&told), "{}", report.error);
+        let expected = format!("{what} could not be stored: the disk is full");
+        assert!(report.error.contains(&expected), "{}", report.error);
     }
     // The write is retried indefinitely, with growing pauses.
     let before = world.writes;
