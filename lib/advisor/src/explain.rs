@@ -73,7 +73,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
                 time: Some(policies.now),
                 ..When::default()
             };
-            let said = say(newest, &asked.question, &today);
+            let said = evaluate(newest, &asked.question, &today);
             match (!said.allowed).then(|| propose(newest, asked)) {
                 None => (Some(said), None, None),
                 Some(Ok(allow)) => (Some(said), Some(allow), None),
@@ -147,7 +147,7 @@ fn original_decision(
                 .filter(|time| *time > 0),
             ..When::default()
         };
-        let said = question.map(|asked| say(by, &asked.question, &then));
+        let said = question.map(|asked| evaluate(by, &asked.question, &then));
         let odd = |said: &Decision| odd(refusal, said).filter(|_| !refusal.is_staged());
         remark = remark.or_else(|| said.as_ref().and_then(odd));
         decided_by = match said {
@@ -181,7 +181,7 @@ fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String>
                 warning: query::danger(&question),
             })
         }
-        Err(error) => Err(stands_in_the_way(newest, &asked.question, &error)),
+        Err(error) => Err(why_no_rule(newest, &asked.question, &error)),
     }
 }
 
@@ -248,7 +248,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
 }
 
 /// Evaluates a query under a policy at the given time and phase.
-fn say(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
+fn evaluate(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
     let alone = asked.policy.answer_at(question, when);
     let question = &asked.policy.in_its_terms(question);
     let answer: Answer = asked.policy.answer_at(question, when);
@@ -305,7 +305,7 @@ fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
 }
 
 /// Explains why no rule can be proposed, and names the rule that prevents it.
-fn stands_in_the_way(asked: &NamedPolicy, question: &Question, error: &ProposalError) -> String {
+fn why_no_rule(asked: &NamedPolicy, question: &Question, error: &ProposalError) -> String {
     match error {
         ProposalError::Obstacle(Obstacle::OfSome) => {
             let names = asked.policy.names();
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_rule_says_more_than_was_asked_for_is_remarked() {
+    fn rule_that_is_broader_than_the_access_gets_a_remark() {
         let ping = Denial {
             sscid: 20,
             tscid: u32::MAX,
@@ -580,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_may_not_speak_for_a_zone_is_proposed_as_its_host() {
+    fn hosting_rule_is_proposed_for_a_node_that_may_not_host_the_zone() {
         let mut claims = packet(
             "send",
             "not-hosted",
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_rules_allow_and_the_kernel_refused_is_said_to_be_so() {
+    fn denial_that_the_rules_allow_gets_a_remark() {
         let mut owned = from_outside(packet(
             "connect",
             "no-label",
@@ -628,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transition_for_everybody_is_not_proposed_where_some_have_one() {
+    fn general_transition_is_not_proposed_beside_a_specific_one() {
         let mut executed = refusal("transition", "execute", "no-transition");
         let of_some = "<transition unit=\"shop.service\"><parent_ScID>till</parent_ScID><binary_ScID>shop</binary_ScID>\
                        <new_ScID>shop</new_ScID></transition></rules>";
@@ -652,7 +652,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sets_the_clock_is_proposed_though_a_rule_denies_him_to_administer() {
+    fn setting_the_clock_is_proposed_although_administer_is_denied() {
         let clock = refusal("system", "set_time", "denied-by-rule");
         let denied = |list: &str| {
             let rule = format!(

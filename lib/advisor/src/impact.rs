@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_has_an_end_or_a_phase_is_no_denial_yet() {
+    fn grant_with_an_expiry_or_a_phase_does_not_count_as_a_denial() {
         let door = |condition: &str| {
             policy(&format!(
                 "<network_permission{condition}><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_has_the_flows_that_it_would_have_met_and_each_flow_counts_once() {
+    fn each_change_counts_the_flows_that_it_affects_once() {
         let door = |port: u16| {
             format!(
                 "<network_permission><source_ScID>outside</source_ScID><target_ScID>shop</target_ScID>\

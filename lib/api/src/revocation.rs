@@ -111,7 +111,7 @@ mod tests {
     use dsi_pki::{Authority, PrivateKey};
 
     #[test]
-    fn revocations_are_believed_only_as_a_server_of_the_cluster_has_signed_them() {
+    fn revocations_are_accepted_only_as_signed_by_a_server_of_the_cluster() {
         let (cluster, now) = (Uuid::from_u128(7), SystemTime::now());
         let [ca, foreign] = [(); 2].map(|()| Authority::create("a", cluster, now).unwrap());
         let by = |ca: &Authority, cluster, role| {

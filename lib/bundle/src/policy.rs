@@ -86,7 +86,7 @@ impl PolicyError {
 pub struct VerifiedPolicy {
     bundle: PolicyBundle,
     meta: PolicyMeta,
-    belief: Verification,
+    verification: Verification,
 }
 
 impl VerifiedPolicy {
@@ -102,12 +102,12 @@ impl VerifiedPolicy {
 
     /// The signers whose signatures were verified.
     pub fn signed_by(&self) -> &[SignerInfo] {
-        &self.belief.by
+        &self.verification.by
     }
 
     /// The version of the signer set under which the policy was verified.
     pub fn signers_version(&self) -> u64 {
-        self.belief.signers_version
+        self.verification.signers_version
     }
 
     /// The policy's version, from the signed header.
@@ -178,12 +178,12 @@ pub fn verify_former(
 fn check(
     bundle: PolicyBundle,
     cluster: Uuid,
-    believe: impl FnOnce(&[u8], &[u8]) -> Result<Verification, SignatureError>,
+    verify_signature: impl FnOnce(&[u8], &[u8]) -> Result<Verification, SignatureError>,
 ) -> Result<VerifiedPolicy, PolicyError> {
     bounded("image", &bundle.image, MAX_IMAGE)?;
     bounded("source", &bundle.source, MAX_SOURCE)?;
     bounded("signature", &bundle.signature, MAX_SIGNATURE)?;
-    let belief = believe(&bundle.image, &bundle.signature)?;
+    let verification = verify_signature(&bundle.image, &bundle.signature)?;
     let meta = Image::validate(&bundle.image)
         .map_err(PolicyError::Image)?
         .meta();
@@ -210,7 +210,7 @@ fn check(
     Ok(VerifiedPolicy {
         bundle,
         meta,
-        belief,
+        verification,
     })
 }
 

@@ -138,7 +138,7 @@ fn few_changes_of_many_rules_take_few_bytes() {
 }
 
 #[test]
-fn every_second_rule_changed_takes_no_more_than_these() {
+fn changing_every_second_rule_sends_only_the_changed_rules() {
     let rules = pairs(20_000);
     let changed: Vec<_> = (0..20_000)
         .map(|n| match n % 2 {
@@ -291,7 +291,7 @@ fn sections_of_unknown_kinds_travel_whole() {
 }
 
 #[test]
-fn another_base_gives_no_sound_policy() {
+fn wrong_base_gives_no_valid_policy() {
     let rules = pairs(100);
     let base = policy(1, &with_zones(&rules));
     let other = policy(1, &with_zones(&rules[10..]));

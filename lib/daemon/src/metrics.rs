@@ -23,12 +23,12 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Retries binding the address, and then answers scrapes until shutdown. At boot the address may not exist yet, and a
 /// node's policy must not wait for it.
 pub async fn keep(address: SocketAddr, registry: Arc<Registry>, shutdown: CancellationToken) {
-    let mut told = false;
+    let mut logged = false;
     let listener = loop {
         match bind(address).await {
             Ok(listener) => break listener,
-            Err(error) if !told => {
-                told = true;
+            Err(error) if !logged => {
+                logged = true;
                 tracing::warn!(%address, %error, "cannot bind the metrics endpoint; retrying");
             }
             Err(_) => {}
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn metrics_are_shown_as_soon_as_their_address_can_be_had() {
+    async fn metrics_are_served_as_soon_as_their_address_can_be_bound() {
         let other = bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = other.local_addr().unwrap();
         let shutdown = CancellationToken::new();

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn token_survives_the_trip_with_white_space_and_is_good_for_its_kind_alone() {
+    fn token_round_trips_with_white_space_and_is_valid_only_for_its_kind() {
         for is in Joining::ALL {
             let token = token(is);
             let text = format!("  {}\n", *token.to_text());

@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn the_modules_words_are_found() {
+    fn the_modules_error_message_is_extracted() {
         let text = "policy version 3 does not rise above 7";
         assert_eq!(
             only_error(&refused(-22, NLM_F_CAPPED, text)),
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_operation_words_and_error() {
+    fn a_refusal_names_operation_message_and_errno() {
         let error = refusal(
             "policy-commit",
             -129,

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_survive_the_way_out_and_back() {
+    fn attributes_round_trip() {
         let payload = Payload::new(7)
             .u32(1, 0xDEAD_BEEF)
             .address(2, "192.0.2.1".parse().unwrap())

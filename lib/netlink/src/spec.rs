@@ -362,23 +362,23 @@ mod tests {
     #[derive(Deserialize)]
     struct AttributeSet {
         name: String,
-        attributes: Vec<NamedSigner>,
+        attributes: Vec<NamedItem>,
     }
 
     #[derive(Deserialize)]
     struct Operations {
         #[serde(rename = "enum-model")]
         model: String,
-        list: Vec<NamedSigner>,
+        list: Vec<NamedItem>,
     }
 
     #[derive(Deserialize)]
     struct Groups {
-        list: Vec<NamedSigner>,
+        list: Vec<NamedItem>,
     }
 
     #[derive(Deserialize)]
-    struct NamedSigner {
+    struct NamedItem {
         name: String,
         value: Option<u64>,
     }
@@ -389,7 +389,7 @@ mod tests {
     }
 
     /// Numbers a list as the specification language does: from `first`, an explicit value restarting the count.
-    fn numbered(list: &[NamedSigner], first: u64) -> Vec<(&str, u64)> {
+    fn numbered(list: &[NamedItem], first: u64) -> Vec<(&str, u64)> {
         let mut next = first;
         list.iter()
             .map(|entry| {

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_is_good_by_clocks_that_are_days_behind_and_not_a_day_longer() {
+    fn certificate_tolerates_clocks_that_are_days_behind_and_expires_on_time() {
         let (authority, cluster) = authority();
         let (identity, key) = (
             Identity {
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_and_expired_certificates_are_not_believed_and_servers_may_call_each_other() {
+    fn foreign_and_expired_certificates_are_rejected_and_servers_may_call_each_other() {
         let (authority, cluster) = authority();
         let other = Authority::create("other", cluster, SystemTime::now()).unwrap();
         let key = PrivateKey::generate().unwrap();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn administrator_is_certified_anew_for_the_key_that_he_has_and_nobody_else_is() {
+    fn only_administrator_certificates_are_renewed_for_the_same_key() {
         let (authority, cluster) = authority();
         let key = PrivateKey::generate().unwrap();
         let issue = |by: &Authority, role| {

@@ -91,7 +91,7 @@ mod tests {
     const CLUSTER: Uuid = Uuid::from_u128(7);
 
     #[test]
-    fn what_was_sealed_is_opened_by_who_has_the_same_key_and_for_its_place_only() {
+    fn sealed_data_opens_only_with_the_same_key_and_place() {
         let key = PrivateKey::generate().unwrap();
         let seal = Seal::new(&key, CLUSTER);
         let sealed = seal.close(b"3", b"a secret of the cluster's");
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn no_change_of_what_was_sealed_goes_unnoticed() {
+    fn every_modification_of_sealed_data_is_detected() {
         let seal = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
         for length in [0, 1, 40] {
             let sealed = seal.close(b"3", &vec![7; length]);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn same_bytes_are_sealed_to_others_each_time_and_none_shows_through() {
+    fn ciphertexts_differ_each_time_and_hide_the_plaintext() {
         let seal = Seal::new(&PrivateKey::generate().unwrap(), CLUSTER);
         let [one, other] = [0; 2].map(|_| seal.close(b"3", &[7; 64]));
         assert_ne!(one, other);

@@ -138,7 +138,7 @@ pub fn merged(given: &[ServerAddress], known: Vec<ServerAddress>) -> Vec<ServerA
 }
 
 /// A server's answer to the question of who the leader is.
-enum Said {
+enum LeaderReply {
     Leads(Leader),
     /// The server is a follower, and lists where the leader may be, the likeliest address first.
     Follows(Channel, Vec<ServerAddress>),
@@ -196,7 +196,7 @@ async fn search(
             return Err(no_leader(polled));
         }
         let any_follows = polled.iter().any(|it| it.answer == Some(Ok(())));
-        let (index, said) = tokio::select! {
+        let (index, reply) = tokio::select! {
             biased;
             joined = asking.join_next() => match joined {
                 Some(Ok(answered)) => answered,
@@ -211,12 +211,12 @@ async fn search(
             stagger = Instant::now();
         }
         // The connection is kept: servers that hold an election have no time for thousands of handshakes.
-        let channel = match said {
-            Ok(Said::Leads(mut leader)) => {
+        let channel = match reply {
+            Ok(LeaderReply::Leads(mut leader)) => {
                 leader.servers = merged(servers, leader.servers);
                 return Ok(leader);
             }
-            Ok(Said::Follows(channel, others)) => {
+            Ok(LeaderReply::Follows(channel, others)) => {
                 one.answer = Some(Ok(()));
                 queue = others.into_iter().chain(queue).collect();
                 Some(channel)
@@ -250,7 +250,7 @@ async fn ask(
     server: ServerAddress,
     config: Arc<ClientConfig>,
     known: Option<Channel>,
-) -> Result<Said, String> {
+) -> Result<LeaderReply, String> {
     let channel = match known {
         Some(channel) => channel,
         None => tls::connect_one(server, config).await?,
@@ -262,7 +262,7 @@ async fn ask(
         // A server of an earlier release lacks this call, and is its cluster's only server.
         Err(status) if status.code() == Code::Unimplemented => {
             let servers = Vec::new();
-            return Ok(Said::Leads(Leader {
+            return Ok(LeaderReply::Leads(Leader {
                 channel,
                 servers,
                 takes_request_ids: false,
@@ -276,11 +276,11 @@ async fn ask(
     let address = answer.leader.parse().ok();
     if !answer.leads {
         let others = address.into_iter().chain(servers);
-        return Ok(Said::Follows(channel, others.collect()));
+        return Ok(LeaderReply::Follows(channel, others.collect()));
     }
     let mut others = servers.clone();
     others.retain(|server| Some(server) != address.as_ref());
-    Ok(Said::Leads(Leader {
+    Ok(LeaderReply::Leads(Leader {
         channel,
         servers,
         takes_request_ids: answer.takes_request_ids,

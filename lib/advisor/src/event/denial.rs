@@ -306,7 +306,7 @@ mod tests {
                         class=network id=2-0badcafe-5 suppressed=4";
 
     #[test]
-    fn a_line_of_the_kernels_log_is_read_whatever_stands_before_it() {
+    fn kernel_log_line_is_parsed_with_any_prefix() {
         let event = Denial::read(LINE).unwrap();
         assert_eq!(
             event,
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_cannot_name_itself_into_another_field() {
+    fn process_name_cannot_inject_another_field() {
         // The kernel escapes spaces. If one got through, the first of two fields with the same name would win.
         let line = LINE.replace("comm=", r"comm=x\x20rule=9");
         let event = Denial::read(&line).unwrap();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_refusal_is_said_to_be_none() {
+    fn lines_that_are_not_denials_are_rejected() {
         assert_eq!(
             Denial::read("dsm: loaded, 80 hooks"),
             Err(EventError::Neither)

@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_on_one_node_names_the_node_of_who_does_it() {
+    fn local_access_names_the_subjects_node() {
         let (deed, _, source, target) = ends(&refusal("socket", "bind"));
         assert_eq!(deed, Operation::Socket(SocketPermission::Bind));
         assert_eq!(source, End::of(ScId(10), SnId::node(1).unwrap()));
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_asked_about_from_who_opens_them() {
+    fn connection_query_has_the_opening_end_as_its_source() {
         let (_, _, source, target) = ends(&from_outside("connect", "192.0.2.7", 40000, 443));
         assert_eq!(
             (source.scid, target.ports),
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_cannot_name_itself_into_a_wildcard_or_a_list() {
+    fn socket_name_cannot_become_a_wildcard_or_a_list() {
         let path = |path: &str| {
             let event = Denial {
                 path: path.into(),
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_outside_without_an_address_cannot_be_asked_about() {
+    fn outside_peer_without_an_address_gives_no_query() {
         assert_eq!(asked(&from_outside("send", "", 1, 2), None), None);
     }
 }

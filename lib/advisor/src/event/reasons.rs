@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_has_words_of_its_own_and_those_no_rule_settles_say_what_to_look_at() {
+    fn every_reason_has_its_own_text_and_non_policy_reasons_say_what_to_check() {
         let mut said = std::collections::BTreeSet::new();
         for reason in Reason::ALL {
             let refusal = Denial {

@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_of_its_template() {
+    fn instance_maps_to_its_template() {
         assert_eq!(
             template("postgresql@15-main.service"),
             "postgresql@.service"
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_read_through_the_root_and_the_kernels_own_only_of_slash() {
+    fn this_machines_proc_is_not_read_through_another_root() {
         // Open a socket and check that the real /proc lists it, so that its absence under another root is meaningful.
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let directory = tempfile::tempdir().unwrap();

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_that_need_a_permission_are_known_and_labels_are_nobodys() {
+    fn capabilities_map_to_permissions_but_never_to_label() {
         assert_eq!(permission("CAP_NET_ADMIN"), Some("net_admin"));
         assert_eq!(permission("CAP_NET_BIND_SERVICE"), None);
         assert_eq!(permission("CAP_MAC_ADMIN"), None);

@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_what_is_not_to_be_had_says_nothing() {
+    fn inverted_capability_list_gives_no_capabilities() {
         let of = |text: &str| capabilities(&Unit::parse(&format!("[Service]\n{text}\n")));
         assert!(of("CapabilityBoundingSet=CAP_NET_ADMIN cap_net_raw").contains("CAP_NET_RAW"));
         assert!(of("CapabilityBoundingSet=~CAP_SYS_ADMIN").is_empty());
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_of_pam_are_seen() {
+    fn pam_sessions_are_detected() {
         assert!(opens_sessions("auth required x\nsession required y\n"));
         assert!(opens_sessions("@include common-session-noninteractive\n"));
         assert!(!opens_sessions("# session\n@include common-auth\n"));

@@ -27,7 +27,7 @@ use crate::{
 /// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
 pub(super) const MAX_STRANGE_RULES: usize = 1000;
 /// The maximum number of distinct accesses that are kept: from outside, and in total.
-const MAX_STRANGE: usize = 10_000;
+const MAX_OUTSIDE_ACCESSES: usize = 10_000;
 const MAX_WANTED: usize = 50_000;
 /// The maximum number of ports proposed for one pair of ends. An image has room for 64, including those already in the policy.
 const MAX_PORTS: usize = 48;
@@ -53,9 +53,9 @@ pub struct Learner<'p> {
     /// The accesses that need a rule, before any widening.
     wanted: BTreeMap<Question, Occurrences>,
     /// The rules for traffic from outside, each with the first access that needs it.
-    strange: BTreeMap<Question, Question>,
+    outside_rules: BTreeMap<Question, Question>,
     /// The number of distinct accesses from outside that are kept.
-    strangers: usize,
+    outside_accesses: usize,
     /// Flows whose server is not known before all events are read.
     exchanges: Exchanges,
     /// Replies that get no rule of their own, each with a description and a count.
@@ -78,8 +78,8 @@ impl<'p> Learner<'p> {
             wider,
             account: EventCounts::default(),
             wanted: BTreeMap::new(),
-            strange: BTreeMap::new(),
-            strangers: 0,
+            outside_rules: BTreeMap::new(),
+            outside_accesses: 0,
             exchanges: Exchanges::default(),
             replies: BTreeMap::new(),
             ports: BTreeMap::new(),
@@ -152,10 +152,10 @@ impl<'p> Learner<'p> {
         seen: &Occurrences,
     ) -> Result<(), String> {
         let question = from_any_client_port(self.policy.in_its_terms(&asked.question));
-        let is_stranger = refusal.source().0 == ScId::OUTSIDE;
+        let is_from_outside = refusal.source().0 == ScId::OUTSIDE;
         // An outside sender chooses the ports, so by faking a reply it could choose which outbound access the zone gets.
-        let turned_by_a_stranger = asked.taken.is_some() && is_stranger;
-        if !turned_by_a_stranger && let Some(all) = self.wanted.get_mut(&question) {
+        let is_reply_from_outside = asked.taken.is_some() && is_from_outside;
+        if !is_reply_from_outside && let Some(all) = self.wanted.get_mut(&question) {
             all.add(seen);
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl<'p> Learner<'p> {
                 deed: Operation::Reply,
                 ..
             }
-        ) && (is_stranger || !self.is_allowed(self.policy.narrowest(&question)))
+        ) && (is_from_outside || !self.is_allowed(self.policy.narrowest(&question)))
         {
             if self.replies.len() >= MAX_WANTED && !self.replies.contains_key(&question) {
                 return Err(UNASKED.to_owned());
@@ -197,14 +197,14 @@ impl<'p> Learner<'p> {
             self.replies.entry(question).or_insert((what, 0)).1 += seen.count;
             return Ok(());
         }
-        if turned_by_a_stranger {
+        if is_reply_from_outside {
             return Err(UNASKED.to_owned());
         }
         let has_lost_its_path = !refusal.path.is_empty() && question.path().is_none();
         if has_lost_its_path && self.policy.document().uses_short_form() {
             return Err("no rule can match only this socket".to_owned());
         }
-        self.want(question, is_stranger, seen)
+        self.want(question, is_from_outside, seen)
     }
 
     /// Whether the policy allows an access. A staged grant does not count, because it exists to discover which rules
@@ -223,13 +223,13 @@ impl<'p> Learner<'p> {
     fn want(
         &mut self,
         mut question: Question,
-        is_stranger: bool,
+        is_from_outside: bool,
         seen: &Occurrences,
     ) -> Result<(), String> {
         let rule = self.wider.of(&question, self.policy);
-        if is_stranger
-            && self.strange.len() >= MAX_STRANGE_RULES
-            && !self.strange.contains_key(&rule)
+        if is_from_outside
+            && self.outside_rules.len() >= MAX_STRANGE_RULES
+            && !self.outside_rules.contains_key(&rule)
         {
             return Err(format!(
                 "limit of {MAX_STRANGE_RULES} rules reached for traffic from outside, which anyone can send; \
@@ -253,12 +253,12 @@ impl<'p> Learner<'p> {
             }
             ports.insert(rule);
         }
-        if is_stranger {
-            let first = *self.strange.entry(rule).or_insert(question);
-            match self.strangers >= MAX_STRANGE {
+        if is_from_outside {
+            let first = *self.outside_rules.entry(rule).or_insert(question);
+            match self.outside_accesses >= MAX_OUTSIDE_ACCESSES {
                 // The rule for the first such access covers this access too.
                 true => question = first,
-                false => self.strangers += 1,
+                false => self.outside_accesses += 1,
             }
         }
         self.wanted.entry(question).or_default().add(seen);

@@ -110,8 +110,8 @@ impl LearnReport {
 }
 
 /// The remarks to show beside the rules.
-pub fn remarks(lesson: &LearnReport) -> Vec<String> {
-    let seen = &lesson.seen;
+pub fn remarks(report: &LearnReport) -> Vec<String> {
+    let seen = &report.seen;
     let (noun, period) = match &seen.flow_history {
         Some(history) => ("flows", Some(format!("since {}", history.since))),
         None => ("events", seen.told.period()),
@@ -121,7 +121,7 @@ pub fn remarks(lesson: &LearnReport) -> Vec<String> {
     });
     let mut remarks = vec![format!(
         "rules proposed: {}, {noun} read: {}{period}",
-        lesson.rules.len(),
+        report.rules.len(),
         seen.events
     )];
     remarks.extend(seen.flow_history.as_ref().and_then(Gaps::line));
@@ -140,7 +140,7 @@ pub fn remarks(lesson: &LearnReport) -> Vec<String> {
     if seen.allowed > 0 {
         remarks.push(format!(
             "{noun} that {} already allows: {}",
-            lesson.policy, seen.allowed
+            report.policy, seen.allowed
         ));
     }
     if seen.replies > 0 {
@@ -150,18 +150,18 @@ pub fn remarks(lesson: &LearnReport) -> Vec<String> {
         ));
     }
     remarks.extend(
-        lesson
+        report
             .rules
             .iter()
             .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.xml))),
     );
     remarks.extend(
-        lesson
+        report
             .wider
             .iter()
             .map(|wider| format!("wider than seen: {wider}")),
     );
-    for left in lesson.left_out.iter().take(SHOWN) {
+    for left in report.left_out.iter().take(SHOWN) {
         let times = Occurrences {
             count: left.times,
             ..Occurrences::default()
@@ -173,7 +173,7 @@ pub fn remarks(lesson: &LearnReport) -> Vec<String> {
             left.why
         ));
     }
-    if let more @ 1.. = lesson.left_out.len().saturating_sub(SHOWN) {
+    if let more @ 1.. = report.left_out.len().saturating_sub(SHOWN) {
         remarks.push(format!(
             "and {more} more that are not proposed; --json shows all"
         ));

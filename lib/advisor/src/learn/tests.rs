@@ -83,7 +83,7 @@ fn fetch(address: &str, port: u32) -> Denial {
 }
 
 #[test]
-fn permissions_of_one_pair_are_one_rule_that_says_how_often_when_last_and_by_whom() {
+fn permissions_of_one_pair_become_one_rule_with_count_time_and_programs() {
     let made = learned(
         &[
             socket("send", "curl", 1_700_000_000),
@@ -143,7 +143,7 @@ fn addresses_and_ports_are_united_only_where_that_is_asked_for() {
 }
 
 #[test]
-fn what_goes_by_a_staged_grant_is_learned_and_narrower() {
+fn access_under_a_staged_grant_gets_a_narrower_rule() {
     let staged = "<socket_permission stage=\"audit\"><source_ScID>shop</source_ScID>\
                       <target_ScID>shop</target_ScID><grant>connect send receive</grant></socket_permission></rules>";
     let text = POLICY.replacen("</rules>", staged, 1);
@@ -163,7 +163,7 @@ fn what_goes_by_a_staged_grant_is_learned_and_narrower() {
 }
 
 #[test]
-fn what_a_rule_denies_and_what_proves_nothing_is_named_and_not_proposed() {
+fn denied_and_unauthenticated_accesses_are_listed_and_not_proposed() {
     let mut banned = Denial {
         sscid: u32::MAX,
         ssnid: 0,
@@ -255,8 +255,8 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
 }
 
 #[test]
-fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer() {
-    let stranger = |permission: &str, from: u32, to: u32| Denial {
+fn fake_reply_from_outside_gives_a_zone_no_outbound_rule() {
+    let inbound = |permission: &str, from: u32, to: u32| Denial {
         permission: permission.into(),
         sscid: u32::MAX,
         ssnid: 0,
@@ -271,7 +271,7 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
         comm: String::new(),
         ..fetch("", 0)
     };
-    let answers = [stranger("connect", 443, 40000), stranger("send", 53, 40000)];
+    let answers = [inbound("connect", 443, 40000), inbound("send", 53, 40000)];
     let made = learned(&answers, Widening::default());
     assert_eq!(made.proposal.rules, [""; 0]);
     assert_eq!(made.proposal.source, POLICY.as_bytes());
@@ -289,7 +289,7 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
         made.proposal.rules
     );
     // An inbound connection from outside is proposed as usual, because it gives the zone no outbound access.
-    let made = learned(&[stranger("connect", 40000, 443)], Widening::default());
+    let made = learned(&[inbound("connect", 40000, 443)], Widening::default());
     assert!(
         made.proposal.rules[0].contains("<source_ScID>outside</source_ScID>"),
         "{:?}",
@@ -298,8 +298,8 @@ fn a_stranger_cannot_have_a_zone_allowed_to_go_out_by_what_looks_like_an_answer(
 }
 
 #[test]
-fn strangers_have_so_many_rules_proposed_and_no_more() {
-    let stranger = |n: usize| Denial {
+fn rules_for_traffic_from_outside_are_limited() {
+    let inbound = |n: usize| Denial {
         sscid: u32::MAX,
         ssnid: 0,
         tscid: 10,
@@ -312,7 +312,7 @@ fn strangers_have_so_many_rules_proposed_and_no_more() {
         hook: "socket_sock_rcv_skb".into(),
         ..fetch("", 0)
     };
-    let many: Vec<Denial> = (0..MAX_STRANGE_RULES + 50).map(stranger).collect();
+    let many: Vec<Denial> = (0..MAX_STRANGE_RULES + 50).map(inbound).collect();
     let made = learned(&many, Widening::default());
     assert_eq!(made.proposal.rules.len(), MAX_STRANGE_RULES);
     assert_eq!(made.left_out.iter().map(|left| left.times).sum::<u64>(), 50);
@@ -327,7 +327,7 @@ fn strangers_have_so_many_rules_proposed_and_no_more() {
 }
 
 #[test]
-fn gaps_and_what_was_carried_out_are_counted_and_told() {
+fn gaps_and_enforced_denials_are_counted_and_reported() {
     let mut carried_out = socket("send", "x", 1);
     carried_out.enforced = true;
     let lost = Denial {

@@ -315,7 +315,7 @@ mod tests {
         ]
     }
 
-    fn lifeline(connection: &str, scid: Option<u32>) -> Option<SshSession> {
+    fn ssh_session(connection: &str, scid: Option<u32>) -> Option<SshSession> {
         SshSession::of(Connection::read(connection).unwrap(), &nodes(), scid, None)
     }
 
@@ -325,18 +325,18 @@ mod tests {
                                  <port>22</port><grant>connect</grant></network_permission>";
 
     pub fn lacks(connection: &str, scid: u32, rules: &str) -> Vec<MissingAccess> {
-        let lifeline = lifeline(connection, Some(scid)).unwrap();
-        let (taken, never) = lifeline.lacks(&asked("enforcing", rules), None);
+        let ssh_session = ssh_session(connection, Some(scid)).unwrap();
+        let (taken, never) = ssh_session.lacks(&asked("enforcing", rules), None);
         assert_eq!(never, []);
         taken
     }
 
     #[test]
-    fn what_the_policy_in_force_does_not_grant_either_is_not_taken() {
-        let lifeline = lifeline(FROM_OUTSIDE, Some(2)).unwrap();
+    fn access_that_the_active_policy_also_denies_is_listed_separately() {
+        let ssh_session = ssh_session(FROM_OUTSIDE, Some(2)).unwrap();
         let new = asked("enforcing", "");
         let counts = |new: &NamedPolicy, mode: &str, rules: &str| {
-            let (taken, never) = lifeline.lacks(new, Some(&asked(mode, rules)));
+            let (taken, never) = ssh_session.lacks(new, Some(&asked(mode, rules)));
             (taken.len(), never.len())
         };
         assert_eq!(counts(&new, "enforcing", ""), (0, 1));
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn session_from_a_node_is_no_session_from_outside() {
+    fn session_from_a_node_is_not_treated_as_outside() {
         let among = "<network_permission><source_ScID>default</source_ScID><target_ScID>default</target_ScID>\
                      <grant>connect</grant></network_permission>";
         assert_eq!(lacks(FROM_COLBY, 2, among), []);
@@ -415,14 +415,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lacking_where_nothing_is_refused() {
+    fn session_lacks_nothing_where_nothing_is_enforced() {
         let permissive = asked("permissive", "");
-        let zone = lifeline(FROM_OUTSIDE, Some(2)).unwrap();
+        let zone = ssh_session(FROM_OUTSIDE, Some(2)).unwrap();
         assert_eq!(zone.lacks(&permissive, None), (vec![], vec![]));
         // Without a module, the session is assumed to be in the default zone.
         let enforcing = asked("enforcing", "");
         assert_eq!(
-            lifeline(FROM_OUTSIDE, None)
+            ssh_session(FROM_OUTSIDE, None)
                 .unwrap()
                 .lacks(&enforcing, None)
                 .0
@@ -430,12 +430,12 @@ mod tests {
             1
         );
         // No policy cuts off the management zone, and a policy does not apply to a host that is not a node.
-        assert!(lifeline(FROM_OUTSIDE, Some(1)).is_none());
-        assert!(lifeline("198.51.100.7 40000 203.0.113.1 22", Some(2)).is_none());
+        assert!(ssh_session(FROM_OUTSIDE, Some(1)).is_none());
+        assert!(ssh_session("198.51.100.7 40000 203.0.113.1 22", Some(2)).is_none());
     }
 
     #[test]
-    fn connection_is_what_sshd_tells() {
+    fn connection_is_parsed_from_the_sshd_variable() {
         let read = Connection::read("fe80::1%eth0 40000 2001:db8::1 2222").unwrap();
         assert_eq!(read.client, "fe80::1".parse::<IpAddr>().unwrap());
         assert_eq!(

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_stand_elsewhere_have_edits_too() {
+    fn reordered_rules_have_edits_too() {
         const MANY: u64 = 20_000;
         assert!(edits(MANY, (0..MANY).rev()) > 0);
         assert!(edits(MANY, (0..MANY).map(|n| n * 7919 % MANY)) > 0);

@@ -47,14 +47,14 @@ pub async fn shortened_within(
     let base = in_force.policy.filter(|_| in_force.takes_deltas)?;
     let mut request = request.clone();
     let policies = [request.policy.take(), request.way_back.take()];
-    let (tell, found) = oneshot::channel();
+    let (sender, found) = oneshot::channel();
     let compare = move || {
         let delta = |policy: &PolicyBundle| {
             let delta = make((&base).into(), policy.into())?;
             is_worth_it(&delta, policy.into()).then_some(delta)
         };
         // The receiver may have timed out.
-        let _ = tell.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
+        let _ = sender.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
     };
     // Use a plain thread, because the program would wait for a runtime thread before it exits.
     thread::Builder::new().spawn(compare).ok()?;

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_any_size_are_spelled_as_der_wants_them() {
+    fn numbers_of_any_size_are_encoded_as_valid_der() {
         let small = [0, 0, 1, 0, 0, 0x80];
         assert_eq!(
             in_der(&small).unwrap(),

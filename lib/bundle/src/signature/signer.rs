@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_holder_says_is_told_and_what_it_signs_is_verified() {
+    fn token_errors_are_reported_and_its_signatures_are_verified() {
         let random = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();

@@ -23,7 +23,7 @@ fn openssl(directory: &Path, arguments: &str) -> Result<(), String> {
 }
 
 /// A directory with our signer's certificate in PEM, its key and the data.
-fn workshop(signer: &Signer) -> tempfile::TempDir {
+fn signer_directory(signer: &Signer) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let at = |name| directory.path().join(name);
     std::fs::write(at("data"), DATA).unwrap();
@@ -67,7 +67,7 @@ fn the_certificate_is_one_that_the_kernel_takes() {
 #[test]
 fn a_signature_verifies_with_openssl_and_a_changed_one_does_not() {
     let signer = generate_signer("DSI policy signer").unwrap();
-    let directory = workshop(&signer);
+    let directory = signer_directory(&signer);
     let at = |name| directory.path().join(name);
     std::fs::write(at("sig"), sign_detached(&signer, DATA).unwrap()).unwrap();
     let verify = "cms -verify -binary -inform DER -in sig -content data -certfile signer.pem -CAfile signer.pem \
@@ -80,7 +80,7 @@ fn a_signature_verifies_with_openssl_and_a_changed_one_does_not() {
 #[test]
 fn a_signature_by_openssl_verifies_here() {
     let signer = generate_signer("DSI policy signer").unwrap();
-    let directory = workshop(&signer);
+    let directory = signer_directory(&signer);
     let sign = "cms -sign -binary -noattr -md sha256 -outform DER -signer signer.pem -inkey signer.key -in data";
     for variant in ["-nocerts", "-nocerts -keyid"] {
         openssl(directory.path(), &format!("{sign} {variant} -out sig")).unwrap();
@@ -121,9 +121,9 @@ fn missing_foreign_bad_and_malformed_are_told_apart() {
         Err(SignatureError::Missing)
     ));
 
-    let stranger = generate_signer("theirs").unwrap();
+    let outsider = generate_signer("theirs").unwrap();
     let foreign =
-        verify_detached(anchor, DATA, &sign_detached(&stranger, DATA).unwrap()).unwrap_err();
+        verify_detached(anchor, DATA, &sign_detached(&outsider, DATA).unwrap()).unwrap_err();
     assert!(
         matches!(&foreign, SignatureError::Foreign { found, .. } if found.contains("CN=theirs")),
         "{foreign}"
@@ -173,7 +173,7 @@ fn every_flipped_byte_of_a_signature_is_noticed() {
 #[test]
 fn forms_that_the_project_does_not_use_are_refused_with_the_fix() {
     let signer = generate_signer("ours").unwrap();
-    let directory = workshop(&signer);
+    let directory = signer_directory(&signer);
     let sign =
         "cms -sign -binary -outform DER -signer signer.pem -inkey signer.key -in data -out sig";
     for (variant, fix) in [
@@ -205,7 +205,7 @@ fn a_key_that_is_not_the_certificates_is_refused() {
 
 proptest::proptest! {
     #[test]
-    fn no_bytes_are_a_signature(junk in proptest::collection::vec(proptest::num::u8::ANY, 0..300), at in 0usize..300) {
+    fn arbitrary_bytes_never_verify(junk in proptest::collection::vec(proptest::num::u8::ANY, 0..300), at in 0usize..300) {
         static SIGNER: std::sync::LazyLock<(Signer, Vec<u8>)> = std::sync::LazyLock::new(|| {
             let signer = generate_signer("ours").unwrap();
             let signature = sign_detached(&signer, DATA).unwrap();

@@ -179,8 +179,8 @@ impl Signers {
         let now = self.verify(image, signature);
         now.or_else(|fault| {
             let former = (0..self.sets.len() - 1).rev();
-            let mut beliefs = former.filter_map(|at| self.verify_at(at, image, signature).ok());
-            beliefs.next().ok_or(fault)
+            let mut verified = former.filter_map(|at| self.verify_at(at, image, signature).ok());
+            verified.next().ok_or(fault)
         })
     }
 

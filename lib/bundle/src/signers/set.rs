@@ -117,11 +117,11 @@ impl Set {
         let mut good: Vec<(usize, SignerInfo)> = Vec::new();
         let mut fault = None;
         for message in signatures(signature) {
-            let (mut believed, mut worst) = (false, None);
+            let (mut is_valid, mut worst) = (false, None);
             for (index, signer) in self.signers.iter().enumerate() {
                 match signature::verify_detached(&signer.certificate_der, data, message) {
                     Ok(info) => {
-                        believed = true;
+                        is_valid = true;
                         if !good.iter().any(|(known, _)| *known == index) {
                             good.push((index, info));
                         }
@@ -139,7 +139,7 @@ impl Set {
                     Err(other) => worst = Some(other),
                 }
             }
-            if !believed {
+            if !is_valid {
                 fault = worst.or(fault);
             }
         }

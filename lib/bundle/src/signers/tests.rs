@@ -54,8 +54,8 @@ fn as_many_signers_as_needed_and_each_counts_once() {
     let signers = two_of_three(&people);
     assert_eq!((signers.version(), signers.needed()), (1, 2));
     for pair in [[a, b], [c, a], [c, b]] {
-        let belief = signers.verify(DATA, &sign(DATA, &pair)).unwrap();
-        assert_eq!((belief.signers_version, belief.by.len()), (1, 2));
+        let verified = signers.verify(DATA, &sign(DATA, &pair)).unwrap();
+        assert_eq!((verified.signers_version, verified.by.len()), (1, 2));
     }
     for few in [&[a][..], &[a, a], &[c, c, c]] {
         let fault = signers.verify(DATA, &sign(DATA, few)).unwrap_err();
@@ -64,14 +64,14 @@ fn as_many_signers_as_needed_and_each_counts_once() {
             "{fault}"
         );
     }
-    let stranger = generate_signer("anna").unwrap();
-    let fault = signers.verify(DATA, &sign(DATA, &[&stranger]));
+    let outsider = generate_signer("anna").unwrap();
+    let fault = signers.verify(DATA, &sign(DATA, &[&outsider]));
     assert!(
         matches!(fault, Err(SignatureError::Foreign { .. })),
         "{fault:?}"
     );
     // The error names the valid signers, even if an unknown key has signed too.
-    let fault = signers.verify(DATA, &sign(DATA, &[a, &stranger]));
+    let fault = signers.verify(DATA, &sign(DATA, &[a, &outsider]));
     assert!(
         matches!(&fault, Err(SignatureError::TooFew { signed, .. }) if signed == &["anna"]),
         "{fault:?}"
@@ -98,15 +98,15 @@ fn only_the_signers_in_force_change_the_signers() {
         let change = change(&signers, 1, &without_anna, by);
         signers.change(CLUSTER, change).unwrap_err()
     };
-    let stranger = generate_signer("bert").unwrap();
-    for by in [&[a][..], &[b], &[b, &stranger]] {
+    let outsider = generate_signer("bert").unwrap();
+    for by in [&[a][..], &[b], &[b, &outsider]] {
         let fault = refused(by);
         assert!(matches!(fault, SignersError::NotAuthorised(_)), "{fault}");
     }
     // The new signers must prove that they hold their keys.
     let mut locked_out = signers.clone();
-    let only_stranger = change(&signers, 1, &[("dora", &stranger)], &[a, b]);
-    let fault = locked_out.change(CLUSTER, only_stranger).unwrap_err();
+    let only_outsider = change(&signers, 1, &[("dora", &outsider)], &[a, b]);
+    let fault = locked_out.change(CLUSTER, only_outsider).unwrap_err();
     assert!(matches!(fault, SignersError::NotProven(_)), "{fault}");
 
     let mut changed = signers.clone();
@@ -143,7 +143,7 @@ fn only_the_signers_in_force_change_the_signers() {
 }
 
 #[test]
-fn what_is_in_force_stays_believed_and_nothing_else() {
+fn only_the_active_policy_stays_trusted_after_a_change() {
     let people = three();
     let [a, b, _] = &people;
     let mut signers = Signers::new(a.certificate_der().to_vec());
@@ -152,9 +152,9 @@ fn what_is_in_force_stays_believed_and_nothing_else() {
     signers
         .change(CLUSTER, SignerChange { set, signature })
         .unwrap();
-    let belief = signers.verify(DATA, &sign(DATA, &[a])).unwrap();
-    assert_eq!(belief.signers_version, 1);
-    assert_eq!(belief.by[0].subject, "CN=anna");
+    let verified = signers.verify(DATA, &sign(DATA, &[a])).unwrap();
+    assert_eq!(verified.signers_version, 1);
+    assert_eq!(verified.by[0].subject, "CN=anna");
     assert!(signers.verify(b"other", &sign(b"other", &[a])).is_err());
 }
 

@@ -32,15 +32,15 @@ pub const MAX_OF_MANAGER: usize = 16;
 const GRACE: Duration = Duration::from_secs(5);
 
 /// How often a new connection checks for a free slot while all are taken.
-const LOOK: Duration = Duration::from_millis(2);
+const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The number of waits for a free slot that each member's handshake earns, and the most that can accumulate. The
 /// listen queue thus waits for members that connect all at once, but never stalls.
-const EARNED: u32 = 2;
-const SAVED: u32 = 500;
+const WAITS_PER_HANDSHAKE: u32 = 2;
+const MAX_WAITS: u32 = 500;
 
 /// A handle that closes its connection when dropped.
-type Hold = oneshot::Sender<()>;
+type CloseOnDrop = oneshot::Sender<()>;
 
 /// Receives the outcome of each connection to a server's port, for metrics and logs.
 pub trait AcceptObserver: Send + Sync + 'static {
@@ -57,7 +57,7 @@ pub trait AcceptObserver: Send + Sync + 'static {
 struct Stranger {
     from: IpAddr,
     since: Instant,
-    hold: Hold,
+    hold: CloseOnDrop,
 }
 
 #[derive(Default)]
@@ -65,16 +65,16 @@ struct Places {
     /// The unauthenticated connections, by connection number.
     strangers: BTreeMap<u64, Stranger>,
     /// The managers' connections, by key hash and connection number.
-    managers: BTreeMap<([u8; 32], u64), Hold>,
+    managers: BTreeMap<([u8; 32], u64), CloseOnDrop>,
     numbered: u64,
-    /// How many more times a new connection may wait for a free slot. See [`EARNED`].
-    pauses: u32,
+    /// How many more times a new connection may wait for a free slot. See [`WAITS_PER_HANDSHAKE`].
+    waits: u32,
 }
 
 impl Places {
     /// The unauthenticated connection to evict for a new one from `from`: the oldest of the address that has the
     /// most. `None` if the new connection has to wait.
-    fn in_the_way_of(&self, from: IpAddr) -> Option<u64> {
+    fn eviction_for(&self, from: IpAddr) -> Option<u64> {
         let mut counts = HashMap::<IpAddr, usize>::new();
         for stranger in self.strangers.values() {
             *counts.entry(stranger.from).or_default() += 1;
@@ -109,7 +109,7 @@ impl Callers {
             {
                 let mut places = self.places();
                 if places.strangers.len() >= MAX_STRANGERS
-                    && let Some(number) = places.in_the_way_of(from)
+                    && let Some(number) = places.eviction_for(from)
                 {
                     places.strangers.remove(&number);
                     self.observer.cut("too-many-strangers");
@@ -129,13 +129,13 @@ impl Callers {
                         standing: Standing::Stranger { sent: 0 },
                     });
                 }
-                if places.pauses == 0 {
+                if places.waits == 0 {
                     self.observer.cut("too-many-strangers");
                     return None;
                 }
-                places.pauses -= 1;
+                places.waits -= 1;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(SLOT_POLL_INTERVAL).await;
         }
     }
 }
@@ -177,7 +177,7 @@ impl Caller {
         let Some(Stranger { hold, .. }) = places.strangers.remove(&self.number) else {
             return;
         };
-        places.pauses = SAVED.min(places.pauses + EARNED);
+        places.waits = MAX_WAITS.min(places.waits + WAITS_PER_HANDSHAKE);
         if !matches!(identity.role, Role::Manager { .. }) {
             self.standing = Standing::Unbounded;
             return;
