@@ -6,17 +6,17 @@ use std::process::ExitCode;
 /// The exit codes that scripts rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Done.
+    /// The command succeeded.
     Ok = 0,
-    /// Refused or failed.
+    /// The command was refused or failed.
     Failed = 1,
-    /// The command line is wrong. Of `policy can`, `test` and `diff` also that there is no answer.
+    /// The command line is invalid. For `policy can`, `test` and `diff`, it also means that there is no answer.
     Usage = 2,
     /// No server, or no module, could be reached.
     Unreachable = 3,
     /// The policy is invalid.
     InvalidPolicy = 4,
-    /// Not permitted.
+    /// The caller lacks the permission.
     NotPermitted = 5,
     /// `run`: the command was found but could not be executed.
     CannotExecute = 126,

@@ -29,47 +29,41 @@ use ssd::{
 
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 
-/// The request to apply a policy, in whose refusals an invalid argument is an invalid policy.
+/// The action of applying a policy. If the server refuses it with an invalid argument, the policy is invalid.
 pub const APPLYING: &str = "applying the policy";
 
-/// The request for one event.
+/// The action of looking up one audit event.
 pub const EXPLAINING: &str = "looking up the event";
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The kernel module refused or is not there.
+    /// The kernel module refused the request or is not loaded.
     #[error(transparent)]
     Module(#[from] NetlinkError),
     /// The profile cannot be used.
     #[error("{source}")]
     Profile {
-        /// Its directory.
         directory: PathBuf,
-        /// Why.
         source: ProfileError,
     },
     /// A file of the policy signer cannot be read.
     #[error("policy signer: {source}")]
-    SignerFile {
-        /// Why.
-        source: FileError,
-    },
+    SignerFile { source: FileError },
     /// The policy signer cannot be used.
     #[error("{}: {source}", path.display())]
     Signer {
-        /// File of its key.
+        /// The path of the signer's key.
         path: PathBuf,
-        /// Why.
         source: SignatureError,
     },
-    /// A signer's key in a token cannot be used.
+    /// A signer's key in a PKCS #11 token cannot be used.
     #[error("policy signer: {0}")]
     Token(Box<TokenError>),
-    /// The signer's key is in a token, and a new one is not made there.
+    /// The signer's key is in a PKCS #11 token, where `dsictl` does not generate keys.
     #[error("the signer's key is in a PKCS #11 token, where dsictl cannot generate a new one")]
     KeyInToken,
-    /// The profile's key was to be changed, and another one is named.
+    /// `signer rotate` was run with another signing key than the profile's.
     #[error(
         "`signer rotate` replaces the profile's key, but a different signing key was specified"
     )]
@@ -77,214 +71,162 @@ pub enum Failure {
     /// A root's key would be overwritten.
     #[error("{}: a root already exists; choose another directory", path.display())]
     RootExists {
-        /// Its key.
+        /// The path of the existing key.
         path: PathBuf,
     },
     /// A certificate cannot be read.
     #[error("{}: {source}", path.display())]
-    Certificate {
-        /// Its file.
-        path: PathBuf,
-        /// Why.
-        source: PkiError,
-    },
-    /// Who signs policies by the server's word does not follow from the anchor.
+    Certificate { path: PathBuf, source: PkiError },
+    /// The signers that the server reports cannot be verified from the anchor.
     #[error("cannot trust the policy signers that the server reports: {source}")]
-    SignersUntrusted {
-        /// Why.
-        source: SignersError,
-    },
-    /// The signers cannot be changed like this.
+    SignersUntrusted { source: SignersError },
+    /// The change of the signers is invalid.
     #[error(transparent)]
     Signers(SignersError),
     /// A signer that the cluster does not have.
     #[error("unknown policy signer `{name}`; the cluster's signers are: {}", .known.join(", "))]
     UnknownSigner {
-        /// As it was written.
+        /// The name as it was typed.
         name: String,
-        /// Those that it has.
+        /// The names of the cluster's signers.
         known: Vec<String>,
     },
-    /// A name that another signer has.
+    /// Another signer already has this name.
     #[error("policy signer `{name}` already exists")]
-    SignerNamed {
-        /// The name.
-        name: String,
-    },
-    /// The profile's key signs no policies of the cluster.
+    SignerNamed { name: String },
+    /// The profile's key is not one of the cluster's policy signers.
     #[error("this profile's key is not a policy signer; the cluster's signers are: {}", .known.join(", "))]
     NotASigner {
-        /// Those that it has.
+        /// The names of the cluster's signers.
         known: Vec<String>,
     },
     /// A policy lacks signatures, and `--require-applied` was given.
     #[error("policy {version} was not applied, because it needs more signatures")]
-    NeedsSignatures {
-        /// Its version.
-        version: u64,
-    },
-    /// The last signer may not submit what they signed.
+    NeedsSignatures { version: u64 },
+    /// The last signer lacks the role to submit what they signed.
     #[error("all signatures are saved in {}, but the server refused it: {}", file.display(), .status.message())]
     NotSubmitted {
         /// The command whose `sign` submits the file.
         noun: &'static str,
         /// The signed file.
         file: PathBuf,
-        /// The refusal.
+        /// The server's refusal.
         status: tonic::Status,
     },
-    /// The server would take a canary for all nodes.
+    /// The server does not support canaries, and would send the policy to all nodes.
     #[error(
         "the server's release does not support canaries and would send the policy to all nodes; nothing was applied"
     )]
     NoCanaries,
-    /// The server has made a token for a server.
+    /// The server does not support arbiters, and has created a token for a full server.
     #[error(
         "the server's release does not support arbiters; it created a token for a full server, which was discarded"
     )]
     NoArbiters,
     /// A file holds nothing that can be signed.
     #[error("{}: {detail}", path.display())]
-    NothingToSign {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        detail: String,
-    },
-    /// Not every connected node's kernel knows the new signers.
+    NothingToSign { path: PathBuf, detail: String },
+    /// Some connected nodes have not confirmed the new signers.
     #[error("the new policy signers have not yet reached {}", .nodes.join(", "))]
-    SignersNotKnown {
-        /// The nodes.
-        nodes: Vec<String>,
-    },
-    /// The server's policy is not one that the policy signers signed.
+    SignersNotKnown { nodes: Vec<String> },
+    /// The server's policy lacks valid signatures of the policy signers.
     #[error("cannot trust policy {version} as received from the server: {source}")]
-    Untrusted {
-        /// Its version.
-        version: u64,
-        /// Why.
-        source: PolicyError,
-    },
-    /// The administrator's certificate is over.
+    Untrusted { version: u64, source: PolicyError },
+    /// The administrator's certificate has expired.
     #[error("your certificate expired at {ended}, so the servers no longer accept it")]
     CertificateEnded {
-        /// When, RFC 3339.
+        /// When it expired, in RFC 3339.
         ended: String,
     },
     /// No server answered.
     #[error("{source}")]
     Unreachable {
-        /// Why.
         source: ConnectError,
-        /// Why the connection was not management's, if it was not.
+        /// Why the process could not take the management ScID, if that failed.
         management: Option<String>,
     },
-    /// The server refused.
+    /// The server refused a request.
     #[error("{action}: {}", .status.message())]
     Server {
-        /// What was asked.
+        /// The action that was requested.
         action: &'static str,
-        /// Its answer.
+        /// The server's response.
         status: tonic::Status,
     },
-    /// The server answered what cannot be.
+    /// The server's response violates the protocol.
     #[error("unexpected response from the server: {detail}")]
-    Protocol {
-        /// What is wrong with it.
-        detail: String,
-    },
+    Protocol { detail: String },
     /// A label cannot be read or changed.
     #[error(transparent)]
     Label(#[from] LabelError),
     /// Some files of several could not be handled; each was reported.
     #[error("{failed} of {total} files failed")]
     SomeFiles {
-        /// How many failed.
+        /// The number of files that failed.
         failed: usize,
-        /// Of how many.
+        /// The number of files in all.
         total: usize,
-        /// The gravest of their exit codes.
+        /// The most severe exit code of the failures.
         exit: Exit,
     },
     /// Two arguments are `-`.
     #[error("`-` was given twice, but standard input can be read only once")]
     StdinTwice,
-    /// An included file is somewhere else.
+    /// An included file lies outside the main document's directory.
     #[error("{}: resolves to a file outside the directory of the policy that includes it", path.display())]
-    IncludeOutside {
-        /// Its path.
-        path: PathBuf,
-    },
-    /// A file is where one is to be written.
+    IncludeOutside { path: PathBuf },
+    /// An output file already exists.
     #[error("{}: already exists", path.display())]
-    InTheWay {
-        /// Its path.
-        path: PathBuf,
-    },
-    /// The policy has faults.
+    InTheWay { path: PathBuf },
+    /// The policy has errors.
     #[error("{0}")]
     Diagnostics(Box<Diagnostics>),
-    /// A question, or a file of expectations, has faults.
+    /// A query, or a file of expectations, has errors.
     #[error("{0}")]
     Questions(Box<Diagnostics>),
-    /// What is to be explained is no refusal.
+    /// The input of `explain` is not a denial.
     #[error("{0}")]
     NotARefusal(EventError),
-    /// A line of a file of events is none.
+    /// A line in a file of events is not an event.
     #[error("{}:{line}: {fault}", file.display())]
     NoEvent {
-        /// The file.
         file: PathBuf,
-        /// The line.
         line: usize,
-        /// What is wrong with it.
         fault: EventError,
     },
-    /// A token to join with is none.
+    /// A join token is malformed.
     #[error(transparent)]
     JoinToken(dsi_enrolment::token::TokenError),
-    /// A key or its request could not be made.
+    /// A key or its certificate request could not be generated.
     #[error(transparent)]
     Key(PkiError),
-    /// The journal is not what it was.
+    /// The journal fails verification.
     #[error("{0}")]
     Journal(JournalError),
-    /// What the profile remembers of the journal is damaged.
+    /// The journal head that the profile stores is damaged.
     #[error("{}: {source}", file.display())]
-    JournalHead {
-        /// The file.
-        file: PathBuf,
-        /// What is wrong with it.
-        source: NoHead,
-    },
-    /// The rules that were learned are none that can be proposed.
+    JournalHead { file: PathBuf, source: NoHead },
+    /// The learned rules cannot be proposed.
     #[error("{policy}: {source}")]
     Proposal {
-        /// The policy that they are for.
+        /// The policy that the rules are for.
         policy: String,
-        /// Why not.
         source: Box<ProposalError>,
     },
-    /// The policy cannot be asked.
+    /// The policy cannot be analysed.
     #[error(transparent)]
     Analysis(#[from] AnalysisError),
-    /// Why a command has no answer, of those that end with 1 to say no.
+    /// A failure of a command that reserves exit code 1 for a negative answer.
     #[error(transparent)]
     Unanswered(Box<Failure>),
-    /// The policy gives no image.
+    /// The policy does not compile.
     #[error("{}: {source}", file.display())]
-    Compile {
-        /// The policy.
-        file: PathBuf,
-        /// Why.
-        source: CompileError,
-    },
-    /// A policy of the server is none any more.
+    Compile { file: PathBuf, source: CompileError },
+    /// A stored policy no longer compiles.
     #[error("this release of dsictl cannot compile policy {version}; nothing was applied")]
     NoLongerCompiles {
-        /// Its version.
         version: u64,
-        /// Its faults, or why it gives no image.
+        /// The parser's or the compiler's error.
         cause: Box<Failure>,
     },
     /// A policy would cut off the administrator who applies it.
@@ -293,40 +235,40 @@ pub enum Failure {
         .reasons.join("\n  ")
     )]
     CutsOff {
-        /// What the policy is called.
+        /// The policy's name in messages.
         policy: String,
-        /// Where he is.
+        /// The address of the SSH client.
         client: IpAddr,
-        /// Where the session ends.
+        /// The port and node that the SSH session connects to.
         server: String,
-        /// What it lacks.
+        /// The accesses that the policy denies to the session.
         reasons: Vec<String>,
-        /// Rules that would give it.
+        /// Rules that would allow those accesses.
         rules: Vec<String>,
     },
     /// A policy would put login services in a zone.
     #[error("{policy} would put a login service in a zone:\n  {}", .workloads.join("\n  "))]
     ConfinesLogin {
-        /// What the policy is called.
+        /// The policy's name in messages.
         policy: String,
-        /// The workloads that select one.
+        /// The workloads that select a login service.
         workloads: Vec<String>,
     },
-    /// A policy would cut off ports that none may.
+    /// A policy would cut off fail-safe ports.
     #[error(
         "{policy} would cut off a fail-safe port of the cluster:\n  {}",
         .found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n  ")
     )]
     CutsOffPorts {
-        /// What the policy is called.
+        /// The policy's name in messages.
         policy: String,
-        /// The ports.
+        /// The ports that would be cut off.
         found: Vec<CutOff>,
     },
     /// A policy would cut off live flows, and `--keep-flows` was given.
     #[error("{flows}")]
     CutsOffFlows {
-        /// The report.
+        /// The report of the flows that would be cut off.
         flows: String,
     },
     /// The history cannot show all allowed flows, and `--keep-flows` was given.
@@ -338,25 +280,21 @@ pub enum Failure {
     /// `policy learn --replace` names a rule that it cannot replace.
     #[error("--replace: {0}")]
     Replace(#[from] dsi_advisor::rule_text::ReplaceError),
-    /// A policy has to be confirmed or taken back first.
+    /// An earlier policy must be confirmed or rolled back first.
     #[error("policy {version} is awaiting confirmation")]
-    Unconfirmed {
-        /// Its version.
-        version: u64,
-    },
-    /// The time to confirm it is out, or it was taken back.
+    Unconfirmed { version: u64 },
+    /// The policy was rolled back, by its deadline or by an administrator.
     #[error(
         "policy {version} was rolled back at {since}: policy {way_back} restored the previous content"
     )]
     TakenBack {
-        /// Its version.
         version: u64,
-        /// The version in its place.
+        /// The version of the rollback policy.
         way_back: u64,
-        /// RFC 3339.
+        /// When the policy was rolled back, in RFC 3339.
         since: String,
     },
-    /// No policy waits, or another one.
+    /// No policy awaits confirmation, or another version than the named one does.
     #[error("{}", match (.version, .waits) {
         (Some(version), Some(waits)) => {
             format!("policy {version} is not awaiting confirmation, but policy {waits} is")
@@ -367,22 +305,22 @@ pub enum Failure {
     NothingToConfirm {
         /// The version that was named.
         version: Option<u64>,
-        /// The one that waits.
+        /// The version that awaits confirmation.
         waits: Option<u64>,
     },
-    /// No policy is tried out by some nodes.
+    /// No policy is on canary nodes.
     #[error("no canary is in progress")]
     NoCanary,
-    /// The first policy cannot be one that has to be confirmed.
+    /// The first policy cannot require confirmation, because there is nothing to roll back to.
     #[error("there is no active policy to roll back to")]
     NoWayBack,
-    /// There is no policy to go back to.
+    /// There is no earlier policy to roll back to.
     #[error("{}", match .newest {
         Some(newest) => format!("no policy before policy {newest} has different content"),
         None => "no policy has been applied yet".to_owned(),
     })]
     NothingEarlier {
-        /// The newest, if there is one.
+        /// The newest version, if there is one.
         newest: Option<u64>,
     },
     /// The image cannot be signed.
@@ -394,7 +332,7 @@ pub enum Failure {
         .nodes.join(", ")
     )]
     NodesAhead {
-        /// The newest of the server.
+        /// The server's newest version.
         newest: u64,
         /// The version above those of the nodes.
         next: u64,
@@ -404,69 +342,53 @@ pub enum Failure {
     /// Not every connected node has the policy.
     #[error("policy {version} is not active on {}", .nodes.join(", "))]
     NotInForce {
-        /// Its version.
         version: u64,
         /// The nodes, each with its reason.
         nodes: Vec<String>,
     },
-    /// Fewer have it than were asked for.
+    /// Fewer nodes have the policy than the quorum requires.
     #[error(
         "policy {version} is stored, but active on only {found} of the {needed} nodes that the quorum requires"
     )]
     NoQuorum {
-        /// Its version.
         version: u64,
-        /// So many were asked for.
+        /// The number of nodes that the quorum requires.
         needed: usize,
-        /// So many have it.
+        /// The number of nodes that have the policy.
         found: usize,
     },
-    /// Not every connected node has heard that one was expelled, held off or taken back.
+    /// Some connected nodes have not confirmed that a node was removed, quarantined or restored.
     #[error("`{name}` {standing} by {}", .nodes.join(", "))]
     NotToldYet {
-        /// Its name.
+        /// The name of the affected node.
         name: String,
-        /// What it is, and not yet.
+        /// The node's state in words, such as "is removed, but not yet rejected".
         standing: &'static str,
-        /// The nodes.
+        /// The nodes that have not confirmed the change.
         nodes: Vec<String>,
     },
-    /// Nodes have not said that they are in the phase.
+    /// Some nodes have not confirmed the new phase.
     #[error("not yet in phase {phase}: {}", .nodes.join(", "))]
-    NotInPhaseYet {
-        /// The phase.
-        phase: String,
-        /// The nodes.
-        nodes: Vec<String>,
-    },
+    NotInPhaseYet { phase: String, nodes: Vec<String> },
     /// Nodes have not confirmed a change of addresses or network settings.
     #[error("the change is stored, but not yet applied on {}", .nodes.join(", "))]
-    NotAppliedYet {
-        /// The nodes.
-        nodes: Vec<String>,
-    },
+    NotAppliedYet { nodes: Vec<String> },
     /// Labelled packets do not arrive on some paths.
     #[error("labelled packets do not arrive on {count} of the paths")]
     PathsFailed {
-        /// How many.
+        /// The number of failed paths.
         count: usize,
     },
     /// Connected nodes have not measured their paths in time.
     #[error("no measurements from {}", .nodes.join(", "))]
-    PathsUnanswered {
-        /// The nodes.
-        nodes: Vec<String>,
-    },
-    /// The change of keys has not come to its end.
+    PathsUnanswered { nodes: Vec<String> },
+    /// The key rotation has not finished.
     #[error("the new keys are not yet in use on {}", .nodes.join(", "))]
-    KeysNotInUse {
-        /// The nodes.
-        nodes: Vec<String>,
-    },
+    KeysNotInUse { nodes: Vec<String> },
     /// A node that the cluster does not have.
     #[error("unknown node `{name}`")]
     UnknownNode {
-        /// As it was written.
+        /// The name as it was typed.
         name: String,
     },
     /// A filter on the command line is invalid.
@@ -474,29 +396,24 @@ pub enum Failure {
     Filter {
         /// The option.
         option: &'static str,
-        /// What is wrong with its value, and the fix.
+        /// What is wrong with the option's value, and the fix.
         problem: String,
     },
-    /// A ScID by name, without the policy that names it.
+    /// A ScID was given by name, but there is no policy to look the name up in.
     #[error("cannot resolve the name `{name}` to a ScID without a policy")]
-    NameWithoutPolicy {
-        /// The name.
-        name: String,
-    },
+    NameWithoutPolicy { name: String },
     /// A zone that is not among those with an identity.
     #[error("no zone `{name}` has an identity")]
     NoIdentity {
-        /// Its name or ScID.
+        /// The zone's name or ScID.
         name: String,
     },
-    /// A name that the policy does not give.
+    /// A name that the policy does not declare.
     #[error("{} declares no zone `{name}`", policy.display())]
     UnknownName {
-        /// The name.
         name: String,
-        /// The policy.
         policy: PathBuf,
-        /// Names that it gives.
+        /// The names that the policy declares.
         known: Vec<String>,
     },
     /// No policy can be inferred.
@@ -508,41 +425,35 @@ pub enum Failure {
     /// A file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The operating system refused.
+    /// A system call failed.
     #[error("{action}: {source}")]
     System {
         /// What was attempted.
         action: &'static str,
-        /// Why.
         source: io::Error,
     },
     /// `run`: the program cannot be executed.
     #[error("{command}: {source}")]
-    Execute {
-        /// The program.
-        command: String,
-        /// Why.
-        source: io::Error,
-    },
-    /// The cluster could not be made.
+    Execute { command: String, source: io::Error },
+    /// The cluster could not be created.
     #[error("creating the cluster: {0}")]
     Bootstrap(#[from] InitError),
 }
 
 impl Failure {
-    /// The profile's signer is none of these.
+    /// The error for a profile whose key belongs to none of `signers`.
     pub fn not_a_signer(signers: &Signers) -> Self {
         Self::NotASigner {
             known: signers.list().iter().map(|s| s.name.clone()).collect(),
         }
     }
 
-    /// A key in a token that cannot be used.
+    /// The error for a key in a PKCS #11 token that cannot be used.
     pub fn token(error: TokenError) -> Self {
         Self::Token(Box::new(error))
     }
 
-    /// A refusal by the server.
+    /// Converts the server's refusal of `action`.
     pub fn server(action: &'static str) -> impl FnOnce(tonic::Status) -> Self {
         move |status| Self::Server { action, status }
     }

@@ -21,70 +21,45 @@ use crate::exit::Exit;
 pub enum LabelError {
     /// The file cannot be opened.
     #[error("{}: {source}", path.display())]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// It is a symbolic link, which has no label of its own.
+    Open { path: PathBuf, source: io::Error },
+    /// The file is a symbolic link, which has no label of its own.
     #[error("{} is a symbolic link", path.display())]
-    Link {
-        /// The file.
-        path: PathBuf,
-    },
-    /// It is neither a program nor any other plain file.
+    Link { path: PathBuf },
+    /// The file is not a regular file.
     #[error("{} is a {kind}; only regular files have labels", path.display())]
     Kind {
-        /// The file.
         path: PathBuf,
-        /// What it is.
+        /// The file's type.
         kind: &'static str,
     },
-    /// Its label is no ScID.
+    /// The file's label is not a valid ScID.
     #[error("{}: invalid label: {fault}", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        fault: XattrError,
-    },
-    /// A ScID that no binary can bear.
+    Damaged { path: PathBuf, fault: XattrError },
+    /// A reserved ScID, which no binary can have as its label.
     #[error("cannot label a program with ScID {scid}: {what}")]
     Reserved {
-        /// The ScID.
         scid: u32,
-        /// Whose it is.
+        /// What the ScID is reserved for.
         what: &'static str,
     },
     /// The caller may not change labels.
     #[error("{}: not permitted to change the label: {source}", path.display())]
-    NotPermitted {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The file system keeps no such attributes.
+    NotPermitted { path: PathBuf, source: io::Error },
+    /// The file system does not support such extended attributes.
     #[error("{}: the file system does not support security.* extended attributes", path.display())]
-    Unsupported {
-        /// The file.
-        path: PathBuf,
-    },
+    Unsupported { path: PathBuf },
     /// Reading or writing the attribute failed.
     #[error("{}: {action} the label: {source}", path.display())]
     Attribute {
-        /// The file.
         path: PathBuf,
         /// What was attempted.
         action: &'static str,
-        /// Why.
         source: io::Error,
     },
 }
 
 impl LabelError {
-    /// How a command ends that fails with it.
+    /// The exit code for this error.
     pub fn exit(&self) -> Exit {
         match self {
             Self::NotPermitted { .. } => Exit::NotPermitted,
@@ -96,7 +71,7 @@ impl LabelError {
         }
     }
 
-    /// What to do about it.
+    /// Advice on how to fix the error.
     pub fn help(&self) -> Option<String> {
         Some(match self {
             Self::Link { .. } => "specify the link's target, or follow the link with -L".to_owned(),
@@ -127,14 +102,14 @@ pub struct LabelledFile {
 }
 
 impl LabelledFile {
-    /// Opens a plain file; a symbolic link only if links are to be followed.
+    /// Opens a regular file. A symbolic link is followed only with `dereference`.
     pub fn open(path: &Path, dereference: bool) -> Result<Self, LabelError> {
         let follow = if dereference {
             OFlags::empty()
         } else {
             OFlags::NOFOLLOW
         };
-        // Not blocking: the name may be that of a pipe with nobody at its other end.
+        // Opens without blocking, because the path may name a FIFO that has no writer.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC | follow;
         let path = path.to_owned();
         let file = match open(&path, flags, Mode::empty()) {
@@ -165,9 +140,9 @@ impl LabelledFile {
         }
     }
 
-    /// Its label; 0 if it has none.
+    /// The file's label; 0 if it has none.
     pub fn get(&self) -> Result<ScId, LabelError> {
-        // One byte more than any valid value has: a longer one does not fit and is damaged.
+        // One byte more than the longest valid value. A longer value does not fit, and counts as damaged.
         let mut value = [0u8; xattr::MAX_LEN + 1];
         let length = match fgetxattr(&self.file, xattr::NAME, value.as_mut_slice()) {
             Ok(length) => length,
@@ -181,13 +156,13 @@ impl LabelledFile {
         })
     }
 
-    /// Whether it is a script. The kernel goes by the label of the interpreter then.
+    /// Whether the file is a script. For a script, the kernel uses the interpreter's label.
     pub fn is_script(&self) -> bool {
         let mut magic = [0; 2];
         pread(&self.file, &mut magic, 0).is_ok() && magic == *b"#!"
     }
 
-    /// Labels it.
+    /// Sets the file's label.
     pub fn set(&self, scid: ScId) -> Result<(), LabelError> {
         let reserved = |what| Err(LabelError::Reserved { scid: scid.0, what });
         match scid {
@@ -209,7 +184,7 @@ impl LabelledFile {
         .map_err(|errno| self.failed("setting", errno))
     }
 
-    /// Takes the label off; nothing happens if there is none.
+    /// Removes the file's label, if it has one.
     pub fn remove(&self) -> Result<(), LabelError> {
         match fremovexattr(&self.file, xattr::NAME) {
             Ok(()) | Err(Errno::NODATA) => Ok(()),
@@ -245,8 +220,8 @@ fn kind_name(kind: FileType) -> &'static str {
 mod tests {
     use super::*;
 
-    /// A file that can bear labels, or `None` with the reason said: attributes of the kernel need root and a
-    /// willing file system.
+    /// A labelled file, or `None` after printing the reason: `security.*` attributes need root and a file system that
+    /// supports them.
     fn labelled() -> Option<(tempfile::TempDir, PathBuf)> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("program");

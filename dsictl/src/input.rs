@@ -62,7 +62,7 @@ pub fn read(file: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// All certificates of a file in PEM.
+/// Reads all certificates in a PEM file.
 pub fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
     let pem = files::read(path, ssd::config::MAX_FILE)?;
     dsi_pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {

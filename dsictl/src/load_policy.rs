@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// The policy of a file; without one the newest that the server holds: its own image, as it was signed.
+/// Loads the policy in `file`. Without a file, it loads the server's newest policy with its signed image.
 pub fn open(file: Option<&Path>, profile: &Path) -> Result<NamedPolicy, Failure> {
     match file {
         Some(file) => {
@@ -33,7 +33,7 @@ pub fn version(profile: &Path, version: Option<u64>) -> Result<NamedPolicy, Fail
     signed(policy)
 }
 
-/// A policy of the server: its own image, as it was signed.
+/// Prepares a policy from the server for analysis. It uses the signed image, and does not compile again.
 pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
     let bundle = policy.into_bundle();
     let name = format!("policy {}", bundle.version);

@@ -2,8 +2,8 @@
 //! `dsictl`, the administrator's command.
 //!
 //! It parses the command line, runs one command, prints any error, and exits with a code that scripts can rely on. It
-//! holds a signing key only while it signs. The only programs that it starts are that of `dsictl run`, and `rpm` to read
-//! a package database.
+//! holds a signing key only while it signs. The only programs that it starts are the program of `dsictl run`, `openssl`
+//! to sign programs, and `rpm` to read a package database.
 
 mod cli;
 mod client;

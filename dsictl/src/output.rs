@@ -16,18 +16,18 @@ use serde_json::{Map, Value};
 use self::terminal::{Filter, is_filtered};
 use crate::{exit::Exit, failure::Failure};
 
-/// A result: the same facts, as JSON by `Serialize`, as text by `text`.
+/// A command's result. `Serialize` gives the JSON form, and `text` gives the same facts as text.
 pub trait Report: Serialize {
-    /// Writes it for people.
+    /// Writes the result as text.
     fn text(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
-/// The two forms of output.
+/// The printer of results, warnings and errors, as text or as JSON.
 pub struct Output {
     json: bool,
     /// Warnings that the next JSON line will carry.
     pending: RefCell<Vec<Warning>>,
-    /// Other keys that it will carry.
+    /// Other keys that the next JSON line will carry.
     attached: RefCell<Map<String, Value>>,
 }
 
@@ -69,7 +69,7 @@ impl Output {
         }
     }
 
-    /// Whether it is JSON.
+    /// Whether the output is JSON.
     pub fn is_json(&self) -> bool {
         self.json
     }
@@ -130,7 +130,7 @@ impl Output {
         self.write(|out| Filter::new(out, false).write_all(text.as_bytes()))
     }
 
-    /// A reader that has gone away is not a failure: it has seen what it wanted.
+    /// Writes to standard output. A closed pipe is not a failure, because the reader has seen what it wanted.
     fn write(&self, print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Failure> {
         let mut out = BufWriter::new(io::stdout().lock());
         match print(&mut out).and_then(|()| out.flush()) {
@@ -142,7 +142,7 @@ impl Output {
         }
     }
 
-    /// Remarks for people, beside the result.
+    /// Prints a remark on standard error, in text mode only.
     pub fn note(&self, note: &str) {
         if !self.json {
             let _ = writeln!(Filter::new(io::stderr(), false), "note: {note}");
@@ -171,7 +171,7 @@ impl Output {
         self.attached.borrow_mut().insert(key.to_owned(), value);
     }
 
-    /// Tells people of what a policy is to be warned of; machines find it in the result.
+    /// Prints a policy's warnings in text mode. In JSON they are part of the result.
     pub fn warnings(&self, found: &dsp_schema::Diagnostics) {
         if !self.json {
             let _ = diagnostics(&mut io::stderr(), found);
@@ -186,7 +186,7 @@ impl Output {
             Failure::Unanswered(cause) => cause,
             other => other,
         };
-        // With the standard error gone there is nobody left to tell.
+        // If standard error is closed, the failure cannot be reported anywhere.
         let _ = if self.json {
             json_failure(&mut Filter::new(&mut err, true), failure, exit)
         } else {
@@ -225,7 +225,7 @@ fn json_failure(err: &mut dyn Write, failure: &Failure, exit: Exit) -> io::Resul
     writeln!(err)
 }
 
-/// Whether the standard error shows colours.
+/// Whether to use colours on standard error.
 fn color() -> bool {
     io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
@@ -255,7 +255,7 @@ fn text_failure(err: &mut dyn Write, failure: &Failure) -> io::Result<()> {
     }
 }
 
-/// Lines up columns; the last one runs free. A row is one line, whatever its cells contain.
+/// Prints a table with aligned columns; the last column is not padded. A row is one line, whatever its cells contain.
 pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     let width = |column: usize| {
         let cells = rows
@@ -285,12 +285,12 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
     Ok(())
 }
 
-/// Seconds that are left, the last one whole.
+/// The remaining time in seconds, rounded up.
 pub fn seconds(left_ms: u64) -> u64 {
     left_ms.div_ceil(1000)
 }
 
-/// A time that is left.
+/// The remaining time, in words.
 pub fn left_in_words(left_ms: u64) -> String {
     let left = std::time::Duration::from_secs(seconds(left_ms));
     humantime::format_duration(left).to_string()

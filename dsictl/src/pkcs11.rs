@@ -29,10 +29,10 @@ pub use self::uri::{TokenUri, is_token};
 /// Environment variable with the PIN.
 pub const PIN: &str = "DSI_TOKEN_PIN";
 
-/// The module that speaks to all tokens that the system knows.
+/// The p11-kit module, which gives access to all tokens that the system knows.
 const ANY_MODULE: &str = "libp11-kit.so.0";
 
-/// Largest file of a PIN.
+/// The size limit of a PIN file, in bytes.
 const MAX_PIN: u64 = 4096;
 
 /// CKA_EC_PARAMS of P-256: its object identifier in DER.
@@ -44,78 +44,61 @@ const POINT: usize = 65;
 /// Why a key in a token cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The URI is none.
+    /// The URI is malformed.
     #[error("invalid PKCS #11 URI: {detail}")]
-    Uri {
-        /// What is wrong with it.
-        detail: String,
-    },
+    Uri { detail: String },
     /// The module cannot be loaded.
     #[error("{uri}: cannot load the PKCS #11 module {}: {source}", module.display())]
     Module {
-        /// The key.
         uri: String,
         /// The module's file.
         module: PathBuf,
-        /// Why.
         source: Error,
     },
-    /// None or several of the tokens are meant.
+    /// The URI matches no token, or several.
     #[error("{uri}: the URI matches {} of the tokens (available: {})", count(*.meant), listed(.found))]
     Token {
-        /// The key.
         uri: String,
-        /// How many it means.
+        /// The number of tokens that match.
         meant: usize,
-        /// Labels of those that are there.
+        /// The labels of the available tokens.
         found: Vec<String>,
     },
-    /// None or several of the keys are meant.
+    /// The URI matches no key, or several.
     #[error("{uri}: the URI matches {} of the private EC keys in token `{token}` (available: {})", count(*.meant), listed(.found))]
     Key {
-        /// The key.
         uri: String,
         /// Label of the token.
         token: String,
-        /// How many it means.
+        /// The number of keys that match.
         meant: usize,
-        /// Labels of those that are there.
+        /// The labels of the keys in the token.
         found: Vec<String>,
     },
     /// The key cannot sign policies.
     #[error("{uri}: the key cannot sign policies: {detail}")]
-    Unusable {
-        /// The key.
-        uri: String,
-        /// Why not.
-        detail: &'static str,
-    },
-    /// There is no PIN.
+    Unusable { uri: String, detail: &'static str },
+    /// No PIN is available.
     #[error("{uri}: token `{token}` needs a PIN, but dsictl cannot prompt for it: {source}")]
     NoPin {
-        /// The key.
         uri: String,
         /// Label of the token.
         token: String,
-        /// Why not.
         source: std::io::Error,
     },
     /// The PIN's file cannot be read.
     #[error("{uri}: {source}")]
     PinFile {
-        /// The key.
         uri: String,
-        /// Why.
         source: files::FileError,
     },
-    /// The PIN is not the token's.
+    /// The token rejected the PIN.
     #[error("{uri}: token `{token}` rejected the PIN{}", match .left {
         Left::Some => "",
         Left::One => "; one more wrong PIN will lock it",
         Left::None => ": the PIN is locked",
     })]
     WrongPin {
-        /// The key.
         uri: String,
         /// Label of the token.
         token: String,
@@ -124,22 +107,17 @@ pub enum TokenError {
     },
     /// The token, or its module, refused.
     #[error("{uri}: {source}")]
-    Refused {
-        /// The key.
-        uri: String,
-        /// Why.
-        source: Error,
-    },
+    Refused { uri: String, source: Error },
 }
 
-/// How many more PINs a token takes.
+/// How many more PIN attempts a token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// Several, or it does not say.
+    /// Several attempts are left, or the token does not report the number.
     Some,
-    /// One.
+    /// One attempt is left.
     One,
-    /// None.
+    /// No attempt is left.
     None,
 }
 
@@ -158,7 +136,7 @@ fn listed(found: &[String]) -> String {
 }
 
 impl TokenError {
-    /// What to do about it.
+    /// Advice on how to fix the error.
     pub fn help(&self) -> Option<String> {
         let help = match self {
             Self::Uri { .. } => {
@@ -207,7 +185,7 @@ pub struct TokenKey {
     uri: String,
     point: Vec<u8>,
     certificate: Option<Vec<u8>>,
-    /// The session, and the key in it.
+    /// The PKCS #11 session, and the key's handle in it.
     key: Mutex<(Session, ObjectHandle)>,
 }
 
@@ -222,7 +200,7 @@ impl TokenKey {
         let (slot, info) = token(&module, uri)?;
         let session = module.open_ro_session(slot).map_err(refused)?;
         let state = session.get_session_info().map_err(refused)?;
-        // Whoever has used the token in this process before has said its PIN.
+        // If this process has used the token before, it is already logged in.
         let known = matches!(
             state.session_state(),
             SessionState::RoUser | SessionState::RwUser
@@ -252,7 +230,8 @@ impl TokenKey {
                 _ => {}
             }
         }
-        // What belongs to a key has its id. Nothing keeps several keys from having the same; then it has its label, too.
+        // A key's public key and certificate share its ID. Several keys may have the same ID; the label then
+        // distinguishes them.
         let beside = |class, kind| -> Result<Vec<Vec<u8>>, TokenError> {
             let mut template = vec![Attribute::Class(class), Attribute::Id(id.clone())];
             let mut handles = session.find_objects(&template).map_err(refused)?;
@@ -274,7 +253,7 @@ impl TokenKey {
         let point_of = |certificate: &Vec<u8>| signature::point(certificate).ok();
         let mut points: Vec<_> = beside(ObjectClass::PUBLIC_KEY, AttributeType::EcPoint)?
             .into_iter()
-            // Most tokens wrap it in an OCTET STRING, as they should.
+            // Most tokens wrap the point in an OCTET STRING, as the standard requires.
             .filter_map(|bytes| Some(bytes.get(bytes.len().checked_sub(POINT)?..)?.to_vec()))
             .collect();
         if points.is_empty() {
@@ -299,7 +278,7 @@ impl TokenKey {
         })
     }
 
-    /// The certificate that lies beside the key in the token, in DER.
+    /// The certificate that the token stores with the key, in DER.
     pub fn certificate(&self) -> Option<&[u8]> {
         self.certificate.as_deref()
     }
@@ -331,13 +310,13 @@ fn load(uri: &TokenUri) -> Result<Pkcs11, TokenError> {
     };
     let loaded = Pkcs11::new(&module).map_err(failed)?;
     match loaded.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
-        // By another signer's key.
+        // The module may have been initialized already, for another signer's key.
         Ok(()) | Err(Error::Pkcs11(RvError::CryptokiAlreadyInitialized, _)) => Ok(loaded),
         Err(source) => Err(failed(source)),
     }
 }
 
-/// The token that is meant.
+/// Finds the token that the URI selects.
 fn token(module: &Pkcs11, uri: &TokenUri) -> Result<(Slot, TokenInfo), TokenError> {
     let refused = |source| TokenError::Refused {
         uri: uri.to_string(),
@@ -374,7 +353,7 @@ fn token(module: &Pkcs11, uri: &TokenUri) -> Result<(Slot, TokenInfo), TokenErro
     }
 }
 
-/// The private key that is meant.
+/// Finds the private key that the URI selects.
 fn private_key(session: &Session, uri: &TokenUri, token: &str) -> Result<ObjectHandle, TokenError> {
     let refused = |source| TokenError::Refused {
         uri: uri.to_string(),
@@ -410,7 +389,7 @@ fn private_key(session: &Session, uri: &TokenUri, token: &str) -> Result<ObjectH
     })
 }
 
-/// Says the PIN, once: tokens count the wrong ones.
+/// Logs in with the PIN. It tries only once, because tokens count failed attempts.
 fn log_in(
     module: &Pkcs11,
     session: &Session,
@@ -423,7 +402,7 @@ fn log_in(
     };
     let info = module.get_token_info(slot).map_err(refused)?;
     let pin = match info.protected_authentication_path() {
-        // It is typed where the token is.
+        // The PIN is entered on the token's own keypad.
         true => None,
         false => Some(pin(uri, info.label())?),
     };

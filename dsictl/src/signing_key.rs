@@ -17,26 +17,26 @@ use crate::{
 /// Environment variable with the key to sign with. It may hold a PIN.
 pub const KEY_VARIABLE: &str = "DSI_SIGNER_KEY";
 
-/// File of the policy signers' private key in a profile.
+/// The profile's file with the policy signer's private key.
 pub const SIGNER_KEY: &str = "signer.key";
-/// File of its certificate.
+/// The profile's file with the policy signer's certificate.
 pub const SIGNER: &str = "signer.pem";
-/// File of the certificate that the cluster began with.
+/// The profile's file with the anchor: the certificate of the cluster's first policy signer.
 pub const ANCHOR: &str = "anchor.der";
-/// Largest file of a signer.
+/// The size limit of a signer's key or certificate file.
 const MAX_SIGNER_FILE: u64 = 64 << 10;
 
 /// The key that was named for this run instead of the profile's.
 static NAMED_KEY: OnceLock<String> = OnceLock::new();
 
-/// Has this process sign with another key than the profile's: a file's name, or a `pkcs11:` URI. Once, before anything is
-/// signed.
+/// Makes this process sign with another key than the profile's: a file name, or a `pkcs11:` URI. Call it once, before
+/// anything is signed.
 pub fn sign_with(key: String) {
     // A second call would change nothing.
     let _ = NAMED_KEY.set(key);
 }
 
-/// Whether it does.
+/// Whether this process signs with another key than the profile's.
 pub fn signs_with_another() -> bool {
     NAMED_KEY.get().is_some()
 }
@@ -47,11 +47,11 @@ pub fn anchor(directory: &Path) -> Result<Vec<u8>, Failure> {
         .map_err(|source| Failure::SignerFile { source })
 }
 
-/// A signer's private key: where it is, or what it is.
+/// A signer's private key, in a file or in a token.
 pub enum SignerKey {
     /// PKCS #8 in PEM, and its file.
     File(PathBuf, zeroize::Zeroizing<String>),
-    /// In a token.
+    /// A key in a PKCS #11 token.
     Token(TokenUri),
 }
 
@@ -83,7 +83,7 @@ impl SignerKey {
     }
 }
 
-/// The certificate that a signer is known by, as far as the profile says it without asking for a PIN.
+/// The signer's certificate, if it can be found without asking for a PIN.
 pub fn own_certificate(directory: &Path) -> Option<Vec<u8>> {
     let read = |name: &str| {
         let path = directory.join(name);
@@ -103,10 +103,10 @@ pub fn key(directory: &Path) -> Result<SignerKey, Failure> {
     }
 }
 
-/// The policy signer in a profile's directory, or who was named instead.
+/// Loads the policy signer in a profile's directory, or the signer whose key was named instead.
 pub fn signer(directory: &Path) -> Result<Signer, Failure> {
     let key = key(directory)?;
-    // The first signer of a cluster has the anchor's key, and needs no file more.
+    // A cluster's first signer uses the anchor as its certificate, and needs no further file.
     let mut certificates = vec![directory.join(ANCHOR), directory.join(SIGNER)];
     if let SignerKey::File(path, _) = &key {
         certificates.push(path.with_file_name(SIGNER));
@@ -126,7 +126,7 @@ enum Ready {
 }
 
 impl Ready {
-    /// Opens the token, if it is in one.
+    /// Opens the key's token, if the key is in one.
     fn new(key: SignerKey) -> Result<Self, Failure> {
         Ok(match key {
             SignerKey::File(path, pem) => Self::Pem(path, pem),
@@ -158,7 +158,8 @@ impl Ready {
     }
 }
 
-/// The signer with this key and that of the certificates which is the key's. One in a token may have its own there.
+/// Builds a signer from a key and the matching one of `certificates`. A key in a token may have its certificate there
+/// instead.
 fn signer_of(key: SignerKey, certificates: &[PathBuf]) -> Result<Signer, Failure> {
     let key = Ready::new(key)?;
     let mut fault = None;
@@ -168,7 +169,7 @@ fn signer_of(key: SignerKey, certificates: &[PathBuf]) -> Result<Signer, Failure
             .and_then(|bytes| key.with(&certificate(file, &bytes)?));
         match signer {
             Ok(signer) => return Ok(signer),
-            // What is there and does not fit says more than what is not there.
+            // A certificate that exists and does not match gives a more useful error than a missing file.
             Err(error) if fault.is_none() || file.exists() => fault = Some(error),
             Err(_) => {}
         }
@@ -181,7 +182,7 @@ fn signer_of(key: SignerKey, certificates: &[PathBuf]) -> Result<Signer, Failure
     Err(fault.expect("at least one certificate was looked at"))
 }
 
-/// Makes a signer of a key that is there already.
+/// Creates a signer's certificate for an existing key.
 pub fn certify(name: &str, key: SignerKey) -> Result<Signer, Failure> {
     let key = Ready::new(key)?;
     let signer = match &key {
@@ -191,7 +192,7 @@ pub fn certify(name: &str, key: SignerKey) -> Result<Signer, Failure> {
     signer.map_err(|source| key.failure(source))
 }
 
-/// A signer's certificate, of a file in PEM or DER.
+/// Parses a signer's certificate from a file in PEM or DER.
 pub fn certificate(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
     if !bytes.starts_with(b"-----BEGIN") {
         return Ok(bytes.to_vec());

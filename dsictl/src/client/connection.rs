@@ -24,7 +24,7 @@ use tonic::{
 };
 use uuid::Uuid;
 
-/// How often a request is sent at most.
+/// The most times that a request is sent.
 const ATTEMPTS: usize = 5;
 
 /// How long to look for a leader before each further attempt. A single server may be restarting.
@@ -33,7 +33,7 @@ const SEARCH: Duration = Duration::from_secs(30);
 /// The pause between searches grows in steps of this length.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// When a response takes longer than this, the other servers are asked whether one of them leads.
+/// When a response takes longer than this, the other servers are asked whether one of them is now the leader.
 const SUSPICION: Duration = Duration::from_millis(500);
 
 /// Marks an error after which the change is stored, or may be.
@@ -50,7 +50,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Starts with this leader.
+    /// Creates a connection to the current leader.
     pub fn new(leader: Leader, credentials: ClientCredentials) -> Self {
         Self {
             leader: Arc::new(Mutex::new(leader)),
@@ -78,7 +78,7 @@ impl Connection {
         let replaced = async {
             sleep(SUSPICION).await;
             let successor = successor.await;
-            // A leader that has removed itself responds at about this time.
+            // Waits briefly, because a leader that has removed itself responds at about this time.
             sleep(PAUSE).await;
             successor
         };

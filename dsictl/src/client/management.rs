@@ -7,24 +7,24 @@ use dsi_netlink::{Netlink, NetlinkError};
 /// The process's zone and node before it took the management ScID.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Place {
-    /// Its ScID; none if no module tells.
+    /// The process's ScID; `None` if no module reports it.
     pub scid: Option<u32>,
-    /// Its node; none if no module tells, or it is enrolled nowhere.
+    /// The node's SnID; `None` if no module reports it, or the node is not enrolled.
     pub snid: Option<u32>,
-    /// The cluster of that node.
+    /// The UUID of the node's cluster.
     pub cluster: Option<[u8; 16]>,
 }
 
 /// Whether connections to the server are exempt from the policy.
 #[derive(Debug)]
 pub enum Management {
-    /// The module is not loaded, or the ScID is taken: connections will pass.
+    /// The module is not loaded, or this process has the management ScID: connections will pass.
     Ready,
-    /// The module is loaded and did not give the ScID: the policy may refuse the connection.
+    /// The module is loaded and did not grant the management ScID: the policy may refuse the connection.
     Without(NetlinkError),
 }
 
-/// Takes management's ScID if there is a module to ask for it. To be called before the first socket.
+/// Takes the management ScID if the module is loaded. Call it before the process opens its first socket.
 pub fn assume() -> (Management, Place) {
     let mut place = Place::default();
     let taken = Netlink::open().and_then(|mut module| {

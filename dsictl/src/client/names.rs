@@ -19,7 +19,7 @@ pub struct NameCache {
 }
 
 impl NameCache {
-    /// The names of the cluster's nodes; those of policies follow when they are needed.
+    /// Fetches the names of the cluster's nodes. Zone names are fetched later, when they are needed.
     pub async fn fetch(mut client: Client) -> Result<Self, Failure> {
         let nodes = super::nodes::list(&mut client)
             .await?
@@ -64,7 +64,7 @@ impl NameCache {
         self.nodes.get(&snid).map(String::as_str)
     }
 
-    /// The names that a policy gives; only the reserved ones if the server has it no more.
+    /// The names that a policy version declares; only the reserved names if the server no longer has that version.
     pub async fn policy(&mut self, version: u64) -> &Names {
         if !self.policies.contains_key(&version) {
             let names = if version == 0 {
@@ -77,7 +77,7 @@ impl NameCache {
         &self.policies[&version]
     }
 
-    /// The names that the newest policy gives; only the reserved ones if there is none.
+    /// The names that the newest policy declares; only the reserved names if there is no policy.
     pub async fn newest_policy(&mut self) -> Names {
         self.fetch_policy(0).await
     }

@@ -6,10 +6,10 @@ use dsi_api::v1;
 use super::session::Client;
 use crate::failure::Failure;
 
-/// Nodes in one message.
+/// The number of nodes in one page.
 const PAGE: u32 = 1000;
 
-/// The nodes, and those that wait for approval.
+/// Fetches the cluster's nodes, and the machines that await approval.
 pub async fn list(client: &mut Client) -> Result<v1::ListNodesResponse, Failure> {
     let mut all = page(client, None).await?;
     complete(client, &mut all.nodes, all.more).await?;

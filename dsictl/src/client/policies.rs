@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::session::{Client, Session};
 use crate::failure::Failure;
 
-/// A policy from the server, the newest if no version is given, and what the server says of it.
+/// Fetches a policy and its metadata from the server; the newest policy if no version is given.
 pub fn fetch(
     profile: &Path,
     version: Option<u64>,
@@ -29,8 +29,8 @@ pub fn fetch(
 /// Verifies a policy against a set of signers.
 type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyError>;
 
-/// Fetches a policy over an open session, to use it or sign it again. Trusts only the current signers, and the policy that
-/// their set has kept.
+/// Fetches a policy over an open session, to use it or sign it again. Trusts only the current signers, and the one
+/// policy that their set carried over from the former signers.
 pub async fn fetch_from(
     session: &Session,
     client: &mut Client,
@@ -68,7 +68,8 @@ async fn fetch_as(
         });
     };
     let given = bundle.version;
-    // The server is trusted to keep policies, not to make them, nor to give another one for the one that was asked for.
+    // The server is trusted to store policies, but not to create them or to substitute another version for the
+    // requested one.
     let signers = session.signers(client).await?;
     let policy = check(bundle, signers, session.profile.cluster.uuid).map_err(|source| {
         Failure::Untrusted {
@@ -85,7 +86,7 @@ async fn fetch_as(
     Ok((info, policy))
 }
 
-/// The policy in force, if there is one.
+/// Fetches the active policy, if there is one.
 pub async fn in_force(
     session: &Session,
     client: &mut Client,
@@ -96,7 +97,7 @@ pub async fn in_force(
     }
 }
 
-/// What the server has in force, and what waits there.
+/// Fetches the server's status, with the active policy and any policy that awaits confirmation.
 pub async fn status(client: &mut Client) -> Result<v1::GetStatusResponse, Failure> {
     super::nodes::status(client, "fetching the newest policy version").await
 }
@@ -125,7 +126,7 @@ pub async fn page(
         let mut answer = answer
             .map_err(Failure::server("listing the policies"))?
             .into_inner();
-        // An older server sends all of them.
+        // An older server ignores paging and sends all policies.
         answer
             .policies
             .retain(|policy| before == 0 || policy.version < before);

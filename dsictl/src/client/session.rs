@@ -41,7 +41,7 @@ pub type Client = AdminClient<Connection>;
 /// An administrator's profile, and the runtime for their calls.
 pub struct Session {
     directory: PathBuf,
-    /// The profile.
+    /// The administrator's credentials and the cluster's description.
     pub profile: Profile,
     management: Management,
     place: Place,
@@ -53,7 +53,7 @@ pub struct Session {
     channel: RefCell<Option<Connection>>,
 }
 
-/// Now, in seconds since 1970.
+/// The current time, in seconds since 1970.
 fn now() -> i64 {
     i64::try_from(time::now()).unwrap_or(i64::MAX)
 }
@@ -61,7 +61,7 @@ fn now() -> i64 {
 impl Session {
     /// Loads the profile. Nothing is sent yet.
     pub fn open(directory: &Path) -> Result<Self, Failure> {
-        // First, while the process has one thread and no socket.
+        // Takes the management ScID first, while the process has one thread and no socket.
         let (management, place) = management::assume();
         let profile = Profile::load(directory).map_err(|source| Failure::Profile {
             directory: directory.to_owned(),
@@ -98,7 +98,8 @@ impl Session {
         Ok(())
     }
 
-    /// Where this process was before it became management's: of this cluster, and in no other.
+    /// The zone and node of this process before it took the management ScID. The node is omitted if it belongs to
+    /// another cluster.
     pub fn place(&self) -> Place {
         let mut place = self.place;
         if place.cluster != Some(*self.profile.cluster.uuid.as_bytes()) {
@@ -107,7 +108,7 @@ impl Session {
         place
     }
 
-    /// Connects, and runs one conversation to its end.
+    /// Connects to the leader, and runs `conversation` to completion.
     pub fn talk<R>(
         &self,
         conversation: impl AsyncFnOnce(Client) -> Result<R, Failure>,
@@ -129,7 +130,7 @@ impl Session {
                         },
                     },
                 })?;
-            // Where this fails the list stays as it is, which was good enough just now.
+            // If saving fails, the profile keeps its old list of servers, which has just worked.
             let _ = self.profile.keep_servers(&self.directory, &leader.servers);
             self.renew(leader.channel.clone()).await;
             let connection = Connection::new(leader, self.profile.credentials.clone());
@@ -168,18 +169,19 @@ impl Session {
         InspectionClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// That of the administrator's certificate.
+    /// The validity period of the administrator's certificate.
     fn life(&self) -> Option<Lifetime> {
         let own = self.profile.credentials.own.as_ref()?;
         Lifetime::of_certificate(&own.certificate_der).ok()
     }
 
-    /// Keeps the cluster's roots. Whether the administrator's certificate is to come under another one.
+    /// Saves the cluster's current root certificates. Returns whether the administrator's certificate must be reissued
+    /// under a new root.
     async fn follow_roots(&self, channel: Channel) -> bool {
         let answer = EnrolmentClient::new(channel)
             .get_roots(v1::GetRootsRequest {})
             .await;
-        // An earlier release has one root for good.
+        // A server of an earlier release never changes its root, and does not implement this call.
         let roots = answer.map(Response::into_inner).unwrap_or_default();
         let known = &self.profile.credentials;
         if roots.replace(&known.ca_der)
@@ -235,14 +237,14 @@ impl Session {
         Ok(Profile::keep_certificate(&self.directory, &renewed)?)
     }
 
-    /// Who signs the cluster's policies: what the server says, as far as it can be followed from the anchor.
+    /// The cluster's policy signers. The server's list of signer changes is verified, starting from the anchor.
     pub async fn signers(&self, client: &mut Client) -> Result<&Signers, Failure> {
         if let Some(signers) = self.signers.get() {
             return Ok(signers);
         }
         let changes = match client.get_signers(v1::GetSignersRequest {}).await {
             Ok(answer) => answer.into_inner().changes,
-            // An earlier release, whose signer is the anchor's.
+            // A server of an earlier release has only one signer: the anchor.
             Err(status) if status.code() == Code::Unimplemented => Vec::new(),
             Err(status) => return Err(Failure::server("fetching the policy signers")(status)),
         };
@@ -256,7 +258,7 @@ impl Session {
         Ok(self.list_nodes()?.nodes)
     }
 
-    /// The same, and who waits to become one.
+    /// The nodes of the cluster, and the machines that await approval.
     pub fn list_nodes(&self) -> Result<v1::ListNodesResponse, Failure> {
         self.talk(async |mut client| super::nodes::list(&mut client).await)
     }
@@ -266,12 +268,12 @@ impl Session {
         &self.directory
     }
 
-    /// The policy signer.
+    /// Loads the policy signer's key and certificate.
     pub fn signer(&self) -> Result<Signer, Failure> {
         signer(&self.directory)
     }
 
-    /// His certificate, for who only looks.
+    /// The policy signer's certificate, for read-only commands. It never asks for a PIN.
     pub fn own_certificate(&self) -> Option<Vec<u8>> {
         own_certificate(&self.directory)
     }
@@ -304,7 +306,7 @@ impl<M> Progress<M> {
     }
 }
 
-/// What a server last says of how far something has come, when it is done or the time is out.
+/// Waits until a progress stream reports completion or the deadline passes, and returns the last report.
 pub async fn last<M>(
     action: &'static str,
     answer: Result<Response<Streaming<M>>, Status>,

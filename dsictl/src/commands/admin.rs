@@ -130,7 +130,7 @@ pub fn run(command: AdminCommand, profile: &Path, output: &Output) -> Result<(),
     }
 }
 
-/// Longest file of a token.
+/// The size limit of a token file, in bytes.
 const MAX_TOKEN: u64 = 16 << 10;
 
 fn names(roles: &[Role]) -> Vec<String> {
@@ -210,7 +210,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
     if path.exists() {
         return Err(Failure::InTheWay { path });
     }
-    // Before the token is spent: whether there is a place for what it buys.
+    // Checks that the profile directory is writable before the one-time token is spent.
     files::create_private_directory(profile)?;
     files::write_public(&profile.join(ANCHOR), &token.anchor_der)?;
 
@@ -220,7 +220,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         name: token.name.clone(),
         csr_der: key.signing_request(&token.name).map_err(Failure::Key)?,
     };
-    // First, while the process has one thread and no socket.
+    // Takes the management ScID first, while the process has one thread and no socket.
     management::assume();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| Failure::System {
@@ -265,7 +265,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
                 key,
             }),
         };
-        // Tells whether certificate and key belong together.
+        // Checks that the certificate matches the key.
         tls::client_config(&credentials).map_err(|error| error.to_string())?;
         let cluster = Description {
             name: joined.cluster_name,
@@ -295,9 +295,9 @@ struct Administrators {
 struct Administrator {
     name: String,
     roles: Vec<String>,
-    /// RFC 3339.
+    /// When the administrator was added, in RFC 3339.
     since: String,
-    /// SHA-256 of his public key.
+    /// SHA-256 of the administrator's public key.
     key: String,
 }
 
@@ -341,7 +341,7 @@ fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct Changed {
     name: String,
-    /// None any more: he is no administrator.
+    /// Empty if the administrator was removed.
     roles: Vec<String>,
 }
 

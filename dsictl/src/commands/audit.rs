@@ -70,7 +70,7 @@ pub fn run(command: AuditCommand, profile: &Path, output: &Output) -> Result<(),
     }
 }
 
-/// One end of what was refused.
+/// The source or the target of a denied access.
 #[derive(Serialize)]
 struct Party {
     scid: u32,
@@ -96,10 +96,10 @@ impl Party {
     }
 }
 
-/// An event with its names.
+/// An audit event, with the names of its zones and nodes.
 #[derive(Serialize)]
 struct Event {
-    /// RFC 3339.
+    /// The event's time, in RFC 3339.
     time: String,
     source: Party,
     target: Party,
@@ -197,7 +197,7 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
                     status,
                 });
             };
-            // A server of an earlier release knows fewer filters.
+            // Filters again here, because a server of an earlier release supports fewer filters.
             if !request.wants(&event) {
                 continue;
             }

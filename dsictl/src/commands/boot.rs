@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl boot`: signs the policy that nodes enforce until they have the cluster's.
+//! `dsictl boot`: signs the policy that nodes enforce until they have the cluster's policy.
 
 use std::{
     io::{self, Write},
@@ -58,7 +58,7 @@ struct Written {
     rules: usize,
     signed: Vec<String>,
     needed: usize,
-    /// Whether it lets traffic pass that no rule allows.
+    /// Whether the boot policy passes traffic that no rule allows.
     open: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     warnings: Option<Box<Diagnostics>>,

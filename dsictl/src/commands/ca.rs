@@ -70,11 +70,11 @@ pub enum CaCommand {
     },
 }
 
-/// The files of a root's directory.
+/// The names of the files in a root CA's directory.
 const KEY: &str = "root.key";
 const CERTIFICATE: &str = "root.pem";
 
-/// So many nodes are named in a table; more are counted.
+/// The most nodes that a table lists by name; further nodes are only counted.
 const NAMED: usize = 8;
 
 /// `dsictl ca`
@@ -98,7 +98,7 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
             output.report(&list(profile)?)
         }
         CaCommand::Retire { id, force } => {
-            // Renews the administrator's own certificate in passing.
+            // Opening a session renews the administrator's own certificate as a side effect.
             Session::open(profile)?.talk(async |_| Ok(()))?;
             Session::open(profile)?.talk(async |mut client| {
                 let answer = client
@@ -172,7 +172,7 @@ struct Root {
     id: String,
     /// `current` or `next`.
     slot: &'static str,
-    /// RFC 3339.
+    /// When the root expires, in RFC 3339.
     ends: String,
     key_on_servers: bool,
     servers: Vec<String>,

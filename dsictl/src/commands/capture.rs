@@ -78,7 +78,7 @@ struct NodeTotals {
 
 #[derive(Serialize)]
 struct Summary {
-    /// Null for standard output.
+    /// The capture file; null for standard output.
     file: Option<String>,
     scid: u32,
     ended: End,
@@ -190,7 +190,7 @@ fn interruption() -> Result<impl Future<Output = ()>, Failure> {
     })
 }
 
-/// Writes the packets as they arrive. Whenever it waits, the sink holds only whole blocks.
+/// Writes the packets as they arrive. Whenever this function waits, the sink holds only whole blocks.
 async fn record(
     mut parts: Streaming<v1::CapturedPackets>,
     sink: &mut Sink,

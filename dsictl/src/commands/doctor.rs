@@ -29,7 +29,7 @@ pub struct Doctor {
 
 /// Runs every check that applies here. A check that fails is a finding, and does not stop the others.
 pub fn run(arguments: &Doctor, profile: &Path, output: &Output) -> Result<Exit, Failure> {
-    // First, because it takes the management ScID, which all connections below need.
+    // Opens the session first, because that takes the management ScID, which all connections below need.
     let session = Session::open(profile);
     let mut found = Findings::default();
     machine::check_node(&arguments.node_dir, &mut found);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl explain`: finds a denial and the policies that it concerns, and prints what [`dsi_advisor::explain`] makes of them.
+//! `dsictl explain`: fetches a denial and the policies that it concerns, and prints the explanation from
+//! [`dsi_advisor::explain`].
 
 use std::{
     io::{self, Write},
@@ -45,7 +46,7 @@ impl Report for Explanation {
     }
 }
 
-/// The policies that are asked, each fetched once.
+/// A cache of the policies that explanations need, so that each is fetched once.
 struct Policies<'a> {
     profile: &'a Path,
     file: Option<&'a Path>,
@@ -53,11 +54,11 @@ struct Policies<'a> {
 }
 
 impl Policies<'_> {
-    /// Fetches what an event needs, as far as there is a policy.
+    /// Fetches the newest policy and the version that an event names, if they exist.
     fn prepare(&mut self, version: u64) -> Result<(), Failure> {
         if self.known.newest.is_none() {
             self.known.newest = match load_policy::open(self.file, self.profile) {
-                // A cluster without a policy has refusals too, and they can be explained.
+                // A cluster without a policy has denials too, and they can be explained.
                 Err(Failure::Server { status, .. }) if status.code() == Code::NotFound => None,
                 opened => Some(opened?),
             };
@@ -68,7 +69,7 @@ impl Policies<'_> {
             }
             let found = load_policy::version(self.profile, Some(version));
             let found = match found {
-                // A policy that nobody signed is a finding, not a gap.
+                // A policy without a valid signature is an error, unlike a policy that is merely unavailable.
                 Err(failure @ Failure::Untrusted { .. }) => return Err(failure),
                 other => other.map_err(|failure| failure.to_string()),
             };
@@ -110,7 +111,7 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
     output.report(&explain_denial(refusal, &policies.known))
 }
 
-/// Explains each line of the standard input that is a refusal, as it comes. Others are passed over, unless there is none.
+/// Explains each denial on standard input as it arrives. Other lines are skipped, but input without any denial is an error.
 fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Failure> {
     let mut last = EventError::Neither;
     let lines = Lines::of(input::stdin()?.lock()).filter_map(|line| {
@@ -139,7 +140,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
         let refusal = refusal?;
         policies.prepare(refusal.policy_version)?;
         let explained = explain_denial(refusal, &policies.known);
-        // Whoever follows a log is told at once.
+        // Prints each explanation at once, because the input may be a log that is being followed.
         if output.is_json() && (told > 0 || refusals.peek().is_some()) {
             output.line(&explained)?;
         } else {
@@ -157,7 +158,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
     }
 }
 
-/// An event of the server's, and the cluster's nodes.
+/// Fetches an audit event by its ID, and the cluster's nodes.
 fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
     Session::open(profile)?.talk(async |mut client| {
         let request = v1::ReadAuditRequest {

@@ -171,9 +171,9 @@ struct Entry<'a> {
     scid: u32,
     spiffe_id: &'a str,
     trust_domain: &'a str,
-    /// The issuing one first.
+    /// The zone's roots, the issuing root first.
     roots: Vec<Root>,
-    /// Their IDs, the signing one first.
+    /// The IDs of the zone's token keys, the signing key first.
     token_keys: Vec<&'a str>,
     /// `trusting` or `issuing`.
     rotation: Option<&'a str>,
@@ -239,7 +239,7 @@ impl Report for Listing<'_> {
     }
 }
 
-/// A zone's bundle.
+/// A zone's SPIFFE trust bundle.
 #[derive(Serialize)]
 struct Trust<'a> {
     zone: &'a str,

@@ -67,13 +67,13 @@ pub fn run(command: JournalCommand, profile: &Path, output: &Output) -> Result<(
     }
 }
 
-/// File of the last entry that was verified, in a profile.
+/// The profile's file that stores the last verified journal entry.
 const HEAD: &str = "journal.head";
 
-/// Longest file of a journal: as many entries as are kept, and longer ones than there are.
+/// The size limit of a journal file. It fits as many entries as the servers keep, even if they are unusually long.
 const MAX_JOURNAL: u64 = 1 << 30;
 
-/// Longest file of a head.
+/// The size limit of the file that stores the journal head.
 const MAX_HEAD: u64 = 1 << 10;
 
 #[derive(Serialize)]
@@ -145,9 +145,9 @@ fn read(
 #[derive(Serialize)]
 struct Verified {
     entries: usize,
-    /// Number and hash of the last one.
+    /// The number and hash of the last entry.
     head: String,
-    /// Number of the last entry that is not in it any more.
+    /// The number of the last entry that the journal no longer holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_kept: Option<u64>,
 }

@@ -52,7 +52,7 @@ pub fn run(command: KeyCommand, profile: &Path, output: &Output) -> Result<(), F
 
 const ROTATING: &str = "rotating the keys";
 
-/// How far the change has come, one JSON line each.
+/// The progress of a key rotation, as one JSON line.
 #[derive(Serialize)]
 struct Step {
     epoch: u32,
@@ -141,7 +141,7 @@ fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(),
         return Ok(());
     }
     if waiting.is_empty() {
-        // Between two steps.
+        // No node is pending, so the rotation is between two steps.
         waiting.push("any node".to_owned());
     }
     Err(Failure::KeysNotInUse { nodes: waiting })

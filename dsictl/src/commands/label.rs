@@ -154,7 +154,7 @@ fn rm(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
     })
 }
 
-/// A damaged label is no obstacle to a new one.
+/// Treats a damaged label as absent, so that it can be replaced.
 fn mendable(label: Result<ScId, LabelError>) -> Result<Option<ScId>, LabelError> {
     match label {
         Ok(scid) => Ok(Some(scid)),
@@ -163,7 +163,7 @@ fn mendable(label: Result<ScId, LabelError>) -> Result<Option<ScId>, LabelError>
     }
 }
 
-/// Changes each file, and goes on after a failure.
+/// Changes the label of each file, and continues after a failure.
 fn each(
     arguments: &LabelFiles,
     output: &Output,
@@ -202,7 +202,7 @@ fn get(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
     })
 }
 
-/// One line for each file; the failure of one does not stop the others.
+/// Prints one line for each file. A failure on one file does not stop the others.
 fn over<R: Report>(
     arguments: &LabelFiles,
     output: &Output,
@@ -240,7 +240,7 @@ struct Entry {
     mode: String,
     owner: String,
     group: String,
-    /// Absent where a file can have none, or it is damaged.
+    /// Absent if the file cannot have a label, or its label is damaged.
     scid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
@@ -321,7 +321,7 @@ fn ls(arguments: &LabelLs, output: &Output) -> Result<(), Failure> {
         .collect::<io::Result<Vec<_>>>()
         .map_err(fail)?;
     found.sort_by_key(fs::DirEntry::file_name);
-    // What vanishes while it is listed is not listed.
+    // A file that vanishes during the listing is left out.
     let files = found
         .iter()
         .filter_map(|item| entry(item, names.as_ref()))

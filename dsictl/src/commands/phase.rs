@@ -70,11 +70,11 @@ pub fn run(command: PhaseCommand, profile: &Path, output: &Output) -> Result<(),
 #[derive(Serialize)]
 struct Set {
     phase: String,
-    /// Nodes whose kernels are in it.
+    /// Nodes whose kernels are in the new phase.
     done: Vec<String>,
-    /// Connected, and have not said so.
+    /// Connected nodes that have not confirmed the phase.
     waiting: Vec<String>,
-    /// Not connected; they take it over when they are back.
+    /// Offline nodes. They enter the phase when they reconnect.
     away: Vec<String>,
 }
 

@@ -61,7 +61,7 @@ pub struct ProgramSign {
 struct Program {
     file: String,
     sha256: String,
-    /// The `<program>` that pins it.
+    /// The `<program>` element that pins the program.
     element: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     signature: Option<String>,

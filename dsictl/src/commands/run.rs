@@ -39,7 +39,8 @@ pub fn run(arguments: &Run) -> Result<(), Failure> {
     })
 }
 
-/// The program, with the administrator's environment but for what his signer's key is used by.
+/// Builds the command to run. It inherits the administrator's environment, except the variables for the signing key and
+/// its PIN.
 fn program(command: &[OsString]) -> Command {
     let (program, rest) = command
         .split_first()

@@ -144,9 +144,9 @@ struct Server {
     /// `leads`, `votes`, `stands by`, `away` or `never came`.
     state: &'static str,
     votes: bool,
-    /// It only votes.
+    /// Whether the server is an arbiter, which only votes.
     arbiter: bool,
-    /// Decisions that it is not known to have.
+    /// The number of Raft log entries that the server is not known to have.
     behind: u64,
 }
 

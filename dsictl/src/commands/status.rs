@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The command line: what can be written, with examples. Nothing is done here.
+//! `dsictl status`: reports the state of the cluster, or of the local module.
 
 pub(super) mod network;
 
@@ -42,21 +42,21 @@ pub(super) struct ClusterStatus {
     uuid: String,
     servers: Vec<String>,
     server_version: String,
-    /// RFC 3339.
+    /// When the server started, in RFC 3339.
     server_started: String,
     pub policy_version: u64,
     pub mode: String,
-    /// A policy that has to be confirmed: the one in force, unless it has a canary.
+    /// The policy that awaits confirmation. It is the active policy, unless it has a canary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
     key_epoch: u32,
-    /// Being handed out.
+    /// The key epoch that is being distributed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_key_epoch: Option<u32>,
     /// Number and hash of the journal's last entry; a server of an earlier release has none.
     #[serde(skip_serializing_if = "String::is_empty")]
     journal: String,
-    /// Absent until every server supports it.
+    /// The network settings; absent until every server supports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     network: Option<Settings>,
     connected: usize,
@@ -79,13 +79,13 @@ pub(super) struct Unconfirmed {
     canary: Option<Canary>,
 }
 
-/// The policy is on some nodes only, and another one in force on the others.
+/// An unconfirmed policy that only the canary nodes have. The other nodes keep the active policy.
 #[derive(Serialize)]
 struct Canary {
     nodes: Vec<String>,
-    /// Told under it.
+    /// The number of denials that were reported under the canary's policy.
     refusals: u64,
-    /// So many take it back.
+    /// The number of denials that triggers a rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     abandon_after: Option<u64>,
 }
@@ -186,7 +186,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
     })?;
     let node_networks = NodeNetwork::of(status.node_networks, &status.nodes);
     let newest = status.policy_version;
-    // A canary is to have another policy than the others.
+    // Canary nodes should have another policy version than the other nodes.
     let canary = status.pending.as_ref().filter(|p| !p.canary.is_empty());
     let due = |node: &v1::Node| match canary {
         Some(pending) if pending.canary.contains(&node.name) => pending.version,
@@ -241,7 +241,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
 struct LocalStatus {
     module_version: String,
     mode: String,
-    /// Not told to everybody.
+    /// Absent unless the caller is privileged to see the details.
     #[serde(flatten)]
     details: Option<LocalDetails>,
 }
@@ -256,7 +256,7 @@ struct LocalDetails {
     snid: u32,
     cluster: Option<String>,
     key_epoch: u32,
-    /// Of the node's life; a module of an earlier release knows of none.
+    /// The node's lifecycle phase; a module of an earlier release reports none.
     #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<&'static str>,
     nodes: u32,
@@ -265,7 +265,7 @@ struct LocalDetails {
     anchor: bool,
     hooks: Vec<String>,
     counters: serde_json::Map<String, serde_json::Value>,
-    /// 16 hex digits: another number, another load of the module.
+    /// 16 hex digits that change with each load of the module.
     instance: String,
 }
 

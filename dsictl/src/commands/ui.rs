@@ -48,7 +48,7 @@ enum Query {
     Overview { seconds: u32 },
     /// The flows of an edge or a zone.
     Flows(flows::Selection),
-    /// Their latest denial events.
+    /// The latest denial events of an edge or a zone.
     Events(flows::Selection),
     /// The deciding rule of a flow, and its explanation.
     Explain(flows::Row),

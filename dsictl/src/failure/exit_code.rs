@@ -14,7 +14,7 @@ use super::{APPLYING, Failure};
 use crate::{exit::Exit, pkcs11::TokenError};
 
 impl Failure {
-    /// How the program ends.
+    /// The exit code for this error.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Module(error) => module_exit(error),

@@ -13,7 +13,7 @@ use super::{APPLYING, EXPLAINING, Failure};
 use crate::client::connection::is_interrupted;
 
 impl Failure {
-    /// What to do about it, if there is more to say than the sentence says.
+    /// Advice on how to fix the error, if the message alone is not enough.
     pub fn help(&self) -> Option<String> {
         let help = match self {
             Self::Module(NetlinkError::ModuleNotLoaded) => {

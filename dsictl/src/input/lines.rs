@@ -3,17 +3,16 @@
 
 use std::io::{self, BufRead, Read};
 
-/// Bytes of the longest line. An event has less than one of a thousand of them.
+/// The length limit of a line, in bytes. An event is less than a thousandth of that.
 const MAX_LINE: u64 = 1 << 20;
 
-/// Lines with their numbers, from 1; `None` for the text of one that is too long. What is no UTF-8 is replaced.
+/// An iterator over lines with their numbers, from 1. An overlong line has `None` as its text. Invalid UTF-8 is replaced.
 pub struct Lines<R> {
     input: R,
     number: usize,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Of a text.
     pub fn of(input: R) -> Self {
         Self { input, number: 0 }
     }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{failure::Failure, input};
 
-/// What the file of a policy is called that had only one: the server keeps its bytes, not its name.
+/// The file name for a policy that has only one file. The server stores its bytes, but not its name.
 pub const ALONE: &str = "policy.xml";
 
 /// Reads and checks a policy.
@@ -17,10 +17,10 @@ pub fn parse_file(file: &Path) -> Result<Dsp, Failure> {
     parse(file, &read(file)?)
 }
 
-/// A policy with the files that it includes, as one. A file that is not there is left out: the parser says where it is
-/// included. `-` is standard input, and its includes are relative to the current directory.
+/// Reads a policy and the files that it includes, packed into one byte string. A missing file is left out, so that the
+/// parser reports where it is included. `-` is standard input, and its includes are relative to the current directory.
 pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    // One byte more than is ever parsed, so that the parser is the one to say that it is too large.
+    // Reads one byte more than the parser's limit, so that the parser reports an oversized policy.
     let mut left = MAX_SOURCE_LEN as u64 + 1;
     let main = input::read(file, left)?;
     let includes = dsp_schema::input::files::includes(&main);
@@ -48,7 +48,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     Ok(dsp_schema::input::files::pack(&parts))
 }
 
-/// Refuses a file that a symbolic link puts elsewhere than below the directory of the document that includes it.
+/// Refuses an included file that a symbolic link places outside the main document's directory.
 fn within(main: &Path, path: &Path) -> Result<(), Failure> {
     let real = |path: &Path| {
         path.canonicalize().map_err(|source| Failure::System {

@@ -8,16 +8,14 @@ use dsi_engine::{ScId, XattrError, xattr};
 use super::policy_file;
 use crate::failure::Failure;
 
-/// A ScID as it was written.
+/// A ScID as it was given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScidArgument {
-    /// A number.
     Number(ScId),
-    /// A name.
     Name(String),
 }
 
-/// Neither a number that a ScID can have, nor a name.
+/// The error for an argument that is neither a valid ScID nor a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}; expected a ScID up to 4294967294, or a zone name from the policy")]
 pub struct NotAScid(XattrError);
@@ -45,7 +43,7 @@ impl fmt::Display for ScidArgument {
 }
 
 impl ScidArgument {
-    /// The number, looked up in the policy if it is a name.
+    /// The ScID. A name is looked up in the policy.
     pub fn resolve(&self, policy: Option<&Path>) -> Result<ScId, Failure> {
         match (self, policy) {
             (Self::Number(scid), _) => Ok(*scid),

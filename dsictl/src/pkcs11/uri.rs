@@ -7,64 +7,64 @@ use std::{fmt, path::PathBuf};
 use percent_encoding::percent_decode_str;
 use zeroize::Zeroizing;
 
-/// What such URIs begin with.
+/// The prefix of a PKCS #11 URI.
 const SCHEME: &str = "pkcs11:";
 
 /// The attribute that holds a PIN itself.
 const PIN_VALUE: &str = "pin-value";
 
-/// Where a PIN is, if the URI says it.
+/// The source of the PIN, if the URI names one.
 pub enum Pin {
-    /// In the URI.
+    /// The PIN is in the URI.
     Value(Zeroizing<String>),
-    /// In a file.
+    /// The PIN is in a file.
     File(PathBuf),
 }
 
-/// A key in a token. What is not named may be anything.
+/// A URI that selects a key in a token. An absent attribute matches anything.
 #[derive(Default)]
 pub struct TokenUri {
-    /// As it was written, without a PIN.
+    /// The URI as it was written, without the PIN.
     shown: String,
     /// The token's label.
     pub token: Option<String>,
-    /// Its maker.
+    /// The token's manufacturer.
     pub manufacturer: Option<String>,
-    /// Its model.
+    /// The token's model.
     pub model: Option<String>,
-    /// Its serial number.
+    /// The token's serial number.
     pub serial: Option<String>,
-    /// The slot that it is in.
+    /// The slot that holds the token.
     pub slot: Option<u64>,
     /// The key's label.
     pub object: Option<String>,
     /// The key's id.
     pub id: Option<Vec<u8>>,
-    /// File of the module that speaks to the token.
+    /// The path of the PKCS #11 module for the token.
     pub module: Option<PathBuf>,
     /// Where the PIN is.
     pub pin: Option<Pin>,
 }
 
-/// Without a PIN.
+/// Shows the URI without the PIN.
 impl fmt::Display for TokenUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.shown)
     }
 }
 
-/// Whether it is such a URI, and not the name of a file.
+/// Whether a text is a `pkcs11:` URI, and not a file name.
 pub fn is_token(text: &str) -> bool {
     text.get(..SCHEME.len())
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case(SCHEME))
 }
 
 impl TokenUri {
-    /// Reads a URI; what is wrong with it, without a PIN in the words.
+    /// Parses a URI. The error message never contains the PIN.
     pub fn parse(text: &str) -> Result<Self, String> {
         let rest = text.get(SCHEME.len()..).unwrap_or_default();
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        // In the wrong place it would be part of what is shown.
+        // Refuses a misplaced `pin-value`, which would otherwise be shown as part of the URI.
         let attributes = query.split('&').filter(|text| !text.is_empty());
         let mut others = attributes.clone().filter(|text| !holds_pin(text));
         if others.any(names_pin) || names_pin(path) || query.contains(';') {
@@ -111,7 +111,7 @@ impl TokenUri {
                 PIN_VALUE => uri.pin = Some(Pin::Value(Zeroizing::new(decoded(name, value)?))),
                 "pin-source" => {
                     let path = decoded(name, value)?;
-                    // Of a file: URI only the path is of a file here.
+                    // Only the path of a `file:` URI is used.
                     let path = path.strip_prefix("file:").unwrap_or(&path);
                     let path = path.strip_prefix("//").unwrap_or(path);
                     if path.starts_with('|') {
@@ -120,8 +120,8 @@ impl TokenUri {
                     uri.pin = Some(Pin::File(path.into()));
                     kept.push(attribute);
                 }
-                // What is not known in a query is to be passed over. It is not shown either: it may be the rest of a PIN
-                // that has an & in it.
+                // An unknown query attribute is ignored. It is not shown either, because it may be the rest of a PIN
+                // that contains an &.
                 _ => {}
             }
         }
@@ -138,7 +138,7 @@ fn holds_pin(attribute: &str) -> bool {
         .is_some_and(|(name, _)| name == PIN_VALUE)
 }
 
-/// Whether a text has the name of such an attribute in it.
+/// Whether a text contains the name of the PIN attribute.
 fn names_pin(text: &str) -> bool {
     text.to_ascii_lowercase().contains(PIN_VALUE)
 }
@@ -175,7 +175,7 @@ mod tests {
             shown,
             "pkcs11:token=Policy%20signers;object=anna;id=%01%ff?module-path=/opt/a%26b.so"
         );
-        // What is shown names the same key.
+        // The displayed URI names the same key.
         assert_eq!(TokenUri::parse(&shown).unwrap().to_string(), shown);
         for source in ["/run/pin", "file:/run/pin", "file:///run/pin"] {
             let uri = TokenUri::parse(&format!("pkcs11:?pin-source={source}")).unwrap();

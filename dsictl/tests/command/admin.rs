@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Administrators and their roles, with a real server: what each role allows it refuses to the others, at once.
+//! Administrators and their roles, with a real server: what one role allows is refused to the others, and changes apply
+//! at once.
 
 use std::{
     fs,
@@ -16,7 +17,7 @@ use crate::common::{
     world::{Temper, World},
 };
 
-/// Another administrator of a world's cluster, on a machine of his own.
+/// A further administrator of a test cluster, with a separate profile.
 pub struct Administrator {
     directory: tempfile::TempDir,
 }
@@ -33,7 +34,7 @@ impl Administrator {
         administrator
     }
 
-    /// Lets him join.
+    /// Creates a join token for this administrator.
     fn token(&self, world: &World, name: &str, roles: &str) -> String {
         let token = self.directory.path().join("token").display().to_string();
         world
@@ -68,7 +69,7 @@ fn what_a_role_allows_is_refused_to_the_others() {
     for has in roles {
         let one = Administrator::join(&world, has, has);
         for file in ["signer.key", "signer.pem"] {
-            // Who signs and who administers are two things: the key alone applies no policy.
+            // Signing and administering are separate: the signing key alone cannot apply a policy.
             fs::copy(world.cluster.file(file), one.profile().join(file)).unwrap();
         }
         let node = format!("node-{has}");
@@ -140,7 +141,7 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
     let add = ["admin", "add", "dora", "--role", "read", "--out", &token];
     bert.dsictl(&add).ends(0);
 
-    // Both follow what the kernels refuse; only one does afterwards.
+    // Both administrators follow the denials; only one still does after the removal.
     let removed = bert.start(&["audit", "tail"]);
     let stays = carl.start(&["audit", "tail", "--count", "1"]);
     world.dsictl(&["admin", "remove", "bert"]).ends(0);
@@ -164,14 +165,14 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
     );
     let token = dora.token(&world, "dora", "read");
     join(&token).ends(0);
-    // It is good once.
+    // A token works only once.
     let again = Administrator {
         directory: tempfile::tempdir().unwrap(),
     };
     again
         .dsictl(&["admin", "join", "--token-file", &token])
         .ends(5);
-    // The name is free again, and the former certificate is not worth more for it.
+    // The name can be reused, and the former certificate stays revoked.
     let _other = Administrator::join(&world, "bert", "read");
     let former = bert.dsictl(&["node", "list"]).ends(5);
     assert!(

@@ -32,7 +32,7 @@ impl Files {
         path.display().to_string()
     }
 
-    /// The two zones, with more elements.
+    /// Writes a policy with the two zones and the elements in `more`.
     fn policy(&self, name: &str, more: &str) -> String {
         self.write(name, ZONES.replace("</DSP>", &format!("{more}</DSP>")))
     }
@@ -256,7 +256,7 @@ fn local(class: &str, permission: &str, tscid: u32, path: &str) -> Value {
     })
 }
 
-/// What is learned, and its rules without their comments.
+/// Runs `policy learn`, and returns its JSON and the proposed rules without their comments.
 fn learned(policy: &str, events: &str) -> (Value, Vec<String>) {
     let json = dsictl(&["--json", "policy", "learn", "--policy", policy, events])
         .ends(0)
@@ -291,7 +291,7 @@ fn learning_proposes_the_ports_of_servers_and_never_those_of_clients() {
         &exchange("udp", (OUTSIDE, 40005), (20, 53)),
         &exchange("tcp", (OUTSIDE, 40006), (10, 443)),
         &high,
-        // An answer to nothing.
+        // A reply without a request.
         &[packet("udp", (20, 161), (10, 40007))],
     ];
     let events = files.events(&events.concat());
@@ -308,7 +308,7 @@ fn learning_proposes_the_ports_of_servers_and_never_those_of_clients() {
     assert_eq!(json["seen"]["replies"], 4);
     assert_eq!(json["left_out"].as_array().unwrap().len(), 1, "{json}");
     assert_eq!(json["left_out"][0]["what"], "db network:send web");
-    // The same events teach the new policy nothing.
+    // With the new policy, the same events lead to no further rules.
     let policy = files.write("learned.xml", json["document"].as_str().unwrap());
     assert_eq!(learned(&policy, &events).1, [""; 0]);
 }

@@ -55,7 +55,7 @@ fn a_policy_goes_to_every_node_and_its_history_is_kept() {
         (&2.into(), &0.into())
     );
 
-    // The second version: rises by itself, and says which nodes are away.
+    // The second policy gets the next version, and the output lists the offline nodes.
     drop(munster);
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
     let applied = world
@@ -155,7 +155,8 @@ fn a_policy_of_several_files_comes_back_byte_for_byte() {
     let again = world.dsictl(&write).ends(1);
     assert!(again.stderr.contains("already exists"), "{again:?}");
 
-    // What was written back is the same policy; one comment in one file is not, though it decides nothing.
+    // The exported files are the same policy. A changed comment in one file makes another policy, though no decision
+    // changes.
     let written = out.join("main.xml").display().to_string();
     world
         .dsictl(&["policy", "diff", "--in-force", &written])
@@ -209,7 +210,7 @@ fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_
     let file = example("two-operators.xml");
     let apply = ["policy", "apply", &file];
     world.dsictl(&apply).ends(0);
-    // As if the server came from a backup.
+    // Simulates a server that was restored from a backup.
     colby.has_policy(&world, 9);
     let run = world.dsictl(&apply).ends(1);
     assert!(run.stderr.contains("newest policy is 1"), "{run:?}");
@@ -224,7 +225,7 @@ fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_
     assert!(run.stdout.contains(all), "{run:?}");
     world.dsictl(&apply).ends(0);
 
-    // One that lies holds up nothing, uses no versions up, and enforces nothing that anybody knows.
+    // A node that reports a false version blocks nothing, does not use up the versions, and does not count as enforcing.
     let munster = world.join("munster", 2, Temper::Silent);
     munster.has_policy(&world, u64::MAX);
     let run = world.dsictl(&apply).ends(1);
@@ -265,7 +266,7 @@ fn a_node_that_refuses_or_is_silent_is_named() {
         run.stderr.contains("limerick (still at policy 0)"),
         "{run:?}"
     );
-    // Who does not wait is not told, and has not failed.
+    // With `--no-wait`, the command reports no node and succeeds.
     let run = world
         .dsictl(&["policy", "apply", &file, "--no-wait"])
         .ends(0);
@@ -292,7 +293,7 @@ fn a_policy_of_a_foreign_signer_is_refused_and_nothing_changes() {
         world.dsictl(&["--json", "status"]).ends(0).json()["policy_version"],
         1
     );
-    // And what such an administrator is shown, he does not believe.
+    // An administrator with a foreign anchor does not trust the server's policy either.
     let run = world.dsictl(&["policy", "show"]).ends(1);
     assert!(run.stderr.contains("cannot trust"), "{run:?}");
 }
@@ -357,7 +358,7 @@ fn a_change_of_a_long_policy_is_sent_and_stored_as_a_delta() {
 fn the_policy_in_force_is_asked_and_compared() {
     let world = World::start();
     let question = ["policy", "can", "maintenance", "network:send", "ringbell"];
-    // Before there is one there is no answer, which is not 'no'.
+    // Without a policy there is no answer, which differs from a negative answer.
     let none = world.dsictl(&question).ends(2);
     assert!(
         none.stderr.contains("no policy has been applied yet"),
@@ -395,7 +396,7 @@ fn the_policy_in_force_is_asked_and_compared() {
         .ends(0);
     assert_eq!(run.stdout, "policy 2: 1 passed, 0 failed\n");
 
-    // A policy that the policy signers did not sign answers nothing.
+    // A policy that the policy signers did not sign is not used for an answer.
     let stranger = dsi_bundle::signature::generate_signer("stranger").unwrap();
     fs::write(world.cluster.file("anchor.der"), stranger.certificate_der()).unwrap();
     let run = world.dsictl(&question).ends(2);

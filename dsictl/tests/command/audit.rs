@@ -17,7 +17,7 @@ fn refusals_of_the_kernels_are_followed_with_their_names() {
         .dsictl(&["policy", "apply", &example("two-operators.xml")])
         .ends(0);
 
-    // Live: the follower is there first.
+    // Live events: the follower starts before they are reported.
     let follower = command(&["audit", "tail", "--count", "2", "--node", "munster"])
         .env("DSI_PROFILE", &world.cluster.profile_directory)
         .stdout(Stdio::piped())
@@ -100,7 +100,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
         "{told:?}"
     );
 
-    // With the rule, the newest policy lets it pass; the one of then is still named.
+    // With the added rule, the newest policy allows the access. The policy that denied it is still named.
     let text = fs::read_to_string(&example).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, rules: &str| {
@@ -123,7 +123,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
         "{told:?}"
     );
 
-    // A deny is named instead of a rule.
+    // If a deny rule applies, it is named and no rule is proposed.
     let deny = "<network_permission id=\"rivals\" comment=\"ticket 4711\"><source_ScID>10</source_ScID>\
                 <target_ScID>20</target_ScID><deny>send</deny></network_permission>";
     let denying = write("denied.xml", deny);
@@ -186,7 +186,7 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
         .ends(1);
     assert!(run.stderr.contains("unknown node `colby`"), "{run:?}");
 
-    // The same of a file, into the whole document, which is what it was but for the rule.
+    // Learning from a file prints the whole document, which is unchanged except for the new rule.
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     let tail = world

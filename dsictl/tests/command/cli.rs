@@ -8,7 +8,7 @@ use crate::common::{ClusterExt as _, dsictl, example};
 use dsi_testing::{Cluster, reserve};
 use serde_json::json;
 
-/// Every command, with what it needs to be understood.
+/// The commands whose help is checked, each as its words.
 const COMMANDS: &[&[&str]] = &[
     &["cluster", "init"],
     &["node", "join-token"],
@@ -224,7 +224,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
         "{json}"
     );
 
-    // A fault is told in its own file.
+    // An error is reported in the file that contains it.
     let ringbell = fs::read_to_string(path("ringbell.xml")).unwrap();
     let broken = ringbell.replacen("<source_ScID>ringbell<", "<source_ScID>tenderly<", 1);
     fs::write(path("ringbell.xml"), &broken).unwrap();
@@ -247,7 +247,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
         path("ringbell.xml").display().to_string()
     );
 
-    // Nor is a file taken that is not there, or that is somewhere else.
+    // An included file is also refused if it is missing or outside the directory.
     fs::remove_file(path("ringbell.xml")).unwrap();
     let run = validate().ends(4);
     assert!(
@@ -366,7 +366,7 @@ fn every_fault_of_a_policy_is_shown_in_its_place_and_ends_with_4() {
         .collect();
     assert_eq!(found, lines.map(|line| line as u64));
 
-    // Nothing of an invalid policy is compiled, signed or sent.
+    // An invalid policy is not compiled, signed or sent.
     let cluster = Cluster::init("127.0.0.1:1");
     let image = directory.path().join("image").display().to_string();
     cluster

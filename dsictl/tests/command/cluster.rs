@@ -17,7 +17,7 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
         "{run:?}"
     );
     assert_eq!(world.dsictl(&["--json", "status"]).json()["key_epoch"], 2);
-    // Without waiting for the nodes to say that they send with them: the next one has to.
+    // The first rotation did not wait for the nodes to confirm that they send with the new keys, so the next one must.
     world.poll(&["key", "rotate"], |run| run.code == 0);
 
     let refusing = world.join("limerick", 3, Temper::Refusing);
@@ -47,7 +47,7 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
     for word in ["in progress", "limerick", "dsictl node remove", "--force"] {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
     }
-    // Both ways out.
+    // Both ways to get past the blocking node: it disconnects, and the next rotation is forced.
     drop(refusing);
     world.poll(&["--json", "status"], |run| {
         run.json()["key_epoch"] == 4 && run.json()["connected"] == 2

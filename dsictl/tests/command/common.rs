@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Runs the built `dsictl` and looks at what it leaves behind.
+//! Runs the built `dsictl`, and captures its output and exit code.
 
 pub mod world;
 
@@ -11,7 +11,7 @@ use std::{
 
 use dsi_testing::Cluster;
 
-/// What a run of `dsictl` said and how it ended.
+/// The output and exit code of a run of `dsictl`.
 #[derive(Debug)]
 pub struct Run {
     pub code: i32,
@@ -50,7 +50,7 @@ impl From<Output> for Run {
     }
 }
 
-/// A `dsictl` that knows no profile but the one it is given.
+/// A `dsictl` command that uses no profile unless it is given one.
 pub fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dsictl"));
     command
@@ -75,7 +75,7 @@ pub fn example(name: &str) -> String {
 
 /// `dsictl` for a [`Cluster`].
 pub trait ClusterExt {
-    /// Creates one with `dsictl cluster init` and this `--server`, and starts nothing.
+    /// Creates a cluster with `dsictl cluster init` and this `--server`, and starts nothing.
     fn init(server: &str) -> Self;
     /// Runs `dsictl` as this cluster's administrator.
     fn dsictl<A: AsRef<OsStr>>(&self, arguments: &[A]) -> Run;

@@ -16,7 +16,7 @@ use crate::common::{
     world::{Temper, World},
 };
 
-/// On a machine that is neither a node nor a server.
+/// The arguments of `doctor` on a machine that is neither a node nor a server.
 const DOCTOR: [&str; 6] = [
     "doctor",
     "--node-dir",
@@ -148,7 +148,7 @@ fn node_is_checked_without_a_profile() {
         let run = dsictl(&arguments).ends(1);
         assert_eq!(run.json()["checked"], serde_json::json!(["node"]));
         let mut problems = findings(&run, "problem");
-        // These depend on the host's kernel.
+        // The findings about the module depend on the host's kernel.
         problems.retain(|it| !it.contains("module-"));
         (problems, run.stdout)
     };

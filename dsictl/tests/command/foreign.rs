@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What programs that are not ours make of the cluster's certificates, its TLS and its protocol.
+//! Checks the cluster's certificates, its TLS and its protocol with third-party programs.
 
 use std::{
     fs,
@@ -41,7 +41,7 @@ fn openssl_accepts_the_chains_that_it_should_and_no_other() {
     };
     assert!(accepts("ca.pem", "sslclient", "admin.pem"));
     assert!(accepts("ca.pem", "sslserver", &server));
-    // Servers call each other.
+    // Servers connect to each other, so their certificates are also valid for clients.
     assert!(accepts("ca.pem", "sslclient", &server));
     assert!(!accepts("ca.pem", "sslserver", "admin.pem"));
     assert!(!accepts(&foreign, "sslclient", "admin.pem"));
@@ -62,7 +62,7 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
     fs::write(&csr, ssd::identity::ca::request(server).unwrap()).unwrap();
     dsictl(&["ca", "sign", &csr, "--root", &root, "--out", &issuer]).ends(0);
     world.dsictl(&["ca", "add", &issuer]).ends(1);
-    // As if by mistake.
+    // Adds a root as if by mistake, and retires it again.
     let added = world
         .dsictl(&["--json", "ca", "add", &root_pem])
         .ends(0)
@@ -134,7 +134,7 @@ fn openssl_reaches_the_server_by_tls_1_3_alone() {
     let old = ["-tls1_2", "-cipher", "ALL:@SECLEVEL=0"];
     let old = connects("127.0.0.1", &old);
     assert!(!old.status.success(), "{old:?}");
-    // By the server's word, not for want of a protocol on this side.
+    // The server must have refused the version; the client's lack of support would prove nothing.
     let said = String::from_utf8_lossy(&old.stderr);
     assert!(said.contains("alert protocol version"), "{said}");
 }
@@ -172,7 +172,7 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
         assert_eq!(is(old).unwrap(), "not offered", "{old}");
     }
     assert_eq!(is("TLS1_3").unwrap(), "offered with final");
-    // The last that it looks for.
+    // RC4 is the last check of testssl, so its result shows that the run was complete.
     assert!(is("RC4").is_some(), "{found:#?}");
     let weak = |one: &&Value| {
         ["LOW", "MEDIUM", "HIGH", "CRITICAL"].contains(&one["severity"].as_str().unwrap())
@@ -181,7 +181,7 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
     assert!(weak.is_empty(), "{weak:#?}");
 }
 
-/// Debian's own, whose packages the client needs.
+/// Debian's Python, because the client needs Debian's packages.
 const PYTHON: &str = "/usr/bin/python3";
 
 #[test]

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that files which were made to exhaust their reader do not: each is refused, or read, in bounded memory, with a
-//! report that a person can read. Documents as they would come from whoever may write a part of a policy.
+//! Shows that files which are crafted to exhaust the parser are refused or read in bounded memory, with a readable
+//! report. Anybody who may write a part of a policy could submit such a file.
 
 use std::{
     io::Write,
@@ -12,11 +12,12 @@ use dsi_testing::effort;
 
 use crate::common::{Run, command, example};
 
-/// Kilobytes of address space that `dsictl` gets: enough for the largest policy, and far from what these would take.
+/// Kilobytes of address space that `dsictl` gets: enough for the largest policy, and far less than these files would
+/// need without limits.
 const MEMORY: u32 = 2 << 20;
 const HEAD: &str = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\">";
 
-/// Has `dsictl` validate what is written to it, with no more memory than that.
+/// Runs `dsictl policy validate` on what `write` produces, with at most [`MEMORY`] kilobytes of address space.
 fn validate(write: impl FnOnce(&mut dyn Write) -> std::io::Result<()> + Send + 'static) -> Run {
     read_by(&["policy", "validate", "/dev/stdin"], write)
 }
@@ -42,7 +43,7 @@ fn read_by(
         .spawn()
         .unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    // Who has read enough hangs up.
+    // `dsictl` closes the pipe when it has read enough, so a write error is expected.
     let writer = thread::spawn(move || drop(write(&mut stdin)));
     let output = child.wait_with_output().unwrap();
     writer.join().unwrap();
@@ -110,7 +111,7 @@ fn a_million_faults_on_one_line_are_the_first_hundred_and_a_number() {
     let faults = "<rule/>".repeat(count);
     let run = validate(text(format!("{HEAD}<rules>{faults}</rules></DSP>")));
     refused(run, &format!("{count} errors, the first 100 shown"));
-    // A name that nobody declared, among many that somebody did.
+    // An undeclared name among many declared ones.
     let zones: String = (3..effort(4_500, 90_000))
         .map(|n| format!("<context ScID=\"{n}\" name=\"zone-{n}\"/>"))
         .collect();

@@ -59,7 +59,7 @@ fn the_printed_policy_is_valid_and_gives_the_verdicts_of_its_input() {
         .ends(code);
     }
 
-    // As PowerShell saves it, on standard input.
+    // The input is UTF-16 with CRLF, as PowerShell saves it, and comes on standard input.
     let text = format!("\u{feff}{}", DB.replace('\n', "\r\n"));
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let stdin = fs::File::open(write(directory.path(), "utf16.yaml", utf16)).unwrap();

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy infer` proposes a valid policy that gives each service what is known of it and no more, changes only with
-//! the installation, and keeps an existing policy's bytes.
+//! `dsictl policy infer` proposes a valid policy that grants each service only what it is known to need, changes only
+//! with the installation, and keeps an existing policy's bytes.
 
 use std::{
     fs,
@@ -114,7 +114,7 @@ impl System {
     }
 }
 
-/// A document that was proposed, which is valid.
+/// A proposed policy document, which has been validated.
 struct Document {
     _directory: tempfile::TempDir,
     path: PathBuf,
@@ -145,7 +145,7 @@ impl Document {
         line.is_some_and(|line| line.contains(&format!("<workload unit=\"{unit}\"/>")))
     }
 
-    /// Requires an answer to a question.
+    /// Requires `policy can` to answer a query with this exit code.
     #[track_caller]
     fn answers(&self, code: i32, question: &[&str]) {
         dsictl(&[&["policy", "can", "--policy", self.arg()], question].concat()).ends(code);
@@ -161,7 +161,7 @@ fn zone<'j>(json: &'j serde_json::Value, name: &str) -> &'j serde_json::Value {
         .unwrap_or_else(|| panic!("no zone {name} in {zones:?}"))
 }
 
-/// Why a service stays in the default zone; nothing if it does not.
+/// Why a service stays in the default zone; empty if it gets a zone.
 fn left(json: &serde_json::Value, unit: &str) -> String {
     let left = json["left"].as_array().unwrap();
     let found = left.iter().find(|left| left["unit"] == unit);
@@ -212,12 +212,12 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     no(&["cached", "network:connect", "webd"]);
     yes(&["webd", "socket:listen", "webd"]);
     no(&["webd", "network:connect", "outside"]);
-    // What only its own machine reaches by TCP, everybody does by UDP.
+    // The service's TCP port is reachable only from its own machine, and its UDP port from anywhere.
     yes(&["default", "network:connect", "cached", "--port", "11211"]);
     no(&["outside", "network:connect", "cached"]);
     yes(&["outside", "network:send", "cached", "--port", "11211"]);
     no(&["outside", "network:send", "cached", "--port", "11212"]);
-    // No port, no network.
+    // A service without a port gets no network access.
     no(&["default", "network:connect", "quiet"]);
     for zone in ["webd", "quiet"] {
         no(&[zone, "signal", "default"]);
@@ -227,7 +227,7 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     yes(&["webd", "net_admin"]);
     no(&["webd", "sys_admin"]);
     no(&["quiet", "net_admin"]);
-    // The rest of the system goes on as before.
+    // The rest of the system keeps its access.
     yes(&["outside", "connect", "default"]);
     yes(&["default", "network:connect", "outside"]);
     assert!(policy.text.contains("Package webd: /usr/sbin/webd"));
@@ -438,7 +438,7 @@ fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
     fs::rename(image.path("proc"), image.path("before")).unwrap();
     image.link(outside.path("proc").to_str().unwrap(), "proc");
     assert!(!image.document().text.contains("tcp="));
-    // A pipe with nobody at its other end holds nobody up.
+    // A FIFO without a writer does not block the command.
     fs::remove_file(image.path("proc")).unwrap();
     fs::create_dir_all(image.path("proc/net")).unwrap();
     image.process(321, "webd.service", &[11]);
@@ -448,7 +448,7 @@ fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
         .unwrap();
     assert!(pipe.success());
     assert!(!image.document().text.contains("tcp="));
-    // And the twin: the image's own table is read.
+    // For contrast, a socket table inside the image is read.
     fs::remove_file(image.path("proc/net/tcp")).unwrap();
     image.sockets("tcp", &[(ANY, 80, "0A", 11)]);
     assert!(image.document().text.contains("tcp=\"80\""));
@@ -545,7 +545,7 @@ fn what_happens_from_day_to_day_changes_nothing() {
     system.sockets("udp", &[(ANY, 40_123, "07", 12)]);
     let before = system.document();
     assert!(!before.text.contains("40123"));
-    // It was started anew, after an upgrade; the kernel gave it another port; people are connected.
+    // The service restarted after an upgrade, the kernel gave it another port, and clients are connected.
     fs::remove_dir_all(system.path("proc/321")).unwrap();
     system.process(999, "webd.service", &[51, 52, 53]);
     system.sockets("tcp", &[(ANY, 80, "01", 53), (ANY, 80, "0A", 51)]);
@@ -558,7 +558,7 @@ fn what_happens_from_day_to_day_changes_nothing() {
         &(packages.join("\n\n").replace("1.0", "2.0") + "\n\n"),
     );
     assert_eq!(system.document().text, before.text);
-    // And the twin: what is installed does.
+    // For contrast, installing a service does change the proposal.
     system.service("newd", "");
     assert_ne!(system.document().text, before.text);
 }
@@ -570,7 +570,7 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
     system.process(321, "webd.service", &[11, 12]);
     system.sockets("tcp", &[(ANY, 80, "0A", 11)]);
     let first = system.document().text;
-    // Its administrator has renamed and renumbered the zone, and narrowed its rule.
+    // The administrator has renamed and renumbered the zone, and narrowed its rule.
     let edited = first
         .replace("ScID=\"1000\"", "ScID=\"77\"")
         .replace("\"webd\"", "\"shop\"")
@@ -578,13 +578,13 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
     let mine = Document::of(edited.clone());
     mine.answers(1, &["default", "network:connect", "shop"]);
 
-    // Nothing new: not one byte.
+    // If nothing new is installed, not one byte changes.
     let again = |policy: &Document| {
         Document::of(system.infer(&["--existing", policy.arg()]).ends(0).stdout)
     };
     assert_eq!(again(&mine).text, edited);
 
-    // A package and a port more.
+    // Adds one package and one port.
     system.service("newd", "");
     system.sockets("tcp", &[(ANY, 80, "0A", 11), (LOOPBACK, 8080, "0A", 12)]);
     let more = again(&mine);
@@ -606,7 +606,7 @@ fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
     }
     assert_eq!(next, None, "every line is there, in its order");
     assert_eq!(again(&more).text, more.text);
-    // The same, told to programs.
+    // The JSON output reports the same additions.
     let json = system
         .infer(&["--json", "--existing", mine.arg()])
         .ends(0)
@@ -653,7 +653,7 @@ fn run_rpm(program: &str, arguments: &[&str]) {
     assert!(run.status.success(), "{run:?}");
 }
 
-/// Has rpm build a package of these files, without their contents, and note it as installed.
+/// Builds an rpm package of these files, without their contents, and records it as installed.
 fn install_with_rpm(system: &System, name: &str, files: &[&str]) {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).display().to_string();
@@ -678,7 +678,7 @@ fn install_with_rpm(system: &System, name: &str, files: &[&str]) {
     fs::create_dir_all(&database).unwrap();
     let package = at(&format!("top/RPMS/{name}.rpm"));
     let database = database.display().to_string();
-    // Debian's rpm waits a while, to warn, unless it is told that this is meant.
+    // Without `--force-debian`, Debian's rpm prints a warning and pauses.
     let note = ["--force-debian", "--nodeps", "--justdb", "--dbpath"];
     run_rpm(
         "rpm",
@@ -698,7 +698,7 @@ fn services_of_rpms_packages_get_zones_but_for_those_that_nobody_may_remove() {
         system.write(&unit, &format!("[Service]\nExecStart=/{program}\n"));
     }
     system.write("etc/dnf/protected.d/based.conf", "based\n");
-    // rpm is told nothing of who runs it.
+    // rpm does not inherit the caller's environment, which may hold a PIN.
     let path = std::env::var("PATH").unwrap();
     system.write(
         "tools/rpm",
@@ -719,7 +719,7 @@ fn services_of_rpms_packages_get_zones_but_for_those_that_nobody_may_remove() {
     assert_eq!(left(&json, "webd.service"), "");
 }
 
-/// rpm runs a command that stands in a path which it is given. This one ends it.
+/// rpm executes a command macro in any path that it is given. This macro kills rpm.
 const COMMAND: &str = "%(kill $PPID)";
 
 #[test]
@@ -730,7 +730,7 @@ fn a_command_in_the_name_of_an_images_directory_is_not_run() {
     install_with_rpm(&system, "webd", &[program, unit]);
     system.write(program, "\x7fELF...");
     system.write(unit, &format!("[Service]\nExecStart=/{program}\n"));
-    // Both in the image and on the way to it.
+    // The macro is both in a path inside the image and in the path to the image.
     let hidden = format!("srv/{COMMAND}");
     fs::create_dir(system.path("srv")).unwrap();
     fs::rename(system.path("usr/lib/sysimage/rpm"), system.path(&hidden)).unwrap();
@@ -743,7 +743,7 @@ fn a_command_in_the_name_of_an_images_directory_is_not_run() {
     let infer = ["--json", "policy", "infer", "--root", root];
     let json = dsictl(&infer).ends(0).json();
     assert_eq!(zone(&json, "webd")["packages"][0], "webd");
-    // Nor is one in the name of the directory for the copy.
+    // A macro in the name of the temporary directory is not executed either.
     let run = command(&infer).env("TMPDIR", root).output().unwrap();
     let run = Run::from(run).ends(1);
     assert!(run.stderr.contains("rpm would expand"), "{run:?}");

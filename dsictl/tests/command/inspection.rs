@@ -206,7 +206,7 @@ fn ipv4(options: &str) -> Vec<u8> {
     ))
 }
 
-/// The same with an IPv6 destination option.
+/// A UDP packet with an IPv6 destination option.
 fn ipv6(option: &str) -> Vec<u8> {
     let address = "20010db8 00000000 00000000 00000001";
     hex(&format!(
@@ -341,7 +341,7 @@ fn capture_into_a_pipe_ends_at_its_size_or_with_its_reader() {
             .extend(vec![packet(true, ipv4("")); 20])
     };
     send();
-    // Each takes 72 bytes.
+    // Each packet takes 72 bytes.
     let child = start_capture(&world, "--node munster --max-size 1kB -o -");
     let output = child.wait_with_output().unwrap();
     let summary: Value = serde_json::from_slice(&output.stderr).unwrap();

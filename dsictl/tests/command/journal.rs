@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The journal of what administrators did, in a real server: what is in it, and that whatever is done to it afterwards is found.
+//! The journal of administrators' actions, with a real server: what it records, and that any later tampering is detected.
 
 use std::fs;
 
@@ -43,7 +43,7 @@ fn every_act_is_in_the_journal_with_who_did_it_and_what_he_was_refused() {
         ])
         .ends(0);
     world.dsictl(&["node", "remove", "nobody"]).ends(1);
-    // Who only looks leaves no trace.
+    // Read-only commands leave no journal entry.
     world.dsictl(&["node", "list"]).ends(0);
     world.dsictl(&["policy", "show", "9"]).ends(1);
 
@@ -121,7 +121,7 @@ fn a_journal_that_was_edited_cut_or_put_in_another_order_is_found_with_the_entry
     swapped.swap(1, 2);
     says(&swapped, &[], "journal entry 3 is out of order");
 
-    // What is missing at the end shows only to who knows what was there.
+    // A truncated journal is detected only with a known head.
     let short = &lines[..3];
     verify(&world, short, &[]).ends(0);
     says(short, &["--head", &head], "ends at entry 3, but entry 5");
@@ -167,7 +167,7 @@ fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal
         );
         assert!(found.stderr.contains("journal.head"), "{found:?}");
     }
-    // Another act under the same number does not hide it.
+    // A new entry with the same number does not hide the rollback of the server.
     world.dsictl(&["node", "join-token", "c"]).ends(0);
     let found = world.dsictl(&["journal", "verify"]).ends(1);
     assert!(

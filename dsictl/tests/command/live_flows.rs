@@ -192,7 +192,7 @@ fn diff_lists_exactly_the_flows_that_a_change_would_cut_off() {
             .summary(&narrow(r#"tcp="5432 9000" udp="514""#))
             .is_empty()
     );
-    // The replies go with their request.
+    // Replies are listed with their request, not separately.
     assert_eq!(
         scene.summary(&narrow(r#"tcp="5432""#)),
         ["web>db:514*2", "web>db:9000*0"]
@@ -362,7 +362,7 @@ fn apply_warns_and_refuses_only_on_request() {
         warnings.iter().any(|it| it["code"] == "cuts-off-flows"),
         "{stored}"
     );
-    // The next change is not blamed for it.
+    // The next change is not blamed for flows that are already cut off.
     let again = scene.run(&["policy", "apply"], &frozen).ends(0);
     assert!(!again.stderr.contains("cuts-off-flows"), "{again:?}");
 

@@ -13,7 +13,7 @@ use crate::common::{
 
 #[test]
 fn a_policy_that_cuts_off_a_fail_safe_port_is_refused_unless_it_is_forced() {
-    // As a new cluster is: that of SSH.
+    // A new cluster has one fail-safe port: SSH's.
     let world = World::start_configured("", |_| ());
     world
         .dsictl(&["policy", "apply", &example("two-operators.xml")])
@@ -33,7 +33,7 @@ fn a_policy_that_cuts_off_a_fail_safe_port_is_refused_unless_it_is_forced() {
         assert!(refused.stderr.contains(said), "{said}: {refused:?}");
     }
 
-    // Who asks the server without `dsictl` hears the same.
+    // The server also refuses a client that bypasses `dsictl`.
     let image = file("image");
     let compile = [
         "policy",
@@ -71,7 +71,7 @@ fn a_policy_that_cuts_off_a_fail_safe_port_is_refused_unless_it_is_forced() {
     );
     apply(true).unwrap();
 
-    // What is shut already is not cut off; and what opens it needs no force.
+    // A port that is already closed does not count as cut off, and a policy that opens it needs no `--force`.
     world.dsictl(&["policy", "apply", &shut]).ends(0);
     world.dsictl(&["policy", "rollback", "1"]).ends(0);
     let run = world.dsictl(&["policy", "rollback"]).ends(1);
@@ -99,7 +99,7 @@ fn a_canary_that_cuts_off_a_fail_safe_port_is_promoted_with_force_alone() {
             .contains("policy 2 would cut off a fail-safe port"),
         "{run:?}"
     );
-    // Nor is the administrator's session cut off unseen: port 22 of the node, from outside.
+    // Promoting also warns of cutting off the administrator's SSH session, to port 22 of the node from outside.
     let nodes = world.dsictl(&["--json", "node", "list"]).ends(0).json();
     let address = nodes["nodes"][0]["addresses"][0].as_str().unwrap();
     let run: Run = command(&["policy", "promote", "2", "--force"])
@@ -154,7 +154,8 @@ fn a_policy_that_would_cut_off_its_administrator_is_refused() {
         1
     );
 
-    // The twins: what keeps it, a session that ends elsewhere, and who goes back by himself.
+    // The accepted cases: a policy that keeps the session, a session to another machine, and a policy that rolls back
+    // by itself.
     let run = over(&session, &["apply", &old]).ends(0);
     assert!(!run.stderr.contains("cut off"), "{run:?}");
     let elsewhere = "192.0.2.9 40000 203.0.113.5 22";
@@ -168,7 +169,7 @@ fn a_policy_that_would_cut_off_its_administrator_is_refused() {
     over(&session, &["rollback"]).ends(0);
     let run = over(&session, &["apply", &shut, "--force"]).ends(0);
     assert!(run.stderr.contains("would cut off"), "{run:?}");
-    // What the policy in force does not grant either is nothing that the new one takes.
+    // An access that the active policy already denies does not count as cut off by the new one.
     let run = over(&session, &["apply", &shut]).ends(0);
     assert!(!run.stderr.contains("would cut off"), "{run:?}");
     for said in [

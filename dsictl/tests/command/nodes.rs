@@ -95,7 +95,7 @@ fn a_node_is_numbered_before_it_joins_and_its_token_stays_private() {
         77
     );
 
-    // Its certificate binds the number now.
+    // The node's certificate now fixes its SnID.
     let run = world.dsictl(&["node", "set-id", "colby", "78"]).ends(1);
     assert!(
         run.stderr.contains("its certificate is bound to SnID 77"),
@@ -125,7 +125,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
         .ends(1);
     assert!(run.stderr.contains("cannot be reused"), "{run:?}");
 
-    // One is offline.
+    // One node is offline.
     drop((limerick, world.join("dublin", 5, Temper::Willing)));
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
     let run = world
@@ -249,7 +249,7 @@ fn a_manager_is_no_administrator() {
     let made = world.dsictl(&["node", "join-token", "colby"]).ends(0);
     let token = JoinToken::read(&made.stdout, Joining::Node).unwrap();
     let (joined, key) = world.runtime.block_on(join(&token));
-    // The manager's credentials in an administrator's place.
+    // Uses the manager's credentials in an administrator's profile.
     let pem = dsi_pki::certificate_pem(&joined.certificate_der);
     fs::write(world.cluster.file("admin.pem"), pem).unwrap();
     fs::write(world.cluster.file("admin.key"), key.to_pem().as_bytes()).unwrap();

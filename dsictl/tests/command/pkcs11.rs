@@ -48,7 +48,7 @@ impl Token {
         assert!(run.status.success(), "{run:?}");
     }
 
-    /// Makes a key, and names it.
+    /// Generates a key in the token, and returns its URI.
     fn key(&self, label: &str, id: &str, kind: &str) -> String {
         let at = [
             "--module",
@@ -72,7 +72,7 @@ impl Token {
         format!("pkcs11:token=signers;object={label}?module-path={MODULE}")
     }
 
-    /// What its owner exports.
+    /// The environment variables that the token's owner exports.
     fn environment(&self, pin: &str) -> Vec<(&'static str, String)> {
         vec![
             ("SOFTHSM2_CONF", self.configuration().display().to_string()),
@@ -88,7 +88,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
     let (anna, mut bert) = (Person::first(&world), Person::without_key(&world));
     let token = Token::new();
     bert.environment = token.environment(PIN);
-    // Tokens do not mind that both have the same id.
+    // A token allows two keys with the same ID.
     let (first, second) = (
         token.key("one", "01", "EC:prime256v1"),
         token.key("two", "01", "EC:prime256v1"),
@@ -104,7 +104,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
     bert.dsictl(&["policy", "apply", &file]).ends(0);
     assert_eq!(in_force(&anna), 1);
     openssl_agrees(&anna, &[&bert]);
-    // Who only looks says no PIN.
+    // A read-only command needs no PIN.
     let pin = bert.environment.pop();
     let list = bert.dsictl(&["--json", "signer", "list"]).ends(0).json();
     assert_eq!(list["signers"][1]["own"], true);
@@ -123,7 +123,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
     );
     assert_eq!(in_force(&anna), 2);
 
-    // Out of the token again, into a file that was made elsewhere.
+    // Rotates from the token to a key file that was generated elsewhere.
     let key = bert.file("new.key");
     let make = [
         "genpkey",
@@ -211,7 +211,7 @@ fn what_is_wrong_with_a_token_is_said_with_its_place_and_the_cure() {
     let misplaced = create(&format!("{key};pin-value={PIN}"), "0000", "refused").ends(2);
     says(&misplaced, "separated by &");
     assert!(!misplaced.stderr.contains(PIN), "{misplaced:?}");
-    // The PIN of the URI, and of its file, go before the one that is exported; neither is kept.
+    // A PIN in the URI or in its PIN file takes precedence over the environment's. Neither is stored.
     create(&format!("{key}&pin-value={PIN}"), "0000", "value").ends(0);
     assert_eq!(
         fs::read_to_string(at("value/signer.key"))

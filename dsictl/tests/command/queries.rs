@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What a policy decides, asked without a cluster: `policy can`, `policy test`, `policy diff`, their exit codes, and that
-//! each answer names the rule that gives it.
+//! Queries of a policy without a cluster: `policy can`, `policy test` and `policy diff`, their exit codes, and the
+//! deciding rule that each answer names.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use serde_json::json;
 const SHOP: &str = "outside.xml";
 const OPERATORS: &str = "two-operators.xml";
 
-/// The line of an example on which a text stands.
+/// The number of the line of an example that contains a text.
 fn line_of(name: &str, text: &str) -> usize {
     let source = fs::read_to_string(example(name)).unwrap();
     source.lines().position(|line| line.contains(text)).unwrap() + 1
@@ -21,7 +21,7 @@ fn can(policy: &str, question: &[&str]) -> Run {
     dsictl(&[&["policy", "can", "--policy", &file], question].concat())
 }
 
-/// Tests a policy against expectations, and gives the name of their file.
+/// Tests a policy against expectations, and also returns the name of their file.
 fn test(policy: &str, expectations: &str, json: bool) -> (Run, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("shop.expect");
@@ -39,7 +39,7 @@ fn what_is_allowed_ends_with_0_and_names_its_rule() {
     let file = example(OPERATORS);
     let line = line_of(OPERATORS, "maintenance-ringbell");
     let rule = format!("network_permission \"maintenance-ringbell\" ({file}:{line})");
-    // The same datagrams, whichever end asks, on whatever nodes.
+    // These queries describe the same datagrams, from either end and on any nodes.
     for question in [
         ["maintenance", "network:send", "ringbell"],
         ["30@7", "network:send", "20@1"],
@@ -118,10 +118,10 @@ fn a_transition_is_answered_for_each_job_that_it_tells_apart() {
     let remedy = "this would allow it: <transition unit=\"postgres@other.service\" user=\"26\"><parent_ScID>default";
     assert!(run.stdout.contains(remedy), "{run:?}");
     of(&["--cgroup", "/dumps.slice/dump.service", "--user", "900"]).ends(0);
-    // No transition can name what the node's first process is in.
+    // No transition can name the unit of the node's init process.
     let run = of(&["--unit", "init.scope"]).ends(1);
     assert!(!run.stdout.contains("would allow"), "{run:?}");
-    // Only who executes something has a unit that counts.
+    // A unit or user can be given only in a query about executing a program.
     let run = can(
         INSTANCES,
         &["dumps", "connect", "ringbell", "--user", "900"],
@@ -309,7 +309,7 @@ fn a_question_that_is_none_ends_with_2_and_says_where() {
         let run = can(SHOP, question).ends(2);
         assert!(run.stderr.contains(fault), "{fault}: {run:?}");
     }
-    // Nor is there an answer without a policy: 1 says no, and nothing else.
+    // A missing policy gives no answer either. Exit code 1 means only a negative answer.
     let missing = dsictl(&[
         "policy",
         "can",
@@ -409,7 +409,7 @@ fn all_faults_of_expectations_are_told_and_nothing_is_tested() {
         (&error["exit"], &error["errors"][1]["line"]),
         (&json!(2), &json!(2))
     );
-    // A file that expects nothing would be met by everything.
+    // A file without expectations is an error, because every policy would pass it.
     let (run, _) = test(&example(SHOP), "# later\n", false);
     assert!(run.ends(2).stderr.contains("the expectation is missing"));
 }
@@ -460,7 +460,7 @@ fn policies_that_decide_alike_have_no_difference() {
         run.stdout,
         format!("no decision differs between {file} and {file}\n")
     );
-    // Other text, other rules, the same decisions: one rule in place of two, and a grant that is denied anyway.
+    // Different text and rules with the same decisions: one rule in place of two, and a grant that is denied anyway.
     let (_directory, other) = changed(
         SHOP,
         &[
@@ -625,7 +625,7 @@ fn what_cannot_be_compared_ends_above_1() {
     dsictl(&["policy", "diff", &file, &broken]).ends(4);
 }
 
-/// The shop's door is open for customers until 2027, and staged.
+/// Makes the shop's rule for customers staged, and lets it expire in 2027.
 const ENDS: &[(&str, &str)] = &[(
     "<network_permission id=\"customers\"",
     "<network_permission until=\"2027-01-01T00:00:00Z\" stage=\"audit\" id=\"customers\"",
@@ -721,7 +721,7 @@ fn a_difference_is_held_against_recorded_traffic() {
         .iter()
         .filter(|change| change["kind"] == "permission" && change["flows"] == 2);
     assert_eq!(met.count(), 1, "{json}");
-    // Without events nothing is said of them.
+    // Without events, the output does not mention recorded traffic.
     let run = dsictl(&["policy", "diff", &closed, &open]).ends(1);
     assert!(!run.stdout.contains("recorded"), "{run:?}");
 }

@@ -106,7 +106,7 @@ fn change_whose_response_is_lost_is_made_once_and_reported() {
 #[test]
 fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
     let world = World::start();
-    // It joins and never runs, so it never announces its format.
+    // The second server joins and never runs, so it never announces its format.
     let made = world.dsictl(&["server", "add", "b"]).ends(0);
     let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
     let directory = tempfile::tempdir().unwrap();

@@ -61,7 +61,7 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     let xml = world.dsictl(&["policy", "show", "3", "--xml"]).ends(0);
     assert_eq!(xml.stdout, fs::read_to_string(&old).unwrap());
 
-    // Done twice it undoes itself, and what the newer policy allowed is refused again.
+    // A second rollback undoes the first, and what the newer policy allowed is denied again.
     let run = world
         .dsictl(&["--json", "policy", "rollback", comment[0], comment[1]])
         .ends(0);
@@ -101,7 +101,7 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
         ]
     );
 
-    // What decides the same is not applied unasked.
+    // A policy that makes the same decisions is not applied without `--force`.
     for version in ["4", "2"] {
         let run = world.dsictl(&["policy", "rollback", version]).ends(0);
         assert!(
@@ -120,7 +120,7 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
         world.dsictl(&["--json", "status"]).json()["policy_version"],
         5
     );
-    // Versions 5 and 4 say the same: neither is what comes before.
+    // Versions 5 and 4 have the same source, so the rollback skips version 4.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     assert!(
         run.stdout.starts_with("rolling back to version 3, "),
@@ -138,8 +138,8 @@ fn an_earlier_policy_comes_back_under_the_next_version() {
     );
 }
 
-/// Puts a policy into the store of a server that is not running: signed, and of a text that gives no image, as one may
-/// be that an earlier release has taken.
+/// Puts a signed policy that does not compile into the store of a stopped server. An earlier release may have accepted
+/// such a policy.
 fn outdated_policy(cluster: &Cluster) {
     let rules: String = (1..=65)
         .map(|port| {
@@ -276,7 +276,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         ),
         "{run:?}"
     );
-    // Once before the nodes are waited for, and as the last word.
+    // The reminder is printed once before waiting for the nodes, and once at the end.
     assert_eq!(
         run.stdout.matches("`dsictl policy confirm 2`").count(),
         2,
@@ -313,7 +313,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "policy 2 is the newest: {run:?}"
     );
 
-    // Nothing else comes between.
+    // No other policy can be applied until this one is confirmed.
     for other in [&["policy", "apply", &old][..], &["policy", "rollback", "1"]] {
         let run = world.dsictl(other).ends(1);
         assert!(
@@ -361,7 +361,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     assert_eq!(xml("4"), fs::read_to_string(&new).unwrap());
     assert_eq!(xml("3"), fs::read_to_string(&old).unwrap());
     world.dsictl(&["policy", "confirm"]).ends(1);
-    // What comes before 4 is neither 2, which says the same, nor 3, which never was in force.
+    // A rollback from 4 skips 2, which has the same source, and 3, which was never active.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     assert!(
         run.stdout.starts_with("rolling back to version 1, "),
@@ -372,7 +372,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "{run:?}"
     );
 
-    // Who lets the server name the version is shown what he signs.
+    // If the server chooses the version, the administrator is shown what they sign.
     let again = ["--confirm-within", "10m", "--comment", "ticket 4713"];
     world
         .dsictl(&[&["policy", "apply", &new][..], &again].concat())
@@ -402,7 +402,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
     world.dsictl(&["policy", "apply", &old]).ends(0);
     let question = ["policy", "can", "maintenance", "network:send", "ringbell"];
     let late = |version: u64| {
-        // A rollback that comes just too late would put it back for good.
+        // A rollback that comes just too late must fail, or it would restore the rolled-back policy permanently.
         for arguments in [
             &["policy", "confirm"][..],
             &["policy", "confirm", &version.to_string()],
@@ -420,7 +420,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         }
         world.dsictl(&question).ends(0);
     };
-    // By the administrator.
+    // The administrator rolls back.
     world
         .dsictl(&["policy", "apply", &new, "--confirm-within", "10m"])
         .ends(0);
@@ -442,7 +442,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
         history.stdout.contains("rollback from 2 to 1: ticket 4712"),
         "{history:?}"
     );
-    // By the time, from a rollback that has to be confirmed itself.
+    // The deadline rolls back a policy that was itself applied by a rollback with confirmation.
     let run = world
         .dsictl(&[
             "policy",
@@ -473,7 +473,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
             .contains("rollback from 4 to 3, which was not confirmed in time"),
         "{history:?}"
     );
-    // And the next version is one that nobody has had.
+    // The next policy gets a version that has never been used.
     let run = world.dsictl(&["policy", "rollback", "4"]).ends(0);
     assert!(
         run.stdout.contains("policy 6 is active on 1 of 1"),

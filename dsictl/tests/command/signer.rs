@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Several people sign policies, each with a profile of his own, and one of them is revoked.
+//! Several people sign policies, each with a separate profile, and one of them is revoked.
 
 use std::{
     fs,
@@ -31,12 +31,12 @@ use crate::common::{
 pub struct Person {
     directory: tempfile::TempDir,
     pub profile: PathBuf,
-    /// What his shell has exported.
+    /// The environment variables that the person's shell exports.
     pub environment: Vec<(&'static str, String)>,
 }
 
 impl Person {
-    /// Who made the cluster.
+    /// The administrator who created the cluster.
     pub fn first(world: &World) -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
@@ -103,7 +103,7 @@ pub fn in_force(person: &Person) -> u64 {
     status["policy_version"].as_u64().unwrap()
 }
 
-/// Whether openssl takes each signature of the policy in force for one of these signers, in their order.
+/// Requires that openssl verifies each signature of the active policy with these signers' keys, in order.
 pub fn openssl_agrees(person: &Person, signers: &[&Person]) {
     let image = person.file("image");
     person
@@ -153,7 +153,7 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
         (&list["needed"], &list["signers"][1]["own"]),
         (&2.into(), &true.into())
     );
-    // What was in force stays, and is still believed.
+    // The active policy stays active and trusted.
     openssl_agrees(&bert, &[&anna]);
 
     let run = anna
@@ -238,7 +238,7 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     bert.dsictl(&["policy", "apply", &file]).ends(0);
     openssl_agrees(&anna, &[&bert]);
 
-    // The new one of another's key would take the place of her own.
+    // Rotating Bert's key from Anna's profile would overwrite Anna's key.
     let [own, others] = [&anna, &bert].map(|of| of.profile.join("signer.key"));
     let before = fs::read(&own).unwrap();
     let others = others.display().to_string();
@@ -252,7 +252,7 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     let run = anna.dsictl(&["policy", "apply", &file]).ends(5);
     says(&run, "not a policy signer; the cluster's signers are: bert");
     assert_eq!(in_force(&anna), 2);
-    // Nobody can revoke himself when he is the last.
+    // The last signer cannot be revoked.
     let last = bert.dsictl(&["signer", "revoke", "bert"]).ends(1);
     says(&last, "1 to 8 signers");
 
@@ -262,7 +262,7 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     assert!(!bert.profile.join("signer.key.next").exists());
     bert.dsictl(&["policy", "apply", &file]).ends(0);
     openssl_agrees(&anna, &[&bert]);
-    // What a signer of former days has applied is shown, and comes back only with a signature of today.
+    // A former signer's policy is still shown, but is restored only with a current signer's signature.
     says(
         &bert.dsictl(&["policy", "show", "1"]).ends(0),
         "policy signer (verified)",
@@ -271,7 +271,7 @@ fn a_revoked_signer_signs_no_more_and_a_rotated_key_takes_the_place_of_the_old_o
     assert_eq!(in_force(&bert), 4);
 }
 
-/// Two signers, who both have to sign; a policy of the first is in force.
+/// Two signers who must both sign. A policy of the first signer is active.
 fn two_of_two(world: &World) -> (Person, Person) {
     let (anna, bert) = (Person::first(world), Person::new(world, "bert"));
     anna.dsictl(&["policy", "apply", &example("two-operators.xml")])
@@ -286,7 +286,7 @@ fn two_of_two(world: &World) -> (Person, Person) {
     says(&run, "signatures previously required: 1\n");
     assert_eq!(fs::read(&change).unwrap(), before);
 
-    // A set that keeps another image believed than that in force looks the same.
+    // A forged set that keeps another image trusted than the active one would be displayed identically.
     let mut forged = v1::SignerChange::decode(before.as_slice()).unwrap();
     forged.set[40] ^= 1;
     forged.signature = sign_detached(&signer(&world.cluster), &forged.set).unwrap();
@@ -299,7 +299,7 @@ fn two_of_two(world: &World) -> (Person, Person) {
     (anna, bert)
 }
 
-/// Who has made a cluster.
+/// The first policy signer of a cluster.
 fn signer(cluster: &Cluster) -> Signer {
     let key = fs::read_to_string(cluster.file("signer.key")).unwrap();
     load_signer(&key, &fs::read(cluster.file("anchor.der")).unwrap()).unwrap()
@@ -328,7 +328,7 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
     let honest = fs::read(&file).unwrap();
     let request = v1::ApplyPolicyRequest::decode(honest.as_slice()).unwrap();
 
-    // The way back says something else than what is in force, or is of a version that would be another policy's.
+    // The rollback policy differs from the active policy, or has a version that belongs to another policy.
     let source = request.way_back.clone().unwrap().source;
     for (text, version) in [(SHUT, 3), (&source, 4)] {
         let image = compiled(&anna.profile, text, version);
@@ -406,7 +406,7 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
     );
     assert_ne!(new, old);
 
-    // As if it had been killed between the two files.
+    // Simulates a rotation that was killed between moving the key and moving the certificate.
     fs::write(at("signer.pem.next"), &new).unwrap();
     fs::write(at("signer.pem"), &old).unwrap();
     bert.dsictl(&["signer", "rotate"]).ends(0);
@@ -417,7 +417,7 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
     assert_eq!(list["signers"][1]["own"], true);
 }
 
-/// Has a server say that a policy is in force which a revoked signer has signed after he was.
+/// Makes the server report an active policy that a signer has signed after being revoked.
 fn policy_of_a_revoked_signer(cluster: &Cluster) {
     let first = signer(cluster);
     let bert = dsi_bundle::signature::generate_signer("bert").unwrap();
@@ -450,7 +450,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         rules: 0,
         image_bytes: image.len() as u64,
         source_sha256: dsp_schema::parse("policy", SHUT).unwrap().source_sha256,
-        // A server that lies says so.
+        // A malicious server claims that the current signers have signed it.
         signers_version: 1,
         standing: Standing::Plain,
         quarantine: false,
@@ -493,7 +493,7 @@ fn what_a_revoked_signer_has_signed_is_shown_and_not_signed_again_unread() {
     ] {
         says(&bert.dsictl(unread).ends(1), "cannot trust");
     }
-    // One that leaves nothing of it is the way out.
+    // Applying a new policy that reuses nothing of the untrusted one recovers the cluster.
     bert.dsictl(&["policy", "apply", &file]).ends(0);
     bert.dsictl(&["signer", "require", "1"]).ends(0);
 }

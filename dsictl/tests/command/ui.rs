@@ -105,7 +105,7 @@ fn data_needs_the_session_of_a_token_that_works_once() {
     let overview = &query(r#"{"overview":{"seconds":60}}"#);
     let status = |line: &str, host: &str, credential: &str| ui.request(line, host, credential).0;
 
-    // None of these spends the token.
+    // None of these requests spends the token.
     assert_eq!(status("GET /api/session", host, ""), 401);
     assert_eq!(status("GET /api/session", host, &token[1..]), 401);
     assert_eq!(status("GET /api/session", "rebound.example", token), 403);
@@ -131,7 +131,7 @@ fn data_needs_the_session_of_a_token_that_works_once() {
         assert_eq!(status(overview, foreign, secret), 403, "{foreign}");
         assert_eq!(status("GET /", foreign, secret), 403, "{foreign}");
     }
-    // A tunnel may have another port.
+    // An SSH tunnel may use another port.
     for own in [host, "localhost:8000", "[::1]:8000"] {
         let (code, _, body) = ui.request(overview, own, secret);
         assert!(

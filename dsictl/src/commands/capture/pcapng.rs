@@ -61,7 +61,7 @@ pub fn header<'a>(comment: &str, nodes: impl Iterator<Item = &'a str>) -> Vec<u8
     bytes
 }
 
-/// One packet. Whatever a node has sent, the block is valid.
+/// The block of one packet. It is valid whatever data the node has sent.
 pub fn packet(interface: u32, packet: &CapturedPacket) -> Vec<u8> {
     let data = &packet.data[..packet.data.len().min(MAX_SNAP_LENGTH as usize)];
     let time = u64::try_from(packet.unix_ns).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 /// A capture's destination. A file that nothing was written to is removed when this is dropped.
 pub struct Sink {
     file: File,
-    /// None for standard output.
+    /// The capture file; `None` for standard output.
     path: Option<PathBuf>,
     written: u64,
 }
@@ -57,7 +57,7 @@ impl Sink {
         })
     }
 
-    /// The file; none for standard output.
+    /// The capture file; `None` for standard output.
     pub fn path(&self) -> Option<&Path> {
         self.path.as_deref()
     }

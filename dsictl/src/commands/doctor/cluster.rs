@@ -17,7 +17,7 @@ use crate::{
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Log entries that a server may lack because they are on their way.
+/// The number of Raft log entries that a server may lack because they are still in transit.
 const IN_FLIGHT: u64 = 64;
 
 /// Checks the cluster through its leader.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::output::Report;
 
-/// Findings of one kind that the text lists. A large cluster can have thousands.
+/// The most findings of one kind that the text report lists. A large cluster can have thousands.
 const LISTED: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -16,7 +16,7 @@ const LISTED: usize = 10;
 pub enum Severity {
     /// Something does not work, or soon will not.
     Problem,
-    /// It works, and may be intended.
+    /// Something is unusual, but works and may be intended.
     Warning,
 }
 
@@ -39,7 +39,7 @@ struct Skipped {
 /// The result of all checks. A scope is `node`, `server` or `cluster`.
 #[derive(Default, Serialize)]
 pub struct Findings {
-    /// There is no problem. Set by [`Self::finish`].
+    /// Whether no check found a problem. Set by [`Self::finish`].
     pub healthy: bool,
     pub checked: Vec<&'static str>,
     skipped: Vec<Skipped>,

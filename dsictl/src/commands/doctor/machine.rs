@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const AS_ROOT: &str = "run `dsictl doctor` as root";
 
-/// Whether this machine has the role, to judge by a file in the role's directory.
+/// Whether this machine has a role, as shown by the existence of a file in the role's directory.
 fn has_role(scope: &'static str, file: &Path, found: &mut Findings) -> bool {
     match file.try_exists() {
         Ok(true) => {

@@ -92,13 +92,14 @@ struct Entry {
 pub(super) struct Legend {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     containers: Vec<Entry>,
-    /// Why some may be missing.
+    /// Why some containers may be missing from the legend.
     #[serde(rename = "containers_note", skip_serializing_if = "Option::is_none")]
     pub(super) note: Option<String>,
 }
 
 impl Legend {
-    /// Without a selection, it asks only nodes that have a flow of a zone with a container selector.
+    /// Collects the containers. Without a selection, it queries only nodes that have a flow of a zone with a container
+    /// selector.
     pub(super) async fn of(
         flows: &[NamedFlow],
         selection: Option<Selection>,

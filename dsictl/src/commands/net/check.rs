@@ -20,7 +20,7 @@ use crate::{
 
 const ACTION: &str = "checking the paths";
 
-/// How long nothing may happen before the nodes that are awaited are named.
+/// How long the check may make no progress before the pending nodes are listed.
 const QUIET: Duration = Duration::from_secs(5);
 
 /// How long the server may take to end the check after its deadline.

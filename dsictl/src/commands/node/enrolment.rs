@@ -107,7 +107,7 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
     Ok(())
 }
 
-/// What is asked of the node beside its token.
+/// The conditions that a joining node must meet besides presenting its token.
 fn demands(arguments: &JoinToken) -> Result<v1::Demands, Failure> {
     let machine = match (&arguments.tpm, &arguments.machine_ca) {
         (Some(tpm), _) => Some(v1::demands::Machine::Tpm(tpm.to_string())),

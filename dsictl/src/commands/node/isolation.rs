@@ -52,9 +52,9 @@ struct Removed {
     name: String,
     snid: u32,
     refused_by: Vec<String>,
-    /// Connected, and have not said that they refuse it.
+    /// Connected nodes that have not yet confirmed that they reject the node.
     waiting: Vec<String>,
-    /// Not connected; they refuse it when they are back.
+    /// Offline nodes. They reject the node when they reconnect.
     away: Vec<String>,
 }
 
@@ -173,7 +173,7 @@ fn set_quarantine(
     })
 }
 
-/// Fails if connected nodes have not heard yet.
+/// Fails if some connected nodes have not yet confirmed the change.
 fn told(name: String, standing: &'static str, nodes: Vec<String>) -> Result<(), Failure> {
     if nodes.is_empty() {
         return Ok(());
@@ -190,9 +190,9 @@ struct Held {
     name: String,
     snid: u32,
     refused_by: Vec<String>,
-    /// Connected, and have not said that they refuse it.
+    /// Connected nodes that have not yet confirmed that they reject the node.
     waiting: Vec<String>,
-    /// Not connected; they refuse it when they are back.
+    /// Offline nodes. They reject the node when they reconnect.
     away: Vec<String>,
 }
 
@@ -213,9 +213,9 @@ struct Restored {
     name: String,
     snid: u32,
     known_to: Vec<String>,
-    /// Connected, and have not said that they know it again.
+    /// Connected nodes that have not yet confirmed that they accept the node again.
     waiting: Vec<String>,
-    /// Not connected; they know it again when they are back.
+    /// Offline nodes. They accept the node again when they reconnect.
     away: Vec<String>,
 }
 
@@ -231,7 +231,7 @@ impl Report for Restored {
     }
 }
 
-/// Those that are away, and what they will do.
+/// Lists the offline nodes, and what they will do when they reconnect.
 fn absent(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
     match away {
         [] => Ok(()),

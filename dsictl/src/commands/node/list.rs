@@ -20,7 +20,7 @@ use crate::{
 #[derive(Serialize)]
 struct Nodes {
     nodes: Vec<NodeReport>,
-    /// They wait for an administrator's approval.
+    /// Machines that await an administrator's approval.
     newcomers: Vec<Newcomer>,
 }
 
@@ -28,10 +28,10 @@ struct Nodes {
 struct Newcomer {
     name: String,
     snid: u32,
-    /// SHA-256 of its public key.
+    /// SHA-256 of the machine's public key.
     key: String,
     from: String,
-    /// RFC 3339.
+    /// When the machine asked to join, in RFC 3339.
     since: String,
 }
 

@@ -15,12 +15,12 @@ use serde::Serialize;
 
 use crate::output::Output;
 
-/// Cases of an answer that people are shown; machines get all of them.
+/// The most cases of an answer that the text report shows; JSON has all of them.
 const SHOWN_CASES: usize = 12;
-/// Units, cgroups and users of one case that people are shown.
+/// The most units, cgroups and users of one case that the text report shows.
 const SHOWN_JOBS: usize = 6;
 
-/// A part of what a question is about. What is missing is not restricted.
+/// The nodes, addresses, ports and times that a case covers. An absent field is unrestricted.
 #[derive(Serialize)]
 pub struct Where {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,13 +29,13 @@ pub struct Where {
     target_nodes: Option<SetSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     addresses: Option<SetSummary>,
-    /// Ports of the end that is outside; between zones, of the source.
+    /// Ports of the outside endpoint; between zones, the source's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote_ports: Option<SetSummary>,
-    /// Ports of the end that is a zone; between zones, of the target.
+    /// Ports of the endpoint that is a zone; between zones, the target's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_ports: Option<SetSummary>,
-    /// Phases of the node's life.
+    /// The node's lifecycle phases.
     #[serde(skip_serializing_if = "Option::is_none")]
     phases: Option<Vec<&'static str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,7 +43,7 @@ pub struct Where {
 }
 
 impl Where {
-    /// A part of a whole.
+    /// Describes `space`, leaving out each dimension in which it equals `whole`.
     pub fn of(words: &Describer<'_>, space: &Space, whole: &Space) -> Self {
         Self {
             source_nodes: words.nodes(space.source_nodes(), whole.source_nodes()),
@@ -75,7 +75,7 @@ pub struct CaseReport {
     #[serde(flatten)]
     place: Where,
     findings: Vec<FindingReport>,
-    /// Whose processes, or which AF_UNIX sockets, it is about; all if it is empty.
+    /// The processes or AF_UNIX sockets that the case covers; empty for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<String>,
     /// Source and target, if there are several cases.
@@ -90,10 +90,10 @@ pub struct AnswerReport {
     pub(super) permission: &'static str,
     pub(super) verdict: &'static str,
     pub(super) cases: Vec<CaseReport>,
-    /// The rule that would allow what no rule grants.
+    /// A rule that would allow the access, if it is denied only for lack of a grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) remedy: Option<String>,
-    /// Why that rule would undo the zone's confinement.
+    /// Why the proposed rule would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) warning: Option<&'static str>,
 }
@@ -133,7 +133,7 @@ impl AnswerReport {
                 (ends, jobs) => ends.or(jobs),
             },
         };
-        // A rule more helps where none grants, and not against one that denies.
+        // Adding a rule helps if no rule grants the access, but not if a rule denies it.
         let helps = |finding: &Finding| {
             !finding.is_allowed() && finding.rule == 0 && finding.becomes.is_none()
         };
@@ -156,10 +156,10 @@ impl AnswerReport {
         }
     }
 
-    /// The lines below the verdict.
+    /// Writes the lines below the verdict.
     pub fn text(&self, out: &mut dyn Write, indent: &str) -> io::Result<()> {
         for case in self.cases.iter().take(SHOWN_CASES) {
-            // What hosting did not refuse and no rule restricts needs no words beside a permission.
+            // Beside a permission, a hosting check is shown only if a rule decided it.
             let told: Vec<&str> = case
                 .findings
                 .iter()
@@ -192,7 +192,7 @@ impl AnswerReport {
     }
 }
 
-/// The first of what a case is about, if there are others.
+/// Lists the first few processes or sockets that a case covers, and counts the rest. `None` if the list is empty.
 pub fn in_short(jobs: &[String]) -> Option<String> {
     let shown = jobs.len().min(SHOWN_JOBS);
     match jobs.len() - shown {
@@ -202,7 +202,7 @@ pub fn in_short(jobs: &[String]) -> Option<String> {
     }
 }
 
-/// Where a case is, if there are others.
+/// Describes the source and target of a case; `None` if the answer has only one case.
 fn ends(
     words: &Describer<'_>,
     question: &Question,

@@ -64,7 +64,7 @@ pub struct PolicyApply {
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
     let source = read(&arguments.file)?;
     let document = parse(&arguments.file, &source)?;
-    // For machines the step that tells of the server has them.
+    // In JSON, these warnings are part of the `stored` step instead.
     warn(&arguments.file, &source, &document, output);
     let content = Content {
         name: input::name(&arguments.file),
@@ -75,7 +75,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
     let signer = session.signer()?;
     session.talk(async |mut client| {
         let status = status(&mut client).await?;
-        // A canary that is forgotten goes back, too.
+        // A canary without a deadline gets the longest one, so that it is rolled back even if it is forgotten.
         let forgotten = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.trial.confirm_within.or(forgotten);
         let asked = NamedPolicy::unsigned(

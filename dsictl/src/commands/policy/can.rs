@@ -88,7 +88,7 @@ impl Report for Can {
     }
 }
 
-/// All of several answers in one.
+/// Combines several verdicts into one.
 fn together(verdicts: &[Verdict]) -> Verdict {
     match verdicts {
         [first, rest @ ..] if rest.iter().all(|verdict| verdict == first) => *first,

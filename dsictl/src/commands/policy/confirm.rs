@@ -45,16 +45,16 @@ pub struct PolicyConfirm {
     pub waiting: Waiting,
 }
 
-/// What is about to be confirmed, where the server has said which it is; one JSON line.
+/// The policy that is about to be confirmed, as one JSON line. It is shown only if the server chose the version.
 #[derive(Serialize)]
 struct Plan {
     step: &'static str,
     version: u64,
-    /// RFC 3339.
+    /// When the policy was applied, in RFC 3339.
     applied: String,
     applied_by: String,
     comment: String,
-    /// From its way back, which says what was in force before.
+    /// The changes relative to the rollback policy, which has the content of the previously active policy.
     changes: Summary,
 }
 
@@ -86,7 +86,7 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             (_, version) => return Err(too_late(&mut client, version, status).await?),
         };
         let (info, policy) = fetch_from(&session, &mut client, Some(version)).await?;
-        // Who names the version knows it, and has perhaps no time to lose.
+        // An administrator who names the version already knows it and may be short of time, so the changes are not shown.
         if let Some(way_back) = way_back {
             let (_, before) = fetch_from(&session, &mut client, Some(way_back)).await?;
             let (before, after) = (
@@ -102,7 +102,7 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
                 changes: summary(&before, &after),
             })?;
         }
-        // The nodes that did not have it yet may be those that he reaches the cluster by.
+        // The administrator may reach the cluster through nodes outside the canary, which do not have the policy yet.
         let pending = status.pending.as_ref();
         if pending.is_some_and(|pending| !pending.canary.is_empty()) {
             let asked = load_policy::signed(policy.clone())?;
@@ -125,7 +125,7 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
     })
 }
 
-/// Why there is nothing to confirm.
+/// The error that explains why there is nothing to confirm.
 async fn too_late(
     client: &mut Client,
     version: Option<u64>,
@@ -134,7 +134,7 @@ async fn too_late(
     let policies = list(client).await?;
     let info = |version: u64| policies.iter().find(|info| info.version == version);
     let way_back = match version {
-        // The one that he means is the one that was taken back last.
+        // Without a version, the administrator means the policy that was rolled back last.
         None => info(status.policy_version).filter(|info| info.way_back_of != 0),
         Some(version) => info(version).and_then(|trial| info(trial.taken_back_by)),
     };

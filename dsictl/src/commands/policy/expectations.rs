@@ -93,7 +93,7 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
     Ok(if failed == 0 { Exit::Ok } else { Exit::Failed })
 }
 
-/// What becomes of the expectations of a file.
+/// Checks the expectations in one file, and returns their outcomes.
 fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure> {
     let text = input::read(file, MAX_SOURCE_LEN as u64 + 1)?;
     let name = input::name(file);

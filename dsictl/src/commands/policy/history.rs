@@ -36,7 +36,7 @@ pub struct Stored {
     pub(super) version_label: String,
     pub(super) comment: String,
     pub(super) applied_by: String,
-    /// RFC 3339.
+    /// When the policy was applied, in RFC 3339.
     pub(super) applied: String,
     pub(super) rules: u32,
     pub(super) image_bytes: u64,
@@ -44,20 +44,21 @@ pub struct Stored {
     /// See [`state_of`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) state: String,
-    /// So many seconds it waits for its confirmation yet.
+    /// The seconds that are left to confirm the policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) confirm_within_seconds: Option<u64>,
 }
 
 impl Stored {
-    /// The state for people. JSON keeps the wording that released programs match on.
+    /// The state in the text report. JSON keeps the wording that released programs match on.
     pub fn state_text(&self) -> String {
         self.state
             .replace("way back from", "rollback policy for")
             .replace("taken back", "rolled back")
     }
 
-    /// The comment for people. The servers' state machine writes that of a rollback, so its stored text cannot change.
+    /// The comment in the text report. The servers' state machine writes a rollback's comment, so the stored text
+    /// cannot change and is reworded here.
     pub fn comment_text(&self) -> String {
         self.comment
             .replacen("the way back from", "rollback from", 1)

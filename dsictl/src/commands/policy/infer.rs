@@ -88,7 +88,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
     let proposal = infer::infer_with_containers(root, policy, arguments.base, label_of, &describe)?;
     let invalid = |faults| Failure::Diagnostics(Box::new(faults));
-    // Of several files the main one is added to. The parser has accepted them, so they unpack.
+    // New rules go into the main file. The parser has accepted the files, so unpacking cannot fail.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {
         dsp_schema::input::files::unpack("", &asked.source).unwrap_or_default()
     });
@@ -104,7 +104,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
         }
         None => (written.text.clone().into(), written.text.clone().into()),
     };
-    // What is printed is a valid policy, or nothing is printed.
+    // Prints the proposal only if it is a valid policy.
     dsp_schema::parse("the proposal", &whole).map_err(invalid)?;
     let labels = infer::labels(&proposal);
     if let Some(path) = &arguments.labels {

@@ -50,10 +50,10 @@ pub fn start_ms(since: Option<i64>) -> i64 {
     since.unwrap_or_else(|| ago_ms(DEFAULT_PERIOD))
 }
 
-/// The records of a period.
+/// The flow records of a period.
 pub struct Records {
     flows: Vec<v1::Flow>,
-    /// What they lack.
+    /// What is missing from the records.
     pub gaps: Gaps,
 }
 
@@ -98,7 +98,7 @@ impl Records {
         })
     }
 
-    /// Sums them up with the ScIDs of a policy. `version` is that policy's, if the server holds it.
+    /// Sums up the records by the ScIDs of `policy`. `version` is that policy's version, if the server holds it.
     pub async fn resolve(
         &self,
         client: &mut Client,
@@ -123,8 +123,8 @@ impl Records {
     }
 }
 
-/// Adds what the detailed records lack of the sums over all nodes and addresses, so that a rare flow is not lost behind
-/// the many clients of a busy one.
+/// Adds the part of the summed flows (over all nodes and addresses) that the detailed records do not cover, so that a
+/// rare flow is not lost behind the many clients of a busy service.
 fn add_remainders(detailed: &mut Vec<v1::Flow>, summed: Vec<v1::Flow>) {
     let key = |it: &v1::Flow| {
         let service = (

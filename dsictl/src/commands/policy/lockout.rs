@@ -46,8 +46,8 @@ fn named(asked: &NamedPolicy) -> (&Compiled, &str) {
     (&asked.policy, &asked.name)
 }
 
-/// Runs all checks. `force` turns every refusal into a warning, and `has_to_be_confirmed` the one about the SSH session.
-/// `asked` is the policy and the version in force, 0 for none.
+/// Runs all lockout checks. `force` turns every refusal into a warning; `has_to_be_confirmed` does so only for the SSH
+/// session. `asked` is the new policy, and `in_force` is the active version, 0 for none.
 pub async fn check(
     session: &Session,
     client: &mut Client,
@@ -59,7 +59,7 @@ pub async fn check(
     let workloads = logins::confined(asked);
     if !workloads.is_empty() {
         let policy = asked.name.clone();
-        // A rollback does not move processes out of a zone, so a trial is no excuse.
+        // A rollback does not move processes out of a zone, so requiring confirmation does not override this check.
         refuse(
             "confines-login",
             Failure::ConfinesLogin { policy, workloads },
@@ -81,14 +81,15 @@ pub async fn check(
     if let Some(warning) = identity::limit_warning(&asked.policy) {
         output.warn(warning);
     }
-    // The policy in force is fetched only if the new one denies something that matters.
+    // The active policy is fetched only if the new one denies something that these checks cover.
     if lifeline.is_none()
         && cut_off(named(asked), None, &ports, now).is_empty()
         && dhcp_ntp::warnings(asked, None, &nodes).is_empty()
     {
         return Ok(());
     }
-    // One that cannot be had or read counts as none: it is no reason to let a policy pass, nor to stop what mends it.
+    // An active policy that cannot be fetched or read counts as absent. That must neither let a dangerous policy pass
+    // nor block a policy that fixes the problem.
     let in_force = match in_force {
         0 => None,
         version => fetch_from(session, client, Some(version))
@@ -126,7 +127,7 @@ pub async fn check(
     }
 }
 
-/// Refuses a policy that takes from the SSH session what the active policy allows.
+/// Refuses a policy that denies the SSH session an access that the active policy allows.
 fn check_ssh(
     lifeline: &SshSession,
     asked: &NamedPolicy,

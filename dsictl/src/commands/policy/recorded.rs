@@ -18,8 +18,8 @@ use crate::{
     input::{self, lines::Lines},
 };
 
-/// Passes on each event of these files, `-` for the standard input; without files each of the server's audit. `node` is the
-/// name or SnID of the one whose events are wanted.
+/// Passes each event in `files` to `take`, where `-` is standard input. Without files it reads the server's audit log.
+/// `node` limits the events to one node, by name or SnID.
 pub fn each(
     files: &[PathBuf],
     node: Option<&str>,

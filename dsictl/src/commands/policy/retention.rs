@@ -30,7 +30,7 @@ pub struct PolicyRetention {
 
 #[derive(Serialize)]
 struct Retention {
-    /// Null: all versions.
+    /// The number of versions that are kept; null for all.
     keep: Option<u32>,
 }
 

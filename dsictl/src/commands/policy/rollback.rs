@@ -66,16 +66,16 @@ pub struct PolicyAbandon {
 #[derive(Serialize)]
 struct Plan {
     step: &'static str,
-    /// The version whose content comes back.
+    /// The version whose content is restored.
     to: u64,
-    /// RFC 3339.
+    /// When the policy was applied, in RFC 3339.
     applied: String,
     applied_by: String,
     comment: String,
     changes: Summary,
-    /// Whether it decides the same as the policy in force.
+    /// Whether that version makes the same decisions as the active policy.
     same: bool,
-    /// Whether it is applied.
+    /// Whether the rollback is carried out.
     goes_ahead: bool,
 }
 
@@ -118,7 +118,7 @@ impl Plan {
     }
 }
 
-/// A comment of the command's own, and the administrator's.
+/// Joins the command's own comment with the administrator's comment.
 pub fn commented(own: &str, given: &str) -> String {
     match given {
         "" => own.to_owned(),
@@ -194,7 +194,7 @@ pub fn rollback(
     })
 }
 
-/// Takes back the policy that waits for its confirmation: its way back is signed already.
+/// Rolls back the policy that awaits confirmation. Its rollback policy is already signed.
 async fn undo(
     comment: &str,
     waiting: &Waiting,
@@ -225,7 +225,7 @@ pub fn abandon(arguments: &PolicyAbandon, profile: &Path, output: &Output) -> Re
     })
 }
 
-/// What became of a policy whose way back is in force.
+/// The error that reports that a policy was already rolled back.
 pub fn taken_back(way_back: &v1::PolicyInfo) -> Failure {
     Failure::TakenBack {
         version: way_back.way_back_of,
@@ -234,9 +234,9 @@ pub fn taken_back(way_back: &v1::PolicyInfo) -> Failure {
     }
 }
 
-/// The newest earlier policy with another text than the one in force: who has applied the wrong one twice wants neither.
-/// Before a way back that is the policy that was taken back: who asks has come too late to take it back himself, and
-/// does not want it for good.
+/// The newest earlier policy whose source differs from the active policy's, so that a wrong policy that was applied
+/// twice is skipped. Fails if the active policy is a rollback policy: the administrator came too late to roll back, and
+/// does not want the rolled-back policy restored.
 fn earlier(policies: &[v1::PolicyInfo], in_force: u64) -> Result<u64, Failure> {
     let none = || Failure::NothingEarlier {
         newest: Some(in_force),

@@ -45,7 +45,7 @@ struct Shown {
     signed_by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<String>,
-    /// Of a policy of several files all of them, the main document first.
+    /// For a policy of several files, all of its files, the main document first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     files: Vec<SourceFile>,
 }
@@ -149,7 +149,7 @@ impl Report for Written {
     }
 }
 
-/// Writes what is signed and each signature, as openssl takes them.
+/// Writes the signed image and each signature, in the form that openssl reads.
 fn write_image(bundle: &v1::PolicyBundle, path: &Path, output: &Output) -> Result<(), Failure> {
     let signatures = dsi_engine::signers::signatures(&bundle.signature);
     let mut files = vec![(path.to_owned(), bundle.image.as_slice())];
@@ -169,7 +169,7 @@ fn write_image(bundle: &v1::PolicyBundle, path: &Path, output: &Output) -> Resul
     })
 }
 
-/// Writes the files of a policy below a directory, byte for byte. What is there is not overwritten.
+/// Writes the files of a policy below a directory, byte for byte. Existing files are not overwritten.
 fn write_files(parts: &[File], directory: &Path, output: &Output) -> Result<(), Failure> {
     let failed = |action| move |source| Failure::System { action, source };
     let paths: Vec<PathBuf> = parts

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy sign`: adds a signature to a policy that needs several. The last one applies it.
+//! `dsictl policy sign`: adds a signature to a policy that needs several. The last signature applies the policy.
 //!
 //! It signs nothing that it has not shown, and no image that differs from what its source compiles to.
 
@@ -61,9 +61,9 @@ struct Plan {
     version: u64,
     comment: String,
     signed: Vec<String>,
-    /// Whether it may cut off fail-safe ports.
+    /// Whether the policy may cut off fail-safe ports.
     force: bool,
-    /// From the policy in force; none if there is none.
+    /// The changes relative to the active policy; `None` if no policy is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<Summary>,
 }
@@ -92,7 +92,7 @@ impl Report for Plan {
     }
 }
 
-/// What the first policy is compared with.
+/// The empty policy that a cluster's first policy is compared with.
 fn empty() -> Result<NamedPolicy, Failure> {
     const NAME: &str = "an empty policy";
     let source = format!(
@@ -179,7 +179,8 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         }
         let before = in_force(&session, &mut client).await?;
         if let Some(way_back) = &request.way_back {
-            // It is signed, too, and nobody is shown what it says: so it says what is in force, and nothing else.
+            // The rollback policy is signed too, without being shown, so it must have exactly the source of the active
+            // policy.
             let source = before.as_ref().map(|policy| &policy.bundle().source);
             if source != Some(&way_back.source)
                 || Some(way_back.version) != bundle.version.checked_add(1)

@@ -94,7 +94,7 @@ async fn find(
     let numbers = uses.remove(&info.version).unwrap_or_default();
     usage.note_uses(info.version, Some(active.policy.document()), &numbers);
 
-    // Back to the version that was active when the period began.
+    // Walks back to the version that was active when the period began.
     let mut reached_ms = info.applied_unix_ms;
     for earlier in list(client).await? {
         if reached_ms <= since_ms {
@@ -110,7 +110,7 @@ async fn find(
         }
         reached_ms = earlier.applied_unix_ms;
     }
-    // The versions of canaries, and of nodes that lag behind.
+    // Adds the uses under other versions: those of canaries, and of nodes that lag behind.
     for (version, numbers) in uses {
         let document = document(session, client, version).await?;
         usage.note_uses(version, document.as_ref(), &numbers);

@@ -63,7 +63,7 @@ impl Report for Valid {
 pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failure> {
     let source = read(&arguments.file)?;
     let document = parse(&arguments.file, &source)?;
-    // A document can be valid and still give no image; better said here than at apply.
+    // A valid document can still fail to compile. Reporting that here is better than at `policy apply`.
     image(&arguments.file, &document, 1, Uuid::nil())?;
     let warnings = warn(&arguments.file, &source, &document, output);
     output.report(&Valid {
@@ -83,7 +83,7 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
     })
 }
 
-/// Tells people what a policy is to be warned of, and returns it for machines.
+/// Prints a policy's warnings in text mode, and returns them for the JSON report.
 pub fn warn(
     file: &Path,
     source: &[u8],

@@ -19,14 +19,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The running containers of some nodes.
 #[derive(Default)]
 pub struct Running {
-    /// By ScID and SnID, and then by label.
+    /// The containers by ScID and SnID, and then by label.
     pub zones: BTreeMap<(u32, u32), BTreeMap<String, v1::Container>>,
     /// The names of the nodes that did not answer.
     pub silent: BTreeSet<String>,
 }
 
 impl Running {
-    /// Asks these nodes. Call it only inside [`Session::talk`].
+    /// Queries these nodes for their containers. Call it only inside [`Session::talk`].
     pub async fn on(snids: &BTreeSet<u32>, session: &Session, cache: &NameCache) -> Self {
         let mut nodes = snids.iter().filter_map(|it| Some((*it, cache.node(*it)?)));
         let (mut running, mut requests) = (Self::default(), JoinSet::new());

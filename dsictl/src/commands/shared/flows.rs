@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Queries the flow history, and gives its flows and gaps their names.
+//! Queries the flow history, and resolves the zone and node names in its flows and gaps.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -64,11 +64,11 @@ pub fn verdict_name(verdict: FlowVerdict) -> &'static str {
 /// One end of a flow.
 #[derive(Clone, Debug, Serialize)]
 pub struct FlowEnd {
-    /// 0 if the packet reached no socket.
+    /// The ScID; 0 if the packet reached no socket.
     pub scid: u32,
     /// The zone's name.
     pub zone: Option<String>,
-    /// 0 if it is outside, or if nodes were merged.
+    /// The SnID; 0 if this end is outside, or if nodes were merged.
     pub snid: u32,
     /// The node's name.
     pub node: Option<String>,
@@ -93,9 +93,9 @@ impl FlowEnd {
 /// A [`v1::Flow`] with the names that its policy version and the cluster give. Its texts are not escaped.
 #[derive(Clone, Debug, Serialize)]
 pub struct NamedFlow {
-    /// RFC 3339.
+    /// When the flow was first seen, in RFC 3339.
     pub first: String,
-    /// RFC 3339.
+    /// When the flow was last seen, in RFC 3339.
     pub last: String,
     /// The sender.
     pub source: FlowEnd,
@@ -113,7 +113,7 @@ pub struct NamedFlow {
     pub reason: Option<String>,
     /// The deciding rule; 0 if there is none.
     pub rule: u32,
-    /// Its kind, ID and line.
+    /// The deciding rule's kind, ID and line.
     pub rule_text: Option<String>,
     /// The policy that decided.
     pub policy_version: u64,
@@ -166,11 +166,11 @@ impl NamedFlow {
 /// Flows that happened on a node and are not in the history.
 #[derive(Clone, Debug, Serialize)]
 pub struct Loss {
-    /// The node.
+    /// The node's SnID.
     pub snid: u32,
-    /// Its name.
+    /// The node's name.
     pub node: Option<String>,
-    /// How many.
+    /// The number of flows that were lost.
     pub lost_flows: u64,
 }
 
@@ -184,7 +184,7 @@ impl Loss {
         }
     }
 
-    /// One sentence.
+    /// Describes the loss in one sentence.
     pub fn text(&self) -> String {
         let node = (self.node.clone()).unwrap_or_else(|| format!("node {}", self.snid));
         let flows = self.lost_flows;
@@ -195,7 +195,7 @@ impl Loss {
 /// What the answer to a query lacks.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gaps {
-    /// Whether it lacks nothing.
+    /// Whether the answer is complete.
     pub complete: bool,
     /// Matching records that the limit has cut off.
     pub omitted_records: u64,

@@ -85,24 +85,24 @@ fn stored_names(file: &Path) -> Option<Names> {
     ))
 }
 
-/// What runs as a process, and for whom. A field is null if it is not known. The texts are not escaped.
+/// A process's program, unit, user and container. A field is null if it is not known. The texts are not escaped.
 #[derive(Default, Serialize)]
 pub struct Owner {
-    /// The path of its executable.
+    /// The path of the process's executable.
     pub program: Option<String>,
-    /// Its systemd unit.
+    /// The process's systemd unit.
     pub unit: Option<String>,
-    /// Its real user's number.
+    /// The process's real UID.
     pub uid: Option<u32>,
-    /// That user's name.
+    /// The name of the real user.
     pub user: Option<String>,
-    /// Its container. The key is absent without one.
+    /// The process's container. The key is absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<v1::Container>,
 }
 
 impl Owner {
-    /// Those fields of a process.
+    /// Takes the owner's fields from a process context.
     pub fn of(process: &v1::ProcessContext) -> Self {
         let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         // A process that exits while it is listed has only its PID and zone. Its UID must not read as root's.
@@ -116,7 +116,7 @@ impl Owner {
         }
     }
 
-    /// The heads of its columns. Those for containers appear only in a table that has one.
+    /// The column headings. The container columns appear only in a table that lists a container.
     pub fn heads(has_containers: bool) -> &'static [&'static str] {
         match has_containers {
             true => &["USER", "UNIT", "CONTAINER", "IMAGE", "PROGRAM"],

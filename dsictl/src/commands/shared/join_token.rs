@@ -23,7 +23,7 @@ use crate::{
 pub struct IssuedToken {
     /// The secret, as text.
     pub secret: String,
-    /// When it expires, ms since 1970.
+    /// When the token expires, in milliseconds since 1970.
     pub expires_unix_ms: i64,
     /// The cluster CA's certificate.
     pub ca_der: Vec<u8>,
@@ -32,12 +32,12 @@ pub struct IssuedToken {
 /// The node, server or administrator that a token is for.
 #[derive(Default, Serialize)]
 pub struct Joiner {
-    /// The name that he will bear.
+    /// The name that the new member will have.
     pub name: String,
-    /// The id that a node will have.
+    /// The SnID that a new node will have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snid: Option<u32>,
-    /// What an administrator may do.
+    /// The roles that a new administrator will have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
 }
@@ -46,7 +46,7 @@ pub struct Joiner {
 struct Token {
     #[serde(flatten)]
     newcomer: Joiner,
-    /// RFC 3339.
+    /// When the token expires, in RFC 3339.
     expires: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
@@ -55,7 +55,7 @@ struct Token {
 }
 
 impl Report for Token {
-    /// The token alone, so that it can be put into a file or a pipe.
+    /// Prints only the token, so that it can be redirected to a file or a pipe.
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.token {
             Some(token) => writeln!(out, "{token}"),
@@ -64,12 +64,12 @@ impl Report for Token {
     }
 }
 
-/// Seconds that a token is to be good for; 0: as long as the server likes.
+/// A token's lifetime in seconds; 0 for the server's default.
 pub fn ttl_seconds(ttl: Option<std::time::Duration>) -> i64 {
     ttl.map_or(0, |ttl| i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// Makes the token's line, and puts it into the file `out`, or prints it. Gives when it expires.
+/// Encodes the token, and writes it to the file `out` or prints it. Returns when the token expires.
 pub fn hand_over(
     session: &Session,
     profile: &Path,
@@ -87,7 +87,8 @@ pub fn hand_over(
         name: newcomer.name.clone(),
         secret,
         ca_der: made.ca_der,
-        // Whose policies the new one will believe is for the old one to say, not for a server.
+        // The anchor comes from this administrator's profile, so that a server cannot choose whose policies the new
+        // member trusts.
         anchor_der: anchor(profile)?,
     };
     let text = token.to_text();

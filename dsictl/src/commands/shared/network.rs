@@ -70,7 +70,7 @@ pub struct Address {
     /// `joined`, `reported`, `added`, `token` or `last`.
     pub source: String,
     pub floating: bool,
-    /// Why it is not active, and the fix.
+    /// Why the address is not active, and the fix.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -109,7 +109,7 @@ pub struct Wait {
 struct Applied {
     /// Nodes whose kernels have the change.
     done: Vec<String>,
-    /// Connected nodes that have not confirmed it.
+    /// Connected nodes that have not confirmed the change.
     waiting: Vec<String>,
     /// Offline nodes.
     away: Vec<String>,

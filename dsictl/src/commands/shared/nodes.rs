@@ -15,43 +15,43 @@ pub struct NodeReport {
     pub name: String,
     snid: u32,
     addresses: Vec<String>,
-    /// Routed to it.
+    /// The networks that are routed to the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     networks: Vec<String>,
-    /// Addresses that it reports outside the accepted networks.
+    /// Addresses that the node reports outside the accepted networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unlisted: Vec<String>,
     connected: bool,
     pub policy_version: u64,
     pub mode: String,
     module_version: String,
-    /// The newest policy image version that it reads; absent if the server does not know.
+    /// The newest policy image version that the node reads; absent if the server does not know.
     #[serde(skip_serializing_if = "Option::is_none")]
     image_format: Option<u32>,
     key_epoch: u32,
-    /// Of its life.
+    /// The node's lifecycle phase.
     phase: String,
-    /// RFC 3339, or `-`.
+    /// When the node was last seen, in RFC 3339, or `-`.
     pub last_seen: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// Why it is held off, if it is.
+    /// Why the node is quarantined, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<Quarantine>,
-    /// When its manager's certificate ends, RFC 3339; not there if the server does not know.
+    /// When the manager's certificate expires, in RFC 3339; absent if the server does not know.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate_ends: Option<String>,
-    /// What is wrong with that, in words.
+    /// The problem with the manager's certificate, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_fault: Option<String>,
-    /// Connected, and not at the newest policy; only where that is known.
+    /// Whether the node is connected but lacks the newest policy; absent if that is not known.
     #[serde(skip_serializing_if = "Option::is_none")]
     lags: Option<bool>,
 }
 
 #[derive(Serialize)]
 pub struct Quarantine {
-    /// RFC 3339.
+    /// When the quarantine began, in RFC 3339.
     since: String,
     by: String,
     reason: String,
@@ -78,7 +78,7 @@ impl std::fmt::Display for Quarantine {
 }
 
 impl NodeReport {
-    /// From the server's message. `newest`, if given, is the policy that it should have.
+    /// Converts the server's message. `newest`, if given, is the policy version that the node should have.
     pub fn new(node: v1::Node, newest: Option<u64>) -> Self {
         let ends = node.certificate_ends_unix_ms;
         let known = (ends != 0).then(|| moment_ms(ends));
@@ -112,12 +112,12 @@ impl NodeReport {
         }
     }
 
-    /// It is connected without the newest policy.
+    /// Whether the node is connected but lacks the newest policy.
     pub fn lags(&self) -> bool {
         self.lags == Some(true)
     }
 
-    /// It is connected.
+    /// Whether the node is connected.
     pub fn is_connected(&self) -> bool {
         self.connected
     }
@@ -178,7 +178,7 @@ pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
     output::table(out, &heads, &rows)
 }
 
-/// A node's phase. A server of an earlier release names none: all are in execution then.
+/// A node's phase. A server of an earlier release reports none, and all of its nodes are in the execution phase.
 pub fn phase_of(node: &v1::Node) -> String {
     match node.phase.as_str() {
         "" => dsi_engine::Phase::Execution.name().to_owned(),

@@ -16,9 +16,9 @@ use crate::{
 #[derive(Serialize)]
 pub struct Unconfined {
     pub node: String,
-    /// The policy under which it scanned.
+    /// The policy version under which the node scanned.
     policy_version: u64,
-    /// All of them; `units` is bounded and may list fewer.
+    /// The total number of unconfined processes; `units` is bounded and may list fewer.
     pub processes: u32,
     pub units: Vec<Unit>,
     /// Why the scan failed.
@@ -32,7 +32,7 @@ pub struct Unit {
     unit: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     container: Option<v1::Container>,
-    /// Of the oldest process.
+    /// The PID of the oldest process.
     pid: u32,
     comm: String,
     pub processes: u32,

@@ -15,7 +15,7 @@ use crate::{
     signing_key,
 };
 
-/// Largest file of a change: the largest set, and a signature of each signer.
+/// The size limit of a signer change file. It fits the largest set with a signature from each signer.
 const MAX_FILE: u64 = 256 << 10;
 
 /// `dsictl signer add`
@@ -153,7 +153,8 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         let signers = session.signers(&mut client).await?;
         let set = parse(&change.set)?;
         let (needed, list) = (set.needed(), named(&set));
-        // What it keeps believed is not shown, nor could anybody read it.
+        // The change also names a policy image that stays trusted. That hash is not shown and would be unreadable, so
+        // it is checked here.
         if next(&session, &mut client, needed, &list).await? != change.set {
             return Err(Failure::NothingToSign {
                 path: file.to_owned(),

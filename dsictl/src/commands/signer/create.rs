@@ -49,7 +49,7 @@ impl Report for Created {
     }
 }
 
-/// Writes a signer's files; the key first, for a certificate without it is worth nothing.
+/// Writes a signer's files. The key comes first, because a certificate is useless without it.
 pub fn write(directory: &Path, suffix: &str, signer: &Signer) -> Result<[PathBuf; 2], Failure> {
     let at = |name: &str| directory.join(format!("{name}{suffix}"));
     let paths = [at(SIGNER_KEY), at(SIGNER)];
@@ -62,7 +62,7 @@ pub fn write(directory: &Path, suffix: &str, signer: &Signer) -> Result<[PathBuf
     Ok(paths)
 }
 
-/// A new signer, of a new key if none is named.
+/// Creates a signer, with a new key unless `key` names one.
 pub fn made(name: &str, key: Option<&str>) -> Result<Signer, Failure> {
     match key {
         Some(key) => signing_key::certify(name, SignerKey::named(key)?),

@@ -20,13 +20,13 @@ struct Listed {
     name: String,
     subject: String,
     serial: String,
-    /// The key is in this profile.
+    /// Whether the signer's key is in this profile.
     own: bool,
 }
 
 #[derive(Serialize)]
 pub struct List {
-    /// Changes since the cluster was made.
+    /// The number of signer changes since the cluster was created.
     version: u64,
     /// Signatures that a policy, or a change of the signers, needs.
     pub(super) needed: usize,

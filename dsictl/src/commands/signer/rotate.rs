@@ -18,7 +18,7 @@ use crate::{
     signing_key::{self, SIGNER, SIGNER_KEY},
 };
 
-/// What is appended to the files of a key that is not in force yet.
+/// The suffix of the files of a key that is not active yet.
 const NEXT: &str = ".next";
 
 /// `dsictl signer rotate`
@@ -32,10 +32,10 @@ pub struct SignerRotate {
     pub waiting: WaitForNodes,
 }
 
-/// `dsictl signer rotate`: another key under the same name. Its files lie beside the old ones until it is in force, so that
-/// whatever breaks in between, no key is lost.
+/// `dsictl signer rotate`: replaces the key and keeps the name. The new files stay beside the old ones until the new
+/// key is active, so that no interruption loses a key.
 pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Result<(), Failure> {
-    // The new key is put in the place of the profile's, which stays in force and would be lost.
+    // Rotating another key would overwrite the profile's key, which stays active and would be lost.
     if signing_key::signs_with_another() {
         return Err(Failure::OtherKey);
     }
@@ -49,7 +49,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
         })
     };
     let done = "the new key is in the profile, and the old one is revoked";
-    // Stopped when the key was in its place and its certificate was not.
+    // An earlier run was interrupted after it moved the key into place, and before it moved the certificate.
     if !next_at(SIGNER_KEY).exists()
         && next_at(SIGNER).exists()
         && signing_key::signer_at(&at(SIGNER_KEY), &next_at(SIGNER)).is_ok()
@@ -67,7 +67,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             if arguments.key.is_none() && old.is_held() {
                 return Err(Failure::KeyInToken);
             }
-            // Half of a pair is of no use.
+            // Removes a leftover key, which is useless without its certificate.
             let _ = std::fs::remove_file(next_at(SIGNER_KEY));
             let name = old.info().subject;
             let name = name.strip_prefix("CN=").unwrap_or(&name);
@@ -78,7 +78,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
         let is = |signer: &Signer, named: &NamedSigner| {
             named.certificate_der == signer.certificate_der()
         };
-        // Others may have agreed to it since.
+        // The other signers may have approved the new key since the last run.
         let mut in_force = signers.list().iter().any(|named| is(&new, named));
         if !in_force {
             let mut list = signers.list().to_vec();
@@ -98,7 +98,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
             let waiting = &arguments.waiting;
             let sent = submit(&session, &mut client, change, &file, waiting, output).await;
-            // Stored it is also if a node lags.
+            // The change is stored even if a node has not confirmed it.
             in_force = matches!(sent, Ok(true) | Err(Failure::SignersNotKnown { .. }));
             if !in_force {
                 return sent.map(|_| {

@@ -40,12 +40,12 @@ pub struct WaitForNodes {
     pub timeout: Duration,
 }
 
-/// What a change comes to; said before it is signed.
+/// The effect of a signer change, which is shown before it is signed.
 #[derive(Serialize)]
 pub struct Plan {
     added: Vec<String>,
     revoked: Vec<String>,
-    /// Those with another key under the same name.
+    /// The signers that get a new key under the same name.
     rotated: Vec<String>,
     needed_before: usize,
     #[serde(flatten)]
@@ -107,7 +107,7 @@ pub fn sign(signer: &Signer, set: &[u8]) -> Result<Vec<u8>, Failure> {
     signature::sign_detached(signer, set).map_err(Failure::Signing)
 }
 
-/// The next set of signers, under which the policy in force stays believed.
+/// Builds the next set of signers, under which the active policy stays trusted.
 pub async fn next(
     session: &Session,
     client: &mut Client,
@@ -122,15 +122,15 @@ pub async fn next(
     Ok(signers.next(session.profile.cluster.uuid, needed, list, image))
 }
 
-/// What becomes of a change, one JSON line each.
+/// One step of a signer change, as one JSON line.
 #[derive(Serialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum Step {
-    /// What it comes to.
+    /// The effect of the change.
     Plan(Plan),
-    /// More signers have to agree first.
+    /// More signatures are needed first.
     NeedsSignatures { why: String, file: String },
-    /// The server has stored it, and the nodes are told.
+    /// The server has stored the change, and is sending it to the nodes.
     Stored {
         version: u64,
         known: Vec<String>,
@@ -172,8 +172,8 @@ impl Report for Step {
     }
 }
 
-/// Sends a change if all who have to have signed it, and watches the nodes take it; otherwise writes it to a file for the
-/// others. Whether it was sent.
+/// Sends a change that has all required signatures, and follows it to the nodes; otherwise writes it to a file for the
+/// other signers. Returns whether it was sent.
 pub async fn submit(
     session: &Session,
     client: &mut Client,
@@ -185,7 +185,7 @@ pub async fn submit(
     let mut signers = session.signers(client).await?.clone();
     match signers.change(session.profile.cluster.uuid, change.clone()) {
         Ok(()) => {}
-        // Some have signed, or those who are named have not yet.
+        // Too few of the current signers, or of the new signers, have signed so far.
         Err(
             fault @ (SignersError::NotAuthorised(SignatureError::TooFew { .. })
             | SignersError::NotProven(

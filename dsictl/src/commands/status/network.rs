@@ -19,7 +19,7 @@ pub struct NodeNetwork {
     pub refused_addresses: Vec<Address>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub tunnel_error: String,
-    /// Numbers of peers.
+    /// The numbers of direct, tunnelled and failed paths to peers.
     direct: u32,
     tunnelled: u32,
     pub failed: u32,
@@ -35,7 +35,7 @@ pub struct Path {
 }
 
 impl NodeNetwork {
-    /// One for each node that the server lists.
+    /// Builds one report for each node that the server lists.
     pub fn of(statuses: Vec<v1::NodeNetworkStatus>, nodes: &[v1::Node]) -> Vec<Self> {
         let names: BTreeMap<_, _> = nodes.iter().map(|node| (node.snid, &node.name)).collect();
         let name = |snid| {

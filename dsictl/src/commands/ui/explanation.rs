@@ -43,7 +43,8 @@ fn event_target(flow: &Row) -> u32 {
     flow.target.unwrap_or_default()
 }
 
-/// The event that the flow's first packet would cause. Flows are summed over client ports, so it takes a typical one.
+/// The event that the flow's first packet would cause. Flows are summed over client ports, so the event gets a typical
+/// port.
 fn as_event(flow: &Row) -> Denial {
     let (source_port, target_port) = match (flow.port, flow.reply) {
         (0, _) => (0, 0),
@@ -82,7 +83,7 @@ fn as_event(flow: &Row) -> Denial {
     }
 }
 
-/// What the active policy decides, as `policy can` does.
+/// Whether the active policy allows the flow, evaluated as by `policy can`.
 fn is_allowed_now(flow: &Row, event: &Denial, context: &Context) -> Option<bool> {
     let policy = &context.newest.as_ref()?.policy;
     let question = policy.in_its_terms(&asked_of_packet(event, flow.reply)?.question);
@@ -94,7 +95,7 @@ fn is_allowed_now(flow: &Row, event: &Denial, context: &Context) -> Option<bool>
     Some(policy.answer_at(&question, &now).goes_ahead())
 }
 
-/// A rule's XML and its place.
+/// A rule's XML and its location.
 fn quote(policy: &NamedPolicy, number: u32) -> Option<Value> {
     let mut rule = json!(policy.rule(number)?);
     rule["text"] = json!(rule_text::texts(policy).remove(&number));

@@ -62,7 +62,7 @@ impl Verdict {
 #[serde(default, deny_unknown_fields)]
 pub struct Selection {
     seconds: u32,
-    /// At either end.
+    /// Selects the flows that have this zone at either end.
     zone: Option<u32>,
     source: Option<u32>,
     target: Option<u32>,
@@ -76,7 +76,7 @@ pub struct Row {
     pub verdict: Verdict,
     pub source: u32,
     pub source_node: u32,
-    /// None if it reached no socket.
+    /// The target's ScID; `None` if the flow reached no socket.
     pub target: Option<u32>,
     pub target_node: u32,
     pub node: u32,

@@ -38,7 +38,7 @@ impl World {
         Self::start_with(|_| ())
     }
 
-    /// Starts after the server's store was prepared. Few of the policies here say anything of administrators.
+    /// Starts the server after `prepare` has run. It has no fail-safe ports, because few of the tests' policies allow SSH.
     pub fn start_with(prepare: impl FnOnce(&Cluster)) -> Self {
         Self::start_configured("fail_safe_ports = []\n", prepare)
     }
@@ -55,7 +55,7 @@ impl World {
         Self { cluster, runtime }
     }
 
-    /// Stops the server, does something to its directory, and starts it again.
+    /// Stops the server, runs `between` on its directory, and starts it again.
     pub fn restart(&mut self, between: impl FnOnce(&Cluster)) {
         self.runtime.block_on(self.cluster.first.stop());
         // The server releases its store with its last task.
@@ -68,7 +68,7 @@ impl World {
         self.cluster.dsictl(arguments)
     }
 
-    /// Where the server answers on loopback.
+    /// The server's port on loopback.
     pub fn port(&self) -> u16 {
         self.cluster.first.address.port()
     }
@@ -106,7 +106,7 @@ impl World {
         })
     }
 
-    /// Runs `dsictl` until it says what is awaited.
+    /// Runs `dsictl` repeatedly until its output satisfies `awaited`.
     pub fn poll(&self, arguments: &[&str], awaited: impl Fn(&Run) -> bool) -> Run {
         block_until_ok(&format!("{arguments:?}"), || {
             let run = self.dsictl(arguments);
@@ -115,17 +115,17 @@ impl World {
     }
 }
 
-/// What a played manager does with a policy.
+/// How a simulated manager responds to a policy.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Temper {
     Willing,
     Refusing,
     Silent,
-    /// It is willing, and lists [`Manager::processes`].
+    /// Like `Willing`, and also lists [`Manager::processes`].
     Inspected,
 }
 
-/// A played manager's stream; dropped, the node is away.
+/// A simulated manager's stream. Dropping it takes the node offline.
 pub struct Manager {
     pub out: mpsc::Sender<FromManager>,
     pub processes: watch::Sender<Vec<v1::ProcessContext>>,
@@ -278,7 +278,7 @@ impl Manager {
         world.runtime.block_on(sent).unwrap();
     }
 
-    /// Waits until its node map is as expected.
+    /// Waits until the manager's node map is as expected.
     #[track_caller]
     pub fn await_map(&self, world: &World, is_expected: impl FnMut(&v1::NodeMap) -> bool) {
         let mut map = self.map.clone();
@@ -296,7 +296,7 @@ impl Manager {
         self.checks.lock().unwrap().recv_timeout(DEADLINE).unwrap()
     }
 
-    /// Says that its kernel has a policy, whoever gave it.
+    /// Reports that the node's kernel has a policy version, whether or not the server sent it.
     pub fn has_policy(&self, world: &World, policy_version: u64) {
         let state = Body::State(v1::State {
             policy_version,
@@ -314,7 +314,7 @@ impl Manager {
         });
     }
 
-    /// Reports denials until a follower exits. Nothing shows when it has started to listen.
+    /// Reports denials until the following `dsictl` exits, because nothing shows when it has started to listen.
     pub fn refuse_until_exit(&self, world: &World, mut follower: Child) -> Run {
         let mut serial = 0;
         block_until("the follower exits", || {
@@ -325,7 +325,7 @@ impl Manager {
         follower.wait_with_output().unwrap().into()
     }
 
-    /// Reports a refusal of its kernel.
+    /// Reports a denial by the node's kernel.
     pub fn refused(&self, world: &World, event: v1::AuditEvent) {
         let sequence = self.batches.fetch_add(1, Ordering::Relaxed) + 1;
         block_until("the audit window has room", || {
@@ -348,7 +348,7 @@ impl Manager {
 }
 
 impl Temper {
-    /// What becomes of the node's state; whether it is told.
+    /// Applies a message from the server to the node's state, and returns whether to report the state.
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
             (Self::Inspected, order) => return Self::Willing.takes(order, state),
@@ -405,7 +405,7 @@ impl Temper {
     }
 }
 
-/// A refusal of PhoneMania's datagram to RingBell.
+/// A denial of PhoneMania's datagram to RingBell.
 pub fn refusal(serial: u32) -> v1::AuditEvent {
     v1::AuditEvent {
         id: format!("2-0badcafe-{serial}"),

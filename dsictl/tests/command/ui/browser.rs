@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const FLAGS: &[&str] = &[
     "--headless",
     "--remote-debugging-pipe",
-    // Its sandbox refuses to run as root, and it loads only our page.
+    // Chromium's sandbox refuses to run as root, and the browser loads only our page.
     "--no-sandbox",
     "--disable-gpu",
     "--disable-dev-shm-usage",
@@ -27,7 +27,7 @@ const FLAGS: &[&str] = &[
     "--password-store=basic",
     "--disable-hang-monitor",
     "--disable-lcd-text",
-    // It must contact nothing but the page.
+    // The browser must contact nothing but the page.
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",

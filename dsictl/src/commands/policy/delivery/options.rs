@@ -50,14 +50,14 @@ pub struct Waiting {
 /// `--quorum`
 #[derive(Clone, Copy, Debug)]
 pub enum Quorum {
-    /// So many.
+    /// A number of nodes.
     Nodes(usize),
-    /// So many of a hundred.
+    /// A percentage of the nodes.
     Percent(usize),
 }
 
 impl Quorum {
-    /// How many of so many nodes that is, rounded up.
+    /// The number of nodes that the quorum needs out of `nodes`, rounded up.
     pub fn of(self, nodes: usize) -> usize {
         match self {
             Self::Nodes(count) => count,

@@ -27,27 +27,27 @@ use crate::{
 
 /// A signed policy, and how to deliver it.
 pub struct Delivery<'a> {
-    /// What it says.
+    /// The policy's source and model.
     pub content: &'a Content,
-    /// It, signed.
+    /// The signed bundle.
     pub bundle: v1::PolicyBundle,
-    /// For the history.
+    /// The comment for the policy history.
     pub comment: String,
-    /// Whether it has to be confirmed.
+    /// The terms of confirmation, if the policy must be confirmed.
     pub trial: Option<Trial>,
-    /// The version that it confirms; 0 for none.
+    /// The version that this policy confirms; 0 for none.
     pub confirms: u64,
-    /// Whether it may cut off fail-safe ports.
+    /// Whether the policy may cut off fail-safe ports.
     pub force: bool,
     /// How long to wait for the nodes.
     pub waiting: &'a Waiting,
-    /// Where to say it.
+    /// Where progress is reported.
     pub output: &'a Output,
 }
 
 impl Delivery<'_> {
-    /// Sends the policy, says so, and watches it arrive as long as the caller wants to wait. If more signers have to agree,
-    /// it is written to a file for them instead.
+    /// Sends the policy, and reports its delivery for as long as the caller wants to wait. If more signatures are
+    /// needed, it writes the policy to a file for the other signers instead.
     pub async fn run(self, session: &Session, client: &mut Client) -> Result<(), Failure> {
         let stored = self.content.stored(&self.bundle);
         let file = PathBuf::from(format!("policy-{}.unsigned", self.bundle.version));
@@ -77,22 +77,22 @@ impl Delivery<'_> {
     }
 }
 
-/// A request with at least one signature.
+/// A request to apply a policy, with at least one signature.
 pub struct Sending<'a> {
-    /// The request.
+    /// The message for the server.
     pub request: v1::ApplyPolicyRequest,
-    /// What is told once the server has stored it.
+    /// The step to report once the server has stored the policy.
     pub stored: Step,
-    /// The policy in force before, if this one has to be confirmed.
+    /// The previously active version, if the new policy must be confirmed.
     pub before: u64,
     /// How long to wait for the nodes.
     pub waiting: &'a Waiting,
-    /// Where to say it.
+    /// Where progress is reported.
     pub output: &'a Output,
 }
 
 impl Sending<'_> {
-    /// Sends it if it is signed by as many as are needed; otherwise writes it to a file for the others.
+    /// Sends the request if it has enough signatures; otherwise writes it to a file for the other signers.
     pub async fn run(
         mut self,
         session: &Session,
@@ -132,7 +132,7 @@ impl Sending<'_> {
         let canary = self.request.canary.clone();
         let mut timeout = self.waiting.timeout;
         if way_back.is_some() {
-            // Whoever waits for a node to the end cannot confirm any more.
+            // Waits for at most half of the confirmation period, so that the administrator still has time to confirm.
             timeout = timeout.min(within / 2);
         }
         let remind = |left: Duration| match way_back {
@@ -184,14 +184,14 @@ impl Sending<'_> {
             self.output,
         )
         .await;
-        // The last word, whatever became of it.
+        // The reminder to confirm is printed last, whatever the outcome of the delivery.
         remind(within.saturating_sub(begun.elapsed()))?;
         watched
     }
 }
 
-/// What it means that a server does not name the signers. An earlier release, which cannot, drops the canary of a request,
-/// too, and applies the policy everywhere.
+/// Converts an error of the request for the signers. A server of an earlier release lacks that call. It would also
+/// ignore a request's canary, and apply the policy everywhere.
 fn knows_no_canaries(status: Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::NoCanaries,
@@ -199,7 +199,7 @@ fn knows_no_canaries(status: Status) -> Failure {
     }
 }
 
-/// Takes a policy back that waits for its confirmation, and watches its way back arrive.
+/// Rolls back a policy that awaits confirmation, and follows the rollback policy to the nodes.
 pub async fn take_back(
     client: &mut Client,
     pending: &v1::PendingPolicy,
@@ -234,7 +234,7 @@ pub async fn take_back(
     .await
 }
 
-/// The answers to a policy, once the server has stored what was asked.
+/// Waits until the server has stored the request, and returns the stream of progress reports.
 async fn begin(
     answer: Result<Response<Streaming<v1::ApplyPolicyProgress>>, Status>,
 ) -> Result<Streaming<v1::ApplyPolicyProgress>, Failure> {

@@ -26,21 +26,21 @@ use crate::{
 
 /// A policy that is about to be signed.
 pub struct Content {
-    /// What faults call it: its file, or the version that it comes from.
+    /// The policy's name in error messages: its file, or the version that it comes from.
     pub name: String,
-    /// The XML.
+    /// The policy's XML source.
     pub source: Vec<u8>,
-    /// What it says.
+    /// The parsed policy.
     pub document: Dsp,
 }
 
 impl Content {
-    /// Of a policy that is signed already: read anew, as today's compiler reads it.
+    /// Parses an already signed policy again, with the current compiler.
     pub fn again(policy: VerifiedPolicy) -> Result<Self, Failure> {
         let bundle = policy.into_bundle();
         let name = format!("policy {}", bundle.version);
         let again = parse(Path::new(&name), &bundle.source).and_then(|document| {
-            // Found wanting now, rather than when half of it is done.
+            // Compiles now, so that an error does not interrupt the operation halfway.
             image(Path::new(&name), &document, bundle.version, Uuid::nil())?;
             Ok(document)
         });
@@ -55,7 +55,7 @@ impl Content {
         })
     }
 
-    /// Compiles it to a version of a cluster's policy, and signs that.
+    /// Compiles the policy for a cluster and a version, and signs the image.
     pub fn sign(
         &self,
         signer: &Signer,
@@ -63,7 +63,7 @@ impl Content {
         cluster: Uuid,
     ) -> Result<v1::PolicyBundle, Failure> {
         let image = image(Path::new(&self.name), &self.document, version, cluster)?;
-        // Nothing is signed that a kernel would refuse.
+        // Never signs an image that a kernel would refuse.
         Image::validate(&image).map_err(|error| Failure::Protocol {
             detail: error.to_string(),
         })?;
@@ -76,7 +76,7 @@ impl Content {
         })
     }
 
-    /// What is told once the server has stored it.
+    /// The step to report once the server has stored the policy.
     pub fn stored(&self, bundle: &v1::PolicyBundle) -> Step {
         Step::Stored {
             version: bundle.version,
@@ -92,17 +92,17 @@ impl Content {
 /// The terms of a policy that needs confirmation, and its rollback policy.
 pub struct Trial {
     pub(super) within: Duration,
-    /// The policy in force before.
+    /// The previously active version.
     pub(super) before: u64,
     pub(super) way_back: v1::PolicyBundle,
-    /// The nodes that get it before it is confirmed; all if there are none.
+    /// The nodes that get the policy before it is confirmed; empty for all nodes.
     pub canary: Vec<String>,
-    /// After how many refusals these are to go back; 0 for none.
+    /// The number of denials on the canary nodes that triggers a rollback; 0 for no limit.
     pub abandon_after: u64,
 }
 
 impl Trial {
-    /// Signs the way back from a version to the policy in force, if there has to be one.
+    /// Signs the rollback policy from version `from` to the active policy, if the new policy needs confirmation.
     pub async fn sign(
         within: Option<Duration>,
         from: u64,
@@ -130,8 +130,9 @@ impl Trial {
     }
 }
 
-/// The version that a new policy gets: above every one that was ever signed. Where nodes have newer ones than the server, only
-/// who forces it goes on from theirs: what else the server has lost, he has to know.
+/// The version for a new policy: above every version that was ever signed. If nodes have newer versions than the
+/// server, it continues from theirs only with `force`, because the administrator must learn that the server has lost
+/// data.
 pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, Failure> {
     let newest = status.highest_policy_version.max(status.policy_version);
     let of_nodes = status.nodes.iter().map(|node| node.policy_version);
@@ -154,7 +155,7 @@ pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, 
     above(lost)
 }
 
-/// The version after one that the server has told.
+/// The version after one that the server has reported.
 fn above(version: u64) -> Result<u64, Failure> {
     version.checked_add(1).ok_or_else(|| Failure::Protocol {
         detail: format!("there is no policy version above {version}"),

@@ -16,7 +16,7 @@ use crate::{
 #[derive(Serialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum Step {
-    /// The server has stored it.
+    /// The server has stored the policy.
     Stored {
         version: u64,
         mode: String,
@@ -25,28 +25,28 @@ pub enum Step {
         #[serde(skip_serializing_if = "Option::is_none")]
         warnings: Option<Box<Diagnostics>>,
     },
-    /// More signers have to agree first.
+    /// More signatures are needed first.
     NeedsSignatures {
         version: u64,
         signed: Vec<String>,
         needed: usize,
-        /// What they are to sign.
+        /// The file for the other signers to sign.
         file: String,
     },
-    /// It has to be confirmed.
+    /// The policy must be confirmed.
     Unconfirmed {
         version: u64,
         way_back: u64,
         left_seconds: u64,
-        /// The policy in force before.
+        /// The previously active version.
         before: u64,
-        /// The nodes that have it meanwhile; all if there are none.
+        /// The nodes that have the policy until it is confirmed; empty for all nodes.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         canary: Vec<String>,
     },
-    /// A policy that had to be confirmed is taken back.
+    /// An unconfirmed policy was rolled back.
     TakenBack { version: u64, way_back: u64 },
-    /// A node has taken or refused it.
+    /// A node has activated or rejected the policy.
     Node {
         node: String,
         snid: u32,
@@ -64,9 +64,9 @@ pub enum Step {
         snid: u32,
         error: String,
     },
-    /// A node has processes that run outside their zones under it.
+    /// A node has processes that run outside their zones under the new policy.
     Unconfined(Unconfined),
-    /// All is said.
+    /// The delivery has ended.
     Done {
         version: u64,
         in_force: Vec<String>,
@@ -178,7 +178,7 @@ impl Report for Step {
     }
 }
 
-/// Who applied a version, and when, for people.
+/// Describes who applied a version and when, for the text report.
 pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
     match printable(comment).as_str() {
         "" => format!("applied {applied} by {by}"),

@@ -15,7 +15,7 @@ use crate::{
     output::Output,
 };
 
-/// Watches a policy arrive, on all nodes or on a canary.
+/// Follows the delivery of a policy, to all nodes or to the canary nodes.
 pub async fn watch(
     client: &mut Client,
     version: u64,
@@ -27,7 +27,7 @@ pub async fn watch(
 ) -> Result<(), Failure> {
     let mut watch = Watch {
         version,
-        // It may have a way back.
+        // The next version may be this policy's rollback policy.
         highest: version.saturating_add(1),
         canary,
         output,
@@ -48,24 +48,24 @@ pub async fn watch(
     watch.conclude(client).await
 }
 
-/// What the nodes do with one version.
+/// The state of the delivery of one policy version.
 struct Watch<'a> {
     version: u64,
-    /// The highest version that the server has. A node with a higher one has another cluster's past.
+    /// The highest version that the server has. A node with a higher version got it from outside this cluster's history.
     highest: u64,
-    /// The nodes that are to have it; all if there are none.
+    /// The nodes that should get the policy; empty for all nodes.
     canary: &'a [String],
     output: &'a Output,
-    /// By SnID: what was last told of a node, in force or the error.
+    /// By SnID, the state that was last printed for a node: whether the policy is active, and the error.
     told: BTreeMap<u32, (bool, Option<String>)>,
-    /// So many nodes are enough; none: all that are connected.
+    /// The number of nodes that the quorum needs; `None` for all connected nodes.
     needed: Option<usize>,
-    /// Every connected node has activated or rejected it.
+    /// Whether every connected node has activated or rejected the policy.
     all_answered: bool,
 }
 
 impl Watch<'_> {
-    /// Shows what the nodes do, until all have said something or the time is up.
+    /// Prints the nodes' progress, until all have answered or the deadline passes.
     async fn follow(
         &mut self,
         progress: &mut Streaming<v1::ApplyPolicyProgress>,
@@ -92,7 +92,7 @@ impl Watch<'_> {
         Ok(())
     }
 
-    /// Whether a node enforces it, or a newer one of the server's.
+    /// Whether a node enforces this policy, or a newer one from the server.
     fn is_in_force(&self, node: &v1::Node) -> bool {
         (self.version..=self.highest).contains(&node.policy_version)
     }
@@ -101,7 +101,7 @@ impl Watch<'_> {
         self.canary.is_empty() || self.canary.contains(name)
     }
 
-    /// Tells what became of the policy on a node. Nodes also report other changes, and the same state twice.
+    /// Prints a node's result for the policy, if it is new. Nodes also report other changes, and the same state twice.
     fn tell(&mut self, node: &v1::Node, enforcing: u32, expected: u32) -> Result<(), Failure> {
         let in_force = self.is_in_force(node);
         let error = Some(node.last_error.clone()).filter(|error| !in_force && !error.is_empty());
@@ -122,7 +122,7 @@ impl Watch<'_> {
         })
     }
 
-    /// Says how it ended, by what the server knows of the nodes now: the fastest are not in its stream.
+    /// Prints the outcome from the server's current status, because the fastest nodes do not appear in the progress stream.
     async fn conclude(&mut self, client: &mut Client) -> Result<(), Failure> {
         let status = status(client).await?;
         self.highest = status.highest_policy_version.max(self.version);

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::commands::policy::answer::Where;
 
-/// The two policies.
+/// The two policies that are compared.
 pub struct Pair<'p> {
     pub(super) before: &'p NamedPolicy,
     pub(super) after: &'p NamedPolicy,
@@ -44,8 +44,8 @@ impl Pair<'_> {
         }
     }
 
-    /// The words for the sources and the targets of a change. The name of a group comes with its members, as it may have
-    /// had others before.
+    /// Describes the sources and the targets of a change. A group's name is followed by its members, because they may
+    /// differ between the policies.
     fn called(&self, words: &Describer<'_>, what: &ChangeKind) -> [String; 2] {
         let Some(pairs) = what.pairs() else {
             let ends = what.ends().map(|(source, target)| [source, target]);
@@ -64,7 +64,7 @@ impl Pair<'_> {
         }
     }
 
-    /// A change, for machines.
+    /// Builds the JSON form of a change.
     fn report(&self, words: &Describer<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
         let rules = |asked: &NamedPolicy, ids: &BTreeSet<u32>| {
             ids.iter().filter_map(|id| asked.rule(*id)).collect()
@@ -188,7 +188,7 @@ impl Pair<'_> {
         }
     }
 
-    /// The changes for people: what may be done by the same to the same in one line.
+    /// Builds the text form of the changes. Permissions with the same source, target and outcome share a line.
     fn lines(&self, words: &Describer<'_>, changes: &[Change]) -> Vec<Line> {
         type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
         let mut lines: Vec<(Sentence, Rules)> = Vec::new();
@@ -216,7 +216,7 @@ impl Pair<'_> {
                 continue;
             };
             let (source, mut target) = words.ends_called(called, matter, space, &matter.domain());
-            // All of them: one that is left out could be the one that commands systemd.
+            // Lists every path, because an omitted one could be the socket that controls systemd.
             if let paths @ [_, ..] = paths(change.what.first()) {
                 target += &format!(" at {}", paths.join(", "));
             }
@@ -269,12 +269,12 @@ impl Pair<'_> {
     }
 }
 
-/// How much differs between two policies.
+/// Counts the differences between two policies.
 pub fn summary(before: &NamedPolicy, after: &NamedPolicy) -> Summary {
     Summary::of(&differs(before, after))
 }
 
-/// What differs between two policies.
+/// Lists the differences between two policies.
 pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
     let found = difference(&before.policy, &after.policy);
     let hits = Vec::new();

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::{commands::policy::answer::Where, output::Report};
 
-/// Rules of one side that people are shown; machines get all of them.
+/// The most rules of each policy that the text report shows for a change; JSON has all of them.
 const SHOWN_RULES: usize = 4;
 
 #[derive(Serialize)]
@@ -21,17 +21,17 @@ pub struct End {
     pub(super) name: Option<String>,
 }
 
-/// Several zones.
+/// A set of zones, in the JSON report.
 #[derive(Serialize)]
 pub struct Zones {
-    /// First and last ScID of each run.
+    /// The first and last ScID of each range.
     pub(super) ranges: Vec<(u128, u128)>,
-    /// The group or range that has exactly these.
+    /// The group or range that consists of exactly these zones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
 }
 
-/// All pairs that a change is about; its other keys name the first one.
+/// All pairs of zones that a change affects. The change's other keys describe the first pair.
 #[derive(Serialize)]
 pub struct Group {
     pub(super) sources: Zones,
@@ -41,7 +41,7 @@ pub struct Group {
     pub(super) pairs: u128,
 }
 
-/// What a decision is about.
+/// The subject of a changed decision.
 #[derive(Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum About {
@@ -57,23 +57,23 @@ pub enum About {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         paths: Vec<String>,
         was: &'static str,
-        /// `allowed`, `denied`, or `told`: allowed, and told to the audit for a staged rule.
+        /// `allowed`, `denied`, or `told`, which means allowed but audited because of a staged rule.
         now: &'static str,
     },
     Transition {
         parent: End,
         binary: End,
-        /// What the process became, if it might execute it.
+        /// The zone that the process entered under the old policy, if it was allowed to execute the binary.
         was: Option<End>,
         now: Option<End>,
-        /// Whose processes; all if it is empty.
+        /// The processes that are affected; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         jobs: Vec<String>,
     },
     SocketLabel {
         protocol: &'static str,
         ports: Vec<String>,
-        /// Whose the sockets were; their process' if it is none.
+        /// The sockets' zone under the old policy; `None` if they had the zone of their process.
         was: Option<End>,
         now: Option<End>,
     },
@@ -108,10 +108,10 @@ pub enum About {
     Workload {
         #[serde(skip_serializing_if = "Option::is_none")]
         path: Option<String>,
-        /// Whose processes; all if it is empty.
+        /// The processes that are affected; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         jobs: Vec<String>,
-        /// The zone that they got; the default one if it is none.
+        /// The processes' zone under the old policy; `None` for the default zone.
         was: Option<End>,
         now: Option<End>,
     },
@@ -125,12 +125,12 @@ pub struct ChangeReport {
     pub(super) group: Option<Group>,
     pub(super) before: Vec<RuleReport>,
     pub(super) after: Vec<RuleReport>,
-    /// Recorded flows that it would have met.
+    /// The number of recorded flows that the change would have affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) flows: Option<u64>,
 }
 
-/// A line for people, with the rules of both sides.
+/// A line of the text report, with the deciding rules of both policies.
 pub struct Line {
     pub(super) text: String,
     pub(super) before: Vec<String>,
@@ -199,7 +199,7 @@ impl Report for DiffReport {
     }
 }
 
-/// How much differs between two policies.
+/// The numbers of differences between two policies.
 #[derive(Serialize)]
 pub struct Summary {
     before: String,
@@ -238,7 +238,7 @@ impl Summary {
         self.allowed + self.denied + self.otherwise + self.settings == 0 && !self.incomplete
     }
 
-    /// In one line.
+    /// Writes the summary as one line.
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,

@@ -74,7 +74,7 @@ pub const fn protocol_name(protocol: u8) -> &'static str {
     if protocol == 6 { "tcp" } else { "udp" }
 }
 
-/// A change that is none of a permission.
+/// Describes a change that does not concern a permission.
 pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String; 2]) -> String {
     match what.first() {
         ChangeKind::Workload {
@@ -200,7 +200,7 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
             };
             format!("{sign} {} {pins} {sha256} (program)", words.zone(*zone))
         }
-        // Told with others of its kind.
+        // These changes are described elsewhere, together with others of their kind.
         ChangeKind::Permission { .. } | ChangeKind::Unix { .. } | ChangeKind::Group { .. } => {
             String::new()
         }
