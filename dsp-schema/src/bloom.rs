@@ -5,22 +5,22 @@
 
 use dsi_engine::image::hash;
 
-/// Bits for each key: of so many other keys, one at most is taken for one of them.
+/// The number of bits for each key. At most one in this many absent keys is a false positive.
 const BITS_EACH: usize = 16;
-/// Fewest bits: few keys are held against many.
+/// The minimum number of bits, because a filter with few keys may be probed with many.
 const LEAST_BITS: usize = 1 << 16;
 
 /// A set of 128-bit keys with false positives and no false negatives.
 pub(crate) struct BloomFilter(Vec<u64>);
 
 impl BloomFilter {
-    /// An empty one for so many keys.
+    /// Creates an empty filter for this number of keys.
     pub(crate) fn new(keys: usize) -> Self {
         let bits = (keys * BITS_EACH).max(LEAST_BITS).next_power_of_two();
         Self(vec![0; bits / 64])
     }
 
-    /// Adds a key, and says whether it may have been there.
+    /// Adds a key, and returns whether it may have been present.
     pub(crate) fn add(&mut self, key: (u64, u64)) -> bool {
         let (word, bit) = self.place(key);
         let before = self.0[word];
@@ -28,20 +28,21 @@ impl BloomFilter {
         before & bit != 0
     }
 
-    /// True of each key that was added.
+    /// Whether a key may be present; always true for a key that was added.
     pub(crate) fn may_have(&self, key: (u64, u64)) -> bool {
         let (word, bit) = self.place(key);
         self.0[word] & bit != 0
     }
 
     fn place(&self, (a, b): (u64, u64)) -> (usize, u64) {
-        // Truncation is the point.
+        // The truncation is intended.
         let hash = hash(0, a, b) as usize;
         ((hash / 64) & (self.0.len() - 1), 1 << (hash % 64))
     }
 }
 
-/// Key and place of each item whose key another one has, and of a few more, rising. `words` should tell most keys apart.
+/// The key and index of each item that shares its key with another, and of a few false positives, sorted. `words`
+/// should distinguish most keys.
 pub(crate) fn alike<T, K: Ord>(
     items: &[T],
     key: impl Fn(&T) -> K,
@@ -54,7 +55,7 @@ pub(crate) fn alike<T, K: Ord>(
             twice.add(words);
         }
     }
-    // There are no more than an image has bytes.
+    // The indexes fit in 32 bits, because there are no more items than an image has bytes.
     let places = items.iter().map(key).zip(0..);
     let mut alike: Vec<_> = places
         .filter(|(key, _)| twice.may_have(words(key)))

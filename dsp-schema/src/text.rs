@@ -5,9 +5,9 @@
 use std::borrow::Cow;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Whether a character steers a terminal (control characters, line separators), changes the order or the look of what stands beside it
-/// without being seen (marks of direction, characters without width), or is none (U+FFFE and U+FFFF, which XML cannot
-/// hold).
+/// Whether a character controls a terminal (control characters, line separators), invisibly changes the order or look
+/// of adjacent text (direction marks, zero-width characters), or is a noncharacter that XML cannot hold (U+FFFE and
+/// U+FFFF).
 pub fn is_unprintable(c: char) -> bool {
     c.is_control()
         || matches!(
@@ -37,17 +37,17 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Whether it is a no-break space, as text copied from a web page or a word processor has.
+/// Whether a character is a no-break space, which is common in text copied from a web page or a word processor.
 pub(crate) fn is_no_break_space(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}')
 }
 
-/// Whether it is white space around a value.
+/// Whether a character counts as white space around a value.
 pub(crate) fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\r' | '\n') || is_no_break_space(c)
 }
 
-/// Whether it separates the items of a list.
+/// Whether a character separates the items of a list.
 pub(crate) fn is_separator(c: char) -> bool {
     c == ',' || is_blank(c)
 }
@@ -57,15 +57,15 @@ pub(crate) fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\r' | '\n')
 }
 
-/// A second since 1970 as RFC 3339 writes it.
+/// Formats seconds since 1970 in RFC 3339.
 pub(crate) fn rfc3339(second: u128) -> String {
-    /// The end of the year 9999, the last that it can write.
+    /// The end of the year 9999, the last time that RFC 3339 can express.
     const LAST: u64 = 253_402_300_799;
     let second = u64::try_from(second).unwrap_or(LAST).min(LAST);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(second)).to_string()
 }
 
-/// A text as the value of an attribute. What XML cannot hold, or nobody sees, is shown as a question mark.
+/// Escapes a text as an attribute value. A character that is invisible, or that XML cannot hold, becomes a question mark.
 pub(crate) fn attribute(text: &str) -> String {
     let mut value = String::with_capacity(text.len());
     for c in text.chars() {

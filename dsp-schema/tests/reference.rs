@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The reference page of the policy language, docs/reference/policy.md, made from the schema and its annotations. Shows that
-//! the page says what the schema says, and that the schema says something of everything; `make reference` writes the page.
+//! Generates docs/reference/policy.md from the schema and its annotations. Shows that the page is current, and that the
+//! schema documents everything. `make reference` writes the page.
 
 use roxmltree::{Document, Node};
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ fn everything_in_the_schema_has_its_documentation() {
     );
 }
 
-/// The documentation of something, in one line.
+/// The documentation of a schema node, in one line.
 fn documentation(node: Node<'_, '_>) -> String {
     let annotation = node.children().find(|n| n.has_tag_name((XS, "annotation")));
     let text = annotation.and_then(|node| node.first_element_child()?.text());
@@ -59,10 +59,10 @@ fn documentation(node: Node<'_, '_>) -> String {
         .join(" ")
 }
 
-/// An element that has others, attributes, or both.
+/// An element that has child elements, attributes, or both.
 struct Element<'d> {
     name: &'d str,
-    /// What it stands in first.
+    /// The first parent in which the element occurs.
     parent: &'d str,
     content: Node<'d, 'd>,
     documentation: String,
@@ -71,7 +71,7 @@ struct Element<'d> {
 struct Schema<'d> {
     root: Node<'d, 'd>,
     elements: Vec<Element<'d>>,
-    /// The named types of values that something has, by their places in the schema.
+    /// The named value types that are in use, by their offsets in the schema.
     values: BTreeMap<usize, Node<'d, 'd>>,
 }
 
@@ -112,7 +112,7 @@ impl<'d> Schema<'d> {
         })
     }
 
-    /// Notes an element and all that can stand in it, each type once.
+    /// Records an element and all its possible descendants, each type once.
     fn enter(&mut self, element: Node<'d, 'd>, parent: &'d str) {
         let Some(content) = self.type_of(element) else {
             return;
@@ -143,7 +143,7 @@ impl<'d> Schema<'d> {
         }
     }
 
-    /// Notes a type of values, and those that it is made of.
+    /// Records a value type, and the types that it is built from.
     fn note(&mut self, value: Node<'d, 'd>) {
         if value.has_attribute("name") && self.values.insert(value.range().start, value).is_some() {
             return;
@@ -165,7 +165,7 @@ impl<'d> Schema<'d> {
         content
             .descendants()
             .skip(1)
-            // Not those of elements within.
+            // Leaves out what belongs to nested elements.
             .filter(|node| {
                 node.ancestors()
                     .take_while(|n| *n != content)
@@ -184,7 +184,7 @@ impl<'d> Schema<'d> {
             .collect()
     }
 
-    /// What says of which type the text of an element is, if it has one.
+    /// The schema node that gives the type of an element's text, if it has text.
     fn text(&self, content: Node<'d, 'd>) -> Option<Node<'d, 'd>> {
         let simple = content
             .children()
@@ -215,7 +215,7 @@ impl<'d> Schema<'d> {
         page
     }
 
-    /// What an element is called where others have its name.
+    /// An element's title, which distinguishes it from other elements of the same name.
     fn title(&self, element: &Element<'_>) -> String {
         let same = self
             .elements
@@ -272,7 +272,7 @@ impl<'d> Schema<'d> {
         }
     }
 
-    /// The type of an attribute, text or element, with a link to what is said of it.
+    /// The type of an attribute, text or element, with a link to its description.
     fn kind(&self, node: Node<'d, 'd>) -> String {
         let Some(of) = self.type_of(node) else {
             return "text".to_owned();
@@ -323,7 +323,7 @@ impl<'d> Schema<'d> {
             _ => None,
         };
         if let Some(most) = most {
-            // The pattern of numbers has no 0 at their begin.
+            // The pattern of numbers forbids leading zeros.
             write!(
                 page,
                 " A whole number from {} to {most}, without leading zeros.",
@@ -354,7 +354,7 @@ impl<'d> Schema<'d> {
 
 const XS: &str = "http://www.w3.org/2001/XMLSchema";
 
-/// The elements that stand in one, not those within them.
+/// The direct child elements of a content model.
 fn children<'d>(content: Node<'d, 'd>) -> Vec<Node<'d, 'd>> {
     let groups = content
         .children()
@@ -364,7 +364,7 @@ fn children<'d>(content: Node<'d, 'd>) -> Vec<Node<'d, 'd>> {
         .collect()
 }
 
-/// How often an element may stand.
+/// How often an element may occur.
 fn times(element: Node<'_, '_>) -> String {
     let group = element.parent().unwrap();
     let of = |name: &str| {
@@ -392,7 +392,7 @@ fn link(value: &str) -> String {
     format!("[{value}](#{})", anchor(&heading(value)))
 }
 
-/// How a heading is linked to.
+/// The link anchor of a heading.
 fn anchor(heading: &str) -> String {
     heading
         .to_lowercase()

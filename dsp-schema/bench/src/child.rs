@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What runs in a process of its own, so that its memory and its instructions are those of one thing: the stages from
-//! a document to an image, and questions to one policy in one structure.
+//! The measurements that run in a child process, so that its memory and instructions belong to one task: the stages
+//! from a document to an image, and lookups in one policy with one data structure.
 
 use std::fs;
 use std::hint::black_box;
@@ -17,10 +17,10 @@ use prost::Message as _;
 use crate::failure::Failure;
 use crate::policies::Pairs;
 
-/// Questions that are drawn, whatever part of them is asked, so that two runs differ by the asking alone.
+/// The number of queries that are generated, however many are run, so that two runs differ only in the lookups.
 pub const QUESTIONS: usize = 1 << 21;
 
-/// Rules that are others in the next policy.
+/// The number of rules that differ in the next policy.
 pub const CHANGES: u32 = 10;
 
 /// How far a policy is brought.
@@ -37,14 +37,14 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// All but the first, with what comes right before.
+    /// Each stage but the first, paired with the stage before it.
     pub const STEPS: [(Self, Self); 3] = [
         (Self::Read, Self::Parse),
         (Self::Parse, Self::Compile),
         (Self::Compile, Self::Validate),
     ];
 
-    /// Its name on the command line and in what the child says.
+    /// The stage's name on the command line and in the child's output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -67,10 +67,10 @@ pub enum Structure {
 }
 
 impl Structure {
-    /// All of them.
+    /// All lookup structures.
     pub const ALL: [Self; 3] = [Self::Engine, Self::Std, Self::Hashbrown];
 
-    /// Its name on the command line and in the results.
+    /// The structure's name on the command line and in the results.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Engine => "engine",
@@ -80,7 +80,7 @@ impl Structure {
     }
 }
 
-/// Goes through the stages up to one and says of each its seconds and the most memory so far, in KiB, a line each.
+/// Runs the stages up to `until`, and prints a line for each with its seconds and the peak memory so far in KiB.
 pub fn stages(
     document: Option<&Path>,
     rules: u32,
@@ -150,8 +150,8 @@ fn tell(stage: Stage, seconds: f64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a delta from a policy to one with [`CHANGES`] other rules, applies it, and says the seconds of both, its bytes and
-/// those of the whole policy. Without sources if they are more than a document holds.
+/// Creates and applies a delta that changes [`CHANGES`] rules. Prints the seconds of both steps, and the sizes of the
+/// delta and of the whole policy. The sources are left out if they exceed a document's size limit.
 pub fn delta(rules: u32) -> Result<(), Failure> {
     let pairs = Pairs(rules);
     let mut one = Vec::new();
@@ -194,7 +194,7 @@ pub fn delta(rules: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks a policy so many questions in one structure and says the seconds and how many pairs may talk.
+/// Runs `number` lookups in one structure, and prints the seconds and how many pairs were allowed.
 pub fn ask(image: &Path, structure: Structure, number: usize) -> Result<(), Failure> {
     const BIT: u16 = NetworkPermission::Connect.bit();
     let bytes = fs::read(image).map_err(Failure::file(image))?;
@@ -209,7 +209,7 @@ pub fn ask(image: &Path, structure: Structure, number: usize) -> Result<(), Fail
             )
         })
     };
-    // What a map gives is looked at as the engine looks at an entry: permission and rule.
+    // Reads the permission and the rule from a map's value, as the engine does from an entry.
     let granted = |found: Option<&(u16, u16, u32)>| {
         found.is_some_and(|(allow, deny, rule)| {
             black_box(*rule);

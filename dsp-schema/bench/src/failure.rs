@@ -1,49 +1,38 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What ends a run without a result.
+//! The errors that end a benchmark run without a result.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why there is no figure.
+/// Why a measurement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// A policy cannot be written.
     #[error("cannot write a policy: {0}")]
     Write(#[from] io::Error),
-    /// The document that was made is no DSP.
+    /// The generated document is not a valid policy.
     #[error("{0}")]
     Document(#[from] Box<dsp_schema::Diagnostics>),
-    /// The model gives no image.
+    /// The model does not compile.
     #[error("cannot compile the policy: {0}")]
     Compile(#[from] dsp_schema::CompileError),
-    /// The image is not what it should be.
+    /// The image is invalid or has unexpected contents.
     #[error("invalid image: {0}")]
     Image(String),
     /// A program cannot be run.
     #[error("cannot run {program}: {source}; `scripts/bench-policy` installs the required tools")]
-    Run {
-        /// Its name.
-        program: String,
-        /// Why.
-        source: io::Error,
-    },
+    Run { program: String, source: io::Error },
     /// A program failed.
     #[error("{command} failed:\n{said}")]
     Failed {
-        /// Its command line.
         command: String,
-        /// What it said.
+        /// The program's error output.
         said: String,
     },
-    /// A program answered something else than a figure.
+    /// A program printed something other than a number.
     #[error("unexpected output: {0}")]
     Answer(String),
     /// Two structures give different answers.
@@ -51,13 +40,13 @@ pub enum Failure {
         "the lookups disagree: {one} allows {to_one} of the queries, and {other} allows {to_other}"
     )]
     Disagree {
-        /// One structure.
+        /// The name of the first structure.
         one: &'static str,
-        /// How often it permits.
+        /// The number of queries that the first structure allows.
         to_one: u64,
-        /// The other.
+        /// The name of the second structure.
         other: &'static str,
-        /// How often that permits.
+        /// The number of queries that the second structure allows.
         to_other: u64,
     },
 }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsi-bench-policy`, what `make bench-policy` runs: measures a policy of many rules on its way from the document to
-//! the image, and look-ups in it, beside hash maps of the same rules and beside what other systems do with a policy of
-//! the same pairs. Prints one table and writes it as JSON.
+//! `dsi-bench-policy`, which `make bench-policy` runs. It measures how a large policy is compiled from document to
+//! image, and lookups in the image. It compares them with hash maps of the same rules, and with other systems' policies
+//! for the same pairs. It prints one table and writes it as JSON.
 //!
-//! It must never report a figure of something that did not happen: a program that fails, is missing or answers
-//! otherwise than the others ends the whole run with a message and exit code 2.
+//! It must never report a figure for something that did not happen. If a program fails, is missing or disagrees with
+//! the others, the whole run ends with a message and exit code 2.
 
 mod child;
 mod failure;

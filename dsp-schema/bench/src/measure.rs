@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Runs programs and measures them: seconds, memory, instructions. Each run is a process of its own, and one that fails
-//! or answers nothing ends it all.
+//! Runs programs and measures their time, memory and instructions. Each run is a separate process. A run that fails or
+//! prints nothing ends the benchmark.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -13,41 +13,41 @@ use crate::failure::Failure;
 pub struct Runs(Vec<f64>);
 
 impl Runs {
-    /// One more.
+    /// Adds the figure of one run.
     pub fn add(&mut self, figure: f64) {
         self.0.push(figure);
         self.0.sort_by(f64::total_cmp);
     }
 
-    /// The middle one.
+    /// The median of the figures.
     pub fn median(&self) -> f64 {
         self.0.get(self.0.len() / 2).copied().unwrap_or(f64::NAN)
     }
 
-    /// The smallest and the largest.
+    /// The smallest and the largest figure.
     pub fn spread(&self) -> (f64, f64) {
         let at = |figure: Option<&f64>| figure.copied().unwrap_or(f64::NAN);
         (at(self.0.first()), at(self.0.last()))
     }
 }
 
-/// What a whole process took.
+/// The time and memory that a whole process used.
 #[derive(Clone, Copy, Debug)]
 pub struct Took {
-    /// From its start to its end.
+    /// The wall-clock time from start to exit.
     pub seconds: f64,
     /// The most memory that was resident, in KiB.
     pub peak_kib: f64,
 }
 
-/// Runs a command and gives what it printed.
+/// Runs a command and returns its output.
 pub fn output(command: &[&str]) -> Result<String, Failure> {
     run(command).map(|(said, _)| said)
 }
 
-/// Runs a command and gives what it took, by GNU time.
+/// Runs a command and returns its time and memory, as GNU time measures them.
 pub fn took(prefix: &[&str], command: &[&str]) -> Result<Took, Failure> {
-    // To a file: a program's own words would stand between.
+    // GNU time writes to a file, so that its report is not mixed with the program's output.
     let report = tempfile::NamedTempFile::new()?;
     let path = report.path().to_string_lossy().into_owned();
     let timed = [
@@ -66,7 +66,7 @@ pub fn took(prefix: &[&str], command: &[&str]) -> Result<Took, Failure> {
     })
 }
 
-/// The instructions of a command outside of the kernel, by cachegrind.
+/// The number of user-space instructions of a command, as cachegrind counts them.
 pub fn instructions(prefix: &[&str], command: &[&str]) -> Result<f64, Failure> {
     let counted = [
         prefix,
@@ -91,13 +91,13 @@ pub fn instructions(prefix: &[&str], command: &[&str]) -> Result<f64, Failure> {
     number(&refs.1.trim().replace(',', ""))
 }
 
-/// A figure as text.
+/// Parses a number from a program's output.
 pub fn number(text: &str) -> Result<f64, Failure> {
     text.parse()
         .map_err(|_| Failure::Answer(format!("'{text}' is not a number")))
 }
 
-/// Bytes of a file.
+/// The size of a file in bytes.
 pub fn len(path: &Path) -> Result<u64, Failure> {
     Ok(std::fs::metadata(path).map_err(Failure::file(path))?.len())
 }

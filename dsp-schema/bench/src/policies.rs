@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! One policy in the languages of all that is measured: so many pairs of zones, each of which may talk, and no other.
-//! Knows nothing of how it is measured.
+//! Generates one policy in the language of each measured system. It allows a given number of pairs of zones to
+//! communicate, and no others. This module does not measure anything.
 
 use std::io::{self, Write};
 
@@ -11,7 +11,7 @@ use dsp_schema::{Dsp, NAMESPACE, Nodes, RuleBody, Zones};
 /// The first zone's ScID.
 const FIRST: u32 = 1000;
 
-/// So many pairs of as few zones as have them.
+/// A number of allowed pairs, among as few zones as possible.
 #[derive(Clone, Copy, Debug)]
 pub struct Pairs(pub u32);
 
@@ -21,13 +21,13 @@ impl Pairs {
         self.0.isqrt() + u32::from(self.0.isqrt().pow(2) < self.0)
     }
 
-    /// Source and target of each, counted from 0.
+    /// The source and target of each pair, numbered from 0.
     fn all(self) -> impl Iterator<Item = (u32, u32)> {
         let zones = self.zones();
         (0..self.0).map(move |n| (n % zones, n / zones))
     }
 
-    /// ScIDs to ask about: every second pair, on average, is one of these, and the others are of zones without rules.
+    /// Pairs of ScIDs to look up. On average, half are allowed pairs, and the others are of zones without rules.
     pub fn questions(self, number: usize) -> Vec<(ScId, ScId)> {
         let mut random = fastrand::Rng::with_seed(7);
         (0..number)
@@ -42,7 +42,7 @@ impl Pairs {
             .collect()
     }
 
-    /// A DSP.
+    /// Writes the policy as a DSP document.
     pub fn dsp(self, to: &mut dyn Write) -> io::Result<()> {
         write!(
             to,
@@ -64,7 +64,7 @@ impl Pairs {
         write!(to, "</rules>\n</DSP>\n")
     }
 
-    /// The DSP with fewer permissions in every so many-th pair, from the first on.
+    /// The DSP document with fewer permissions in one of each `every` pairs, starting with the first.
     pub fn with_changes(self, dsp: &[u8], every: usize) -> Vec<u8> {
         const END: &[u8] = b" connect</grant></network_permission>\n";
         let mut changed = Vec::with_capacity(dsp.len());
@@ -80,8 +80,8 @@ impl Pairs {
         changed
     }
 
-    /// What the parser makes of the DSP, made without it: for more pairs than fit in a document. `one` is the model
-    /// of the document of one pair.
+    /// Builds the document's model without the parser, for more pairs than fit in a document. `one` is the model of the
+    /// document with one pair.
     pub fn model(self, mut one: Dsp) -> Dsp {
         let Some(rule) = one.rules.first().cloned() else {
             return one;

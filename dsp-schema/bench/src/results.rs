@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What is measured of each policy, as a table for people and as JSON for programs.
+//! The measurements of each policy, as a text table and as JSON.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,18 +13,18 @@ use crate::failure::Failure;
 use crate::measure::{Runs, instructions, len, number, output, took};
 use crate::policies::Pairs;
 
-/// The other programs that make a policy of the same pairs ready, and a name space to do it in.
+/// The other systems' programs that compile or load a policy of the same pairs.
 const PEERS: [&str; 3] = ["checkpolicy", "secilc", "nft"];
-/// What is asked of a policy to count the instructions of a question: the difference of the two.
+/// Two numbers of lookups. The instructions of one lookup follow from the difference between the two runs.
 const ASKED: (usize, usize) = (1 << 16, 1 << 18);
 
 /// The results of a run.
 pub struct Results {
     /// Revision of the sources.
     pub revision: String,
-    /// Where it ran.
+    /// The machine that ran the benchmark.
     pub machine: Machine,
-    /// Runs of each figure of time.
+    /// The number of runs for each timing.
     pub runs: u32,
     /// The policies, by number of rules.
     pub policies: Vec<Policy>,
@@ -32,18 +32,17 @@ pub struct Results {
 
 /// The machine and the versions of the other programs.
 pub struct Machine {
-    /// Processor, as the kernel calls it.
+    /// The processor's name, as the kernel reports it.
     processor: String,
-    /// How many.
+    /// The number of processors.
     processors: usize,
-    /// Kernel.
     kernel: String,
-    /// First line of what each other program says of its version.
+    /// The first line of each other program's version output.
     versions: BTreeMap<&'static str, String>,
 }
 
 impl Machine {
-    /// This one.
+    /// Describes this machine.
     pub fn this() -> Result<Self, Failure> {
         let read =
             |path: &str| std::fs::read_to_string(path).map_err(Failure::file(Path::new(path)));
@@ -72,16 +71,16 @@ impl Machine {
     }
 }
 
-/// One stage of a policy.
+/// The measurements of one stage of compiling a policy.
 #[derive(Default)]
 struct Step {
     seconds: Runs,
-    /// The most memory of the process until its end.
+    /// The peak memory of the process up to the end of the stage.
     peak_kib: Runs,
     instructions: f64,
 }
 
-/// A whole process that makes a policy ready.
+/// The measurements of a whole process that compiles or loads a policy.
 #[derive(Default)]
 struct Whole {
     seconds: Runs,
@@ -90,32 +89,32 @@ struct Whole {
     bytes: Option<u64>,
 }
 
-/// What changes a policy into the next one.
+/// The measurements of the delta from a policy to the next one.
 #[derive(Default)]
 struct Delta {
     make: Runs,
     apply: Runs,
     bytes: f64,
-    /// Of the next policy, if it travels whole.
+    /// The size of the next policy, if it is sent whole.
     whole: f64,
 }
 
-/// A policy of so many rules.
+/// The measurements of a policy with a given number of rules.
 pub struct Policy {
     rules: u32,
-    /// Bytes of the document, if it fits.
+    /// The size of the document in bytes, if it is within the size limit.
     document: Option<u64>,
     image: u64,
     steps: BTreeMap<&'static str, Step>,
     delta: Delta,
-    /// Nanoseconds of a question.
+    /// For each structure, the nanoseconds and the instructions of one lookup.
     questions: BTreeMap<&'static str, (Runs, f64)>,
-    /// Whole processes: ours from the document to the image, and the others'.
+    /// Whole processes: DSI's from the document to the image, and those of the other systems.
     wholes: BTreeMap<&'static str, Whole>,
 }
 
 impl Policy {
-    /// Measures it, in runs that take turns, so that what else the machine does meets all alike.
+    /// Measures a policy. The runs are interleaved, so that other load on the machine affects all programs alike.
     pub fn measured(
         rules: u32,
         runs: u32,
@@ -164,7 +163,7 @@ impl Policy {
                 &[][..],
                 vec!["secilc", "-o", &binary, "-f", "/dev/null", &sources[1]],
             ),
-            // In a network of its own: nothing of this machine's is filtered.
+            // nft runs in its own network namespace, so that this machine's traffic is not filtered.
             (&["unshare", "--net"][..], vec!["nft", "-f", &sources[2]]),
         ];
 
@@ -202,7 +201,7 @@ impl Policy {
 
         for (before, after) in Stage::STEPS {
             if let Some(step) = policy.steps.get_mut(after.name()) {
-                // Without a document nothing is parsed: both stages are the same then.
+                // Without a document nothing is parsed, so the read and parse stages are then the same.
                 step.instructions =
                     instructions(&[], &until(after))? - instructions(&[], &until(before))?;
             }
@@ -214,7 +213,7 @@ impl Policy {
         for (name, (prefix, command)) in PEERS.into_iter().zip(&peers) {
             policy.wholes.entry(name).or_default().instructions = instructions(prefix, command)?;
         }
-        // A million of them take some hundred megabytes.
+        // Removes the files, because those of a million rules take several hundred megabytes.
         for path in sources.iter().chain([&document, &image, &binary]) {
             std::fs::remove_file(path).map_err(Failure::file(Path::new(path)))?;
         }
@@ -248,7 +247,7 @@ impl Policy {
         Ok(())
     }
 
-    /// A line of a child that went through the stages.
+    /// Records one line of output from a child that ran the stages.
     fn note(&mut self, line: &str) -> Result<(), Failure> {
         let not_understood = || Failure::Answer(line.to_owned());
         let mut words = line.split_whitespace();
@@ -264,7 +263,7 @@ impl Policy {
         Ok(())
     }
 
-    /// From this policy to one with a few other rules.
+    /// Measures the delta from this policy to one with a few changed rules.
     fn change(&mut self, program: &str) -> Result<(), Failure> {
         let said = output(&[program, "delta", "--rules", &self.rules.to_string()])?;
         let figures: Vec<f64> = said
@@ -280,7 +279,7 @@ impl Policy {
         Ok(())
     }
 
-    /// The same questions to each structure, which all answer alike.
+    /// Runs the same lookups in each structure, and requires the same answers from all.
     fn ask(&mut self, program: &str, image: &str) -> Result<(), Failure> {
         let mut first: Option<(&'static str, f64)> = None;
         for structure in Structure::ALL {
@@ -307,7 +306,7 @@ impl Policy {
         Ok(())
     }
 
-    /// How much more, or less, a question costs with the engine than with a map: time and instructions.
+    /// The cost of a lookup in the engine relative to a map, in time and in instructions.
     fn ratio(&self, structure: Structure) -> (f64, f64) {
         let of = |structure: Structure| {
             self.questions
@@ -481,7 +480,7 @@ impl Results {
         text
     }
 
-    /// The same for programs.
+    /// The results as JSON.
     pub fn json(&self) -> String {
         let machine = &self.machine;
         let value = json!({

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What an `<allow>` element can say about a question. It names no nodes and no client's port, it includes the replies to
-//! datagrams, and it treats connecting and sending to an AF_UNIX socket alike.
+//! What an `<allow>` element can express of a question. It names no nodes and no client port, it includes the replies
+//! to datagrams, and it treats connecting and sending to an AF_UNIX socket alike.
 
 use super::operation::Operation;
 use super::question::{End, Question};
@@ -16,7 +16,7 @@ const NO_PORT: u128 = 0;
 pub(super) struct Traffic {
     unix: BTreeSet<String>,
     tcp: Set,
-    /// [`NO_PORT`] stands for `icmp="echo"`.
+    /// The UDP ports. [`NO_PORT`] stands for `icmp="echo"`.
     udp: Set,
 }
 
@@ -35,7 +35,7 @@ impl Traffic {
         traffic
     }
 
-    /// Adds other traffic, unless only one of the two is AF_UNIX; says whether it did.
+    /// Merges other traffic into this, unless only one of the two is AF_UNIX. Returns whether it merged.
     pub(super) fn unite(&mut self, other: &Self) -> bool {
         let alike = self.unix.is_empty() == other.unix.is_empty();
         if alike {
@@ -46,7 +46,7 @@ impl Traffic {
         alike
     }
 
-    /// Names and unescaped values of its attributes.
+    /// The names and unescaped values of the `<allow>` attributes for this traffic.
     pub(super) fn attributes(&self) -> impl Iterator<Item = (&'static str, String)> {
         let ports = |set: &Set| -> Vec<String> {
             let range = |(first, last): &(u128, u128)| match first == last {
@@ -68,8 +68,8 @@ impl Traffic {
     }
 }
 
-/// What the narrowest `<allow>` for a question is about; for a reply that is its request. `None` if only the long form can
-/// say it.
+/// The access that the narrowest `<allow>` for a question covers; for a reply, that is its request. `None` if only the
+/// long form can express it.
 pub(super) fn narrowest(question: &Question) -> Option<Question> {
     let anywhere = |end: End| End {
         node: SnId::NONE,

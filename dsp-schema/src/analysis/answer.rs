@@ -16,16 +16,16 @@ use std::collections::BTreeMap;
 /// The answer to a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Whatever the question leaves open.
+    /// Allowed in every case that the question leaves open.
     Allowed,
-    /// Whatever the question leaves open.
+    /// Denied in every case that the question leaves open.
     Denied,
-    /// On what the question leaves open.
+    /// The answer depends on something that the question leaves open.
     Depends,
 }
 
 impl Verdict {
-    /// In a word.
+    /// The verdict as one word.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Allowed => "allowed",
@@ -35,23 +35,23 @@ impl Verdict {
     }
 }
 
-/// One of the questions that the kernel asks before it lets something pass.
+/// One of the checks that the kernel makes before it allows an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// May the source's node speak for it?
+    /// Whether the source's node may host the source zone.
     SourceHosting,
-    /// May the target's node, whose answers a connection needs, speak for it?
+    /// Whether the target's node may host the target zone. A connection needs the target's replies.
     TargetHosting,
-    /// The permission.
+    /// Whether the source has the permission on the target.
     Permission,
-    /// The transition.
+    /// Which zone a process enters when it executes a labelled binary.
     Transition,
-    /// The workload selectors.
+    /// Which zone the workload selectors give to a process.
     Workload,
 }
 
 impl Step {
-    /// In a word.
+    /// The check's name as one word.
     pub const fn name(self) -> &'static str {
         match self {
             Self::SourceHosting => "source-hosting",
@@ -63,16 +63,16 @@ impl Step {
     }
 }
 
-/// What the engine said to one of them.
+/// The engine's result for one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
-    /// The question.
+    /// The check that was made.
     pub step: Step,
-    /// Why it is refused, or told; `none` if it is neither. In permissive mode: why it would be.
+    /// Why the access is denied or audited; `none` if it is neither. In permissive mode, why it would be denied.
     pub reason: Reason,
-    /// The rule that decides, 0 for none. Of hosting: the one that names this node, or one that names another.
+    /// The deciding rule; 0 for none. For hosting, the rule that names this node, or else one that names another node.
     pub rule: u32,
-    /// What a process becomes.
+    /// The zone that the process enters, for a transition or a workload.
     pub becomes: Option<ScId>,
 }
 
@@ -86,7 +86,7 @@ impl Finding {
         }
     }
 
-    /// Whether it goes ahead.
+    /// Whether this check allows the access.
     pub fn is_allowed(&self) -> bool {
         matches!(
             self.reason,
@@ -95,19 +95,19 @@ impl Finding {
     }
 }
 
-/// What the answer is in a part of what the question leaves open.
+/// The answer for one region of the cases that a question leaves open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// The part.
+    /// The region that this case covers.
     pub space: Space,
-    /// What the engine said there to each question, in the order in which the kernel asks.
+    /// The engine's result for each check in this region, in the kernel's order.
     pub findings: Vec<Finding>,
-    /// Whose processes, or which AF_UNIX sockets, it is about, in words; empty if there are no others.
+    /// The processes or AF_UNIX sockets that the case covers, in words; empty if it covers all.
     pub jobs: Vec<String>,
 }
 
 impl Case {
-    /// Whether all goes ahead.
+    /// Whether every check allows the access.
     pub fn is_allowed(&self) -> bool {
         self.findings.iter().all(Finding::is_allowed)
     }
@@ -116,20 +116,20 @@ impl Case {
 /// The answer, case by case; one case if nothing that was left open matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// All that was asked about.
+    /// The whole region that the question covers.
     pub asked: Space,
-    /// Its parts, the allowed ones first.
+    /// The cases, the allowed ones first.
     pub cases: Vec<Case>,
 }
 
 impl Answer {
-    /// Whether it goes ahead, somewhere, by a staged grant alone.
+    /// Whether some case is allowed only by a staged grant.
     pub fn rests_on_a_staged_grant(&self) -> bool {
         let mut findings = self.cases.iter().flat_map(|case| &case.findings);
         findings.any(|finding| finding.reason == Reason::StagedGrant)
     }
 
-    /// In a word. Processes that become different things are not allowed the same.
+    /// The overall verdict. If processes enter different zones, it is `Depends` even though all are allowed.
     pub fn verdict(&self) -> Verdict {
         let becomes = |case: &Case| case.findings.iter().find_map(|finding| finding.becomes);
         let allowed = self.cases.iter().filter(|case| case.is_allowed()).count();
@@ -144,19 +144,19 @@ impl Answer {
         }
     }
 
-    /// Whether it goes ahead throughout, whatever comes of it.
+    /// Whether every case is allowed, whichever zones the processes enter.
     pub fn goes_ahead(&self) -> bool {
         self.cases.iter().all(Case::is_allowed)
     }
 }
 
 impl Compiled {
-    /// Answers a question, whenever it is asked.
+    /// Answers a question for all times, phases and processes.
     pub fn answer(&self, question: &Question) -> Answer {
         self.answer_at(question, &When::default())
     }
 
-    /// Answers a question that is asked at some time.
+    /// Answers a question for the time, phase and process in `when`.
     pub fn answer_at(&self, question: &Question, when: &When) -> Answer {
         match question {
             Question::Permission { .. } | Question::Unix { .. } => match question.scope() {
@@ -198,7 +198,8 @@ impl Compiled {
         }
     }
 
-    /// Without a path, or with one for a directory, the names within it that fare differently are cases of their own.
+    /// Answers a question about a permission. Without a path, or with a directory's, socket paths with different
+    /// outcomes get separate cases.
     fn permission(&self, matter: AccessRequest, asked: Space, path: Option<&str>) -> Answer {
         let family = matter.deed.family();
         let claims = self.claims.between(family, matter.source, matter.target);
@@ -228,7 +229,7 @@ impl Compiled {
         Answer { asked, cases }
     }
 
-    /// What the engine says in each part of a space.
+    /// The engine's results in each region of a space.
     fn cases(
         &self,
         matter: AccessRequest,
@@ -245,7 +246,7 @@ impl Compiled {
             _ if matter.asks_identity(path) => &both[..1],
             _ => &[],
         };
-        // They decide nothing here, and cut the space at the nodes that hosting rules name.
+        // The hosting claims decide nothing here. They only split the space at the nodes that hosting rules name.
         let mut cuts: Vec<Claim> = Vec::new();
         for (step, scid) in hostings {
             cuts.extend(self.hosting_claims(*scid).map(|claim| match step {
@@ -279,7 +280,8 @@ impl Compiled {
         self.claims.between(Family::Hosting, scid, ScId::KERNEL)
     }
 
-    /// The engine names no rule for hosting, as many make one answer: the one for this node, or the first of the zone's.
+    /// Checks hosting. The engine names no rule for it, because many rules contribute, so this picks the rule for this
+    /// node or else the zone's first.
     fn hosting(&self, step: Step, node: SnId, scid: ScId) -> Finding {
         let names_it = |nodes: &Set| nodes.contains(node.get().into());
         let rules = self.hosting_claims(scid).map(|claim| {
@@ -297,7 +299,7 @@ fn single(finding: Finding) -> Answer {
     several(BTreeMap::from([(finding, Vec::new())]))
 }
 
-/// What depends on whose process it is, and on nothing else.
+/// Builds an answer that depends only on the process's unit, cgroup and user.
 fn several(findings: BTreeMap<Finding, Vec<String>>) -> Answer {
     let space = Space(std::array::from_fn(|_| Set::one(0)));
     let mut cases: Vec<Case> = findings

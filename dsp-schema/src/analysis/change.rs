@@ -12,125 +12,125 @@ use crate::model::{ContainerSelector, ProgramDigest};
 use dsi_engine::{ScId, SnId};
 use std::collections::BTreeSet;
 
-/// An attribute of the document, which is a decision about everything.
+/// A changed attribute of the document, which affects the whole policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Setting {
-    /// Its name.
+    /// The attribute's name.
     pub name: &'static str,
-    /// Its value in the policy before.
+    /// The attribute's value in the old policy.
     pub before: &'static str,
-    /// Its value in the policy after.
+    /// The attribute's value in the new policy.
     pub after: &'static str,
 }
 
 /// The decision that a [`Change`] affects, with its old and new outcome.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChangeKind {
-    /// A permission, in a part of the space.
+    /// A permission, in one region of the decision space.
     Permission {
-        /// Who, what, to whom.
+        /// The source, operation and target.
         matter: AccessRequest,
-        /// Where, and when.
+        /// The nodes, addresses, ports, phases and times at which the decision changes.
         space: Space,
-        /// What became of it.
+        /// The outcome under the old policy.
         before: Outcome,
-        /// What becomes of it.
+        /// The outcome under the new policy.
         after: Outcome,
     },
-    /// What becomes of a process that executes a binary; `None` if it may not.
+    /// The zone that a process enters when it executes a binary; `None` if it may not execute it.
     Transition {
         /// ScID of the process.
         parent: ScId,
         /// Label of the binary.
         binary: ScId,
-        /// ScID that it got.
+        /// The process's new ScID under the old policy.
         before: Option<ScId>,
-        /// ScID that it gets.
+        /// The process's new ScID under the new policy.
         after: Option<ScId>,
-        /// Whose processes, in words; empty if it is the same of all.
+        /// The affected processes, in words; empty if the change affects all alike.
         jobs: Vec<String>,
     },
-    /// Whose the sockets of some ports are; `None` for their process'.
+    /// The zone of the sockets on some ports; `None` if they have the zone of their process.
     SocketLabel {
         /// IP protocol number.
         protocol: u8,
-        /// The ports.
+        /// The ports whose label changes.
         ports: Set,
-        /// ScID that they got.
+        /// The sockets' ScID under the old policy.
         before: Option<ScId>,
-        /// ScID that they get.
+        /// The sockets' ScID under the new policy.
         after: Option<ScId>,
     },
-    /// Whether nodes may speak for a zone.
+    /// Whether nodes may host a zone.
     Hosting {
-        /// The zone.
+        /// The hosted zone.
         scid: ScId,
-        /// The nodes.
+        /// The nodes for which the decision changes.
         nodes: Set,
-        /// Whether they may now, and could not.
+        /// Whether the new policy lets them host the zone; the old policy did the opposite.
         allowed: bool,
     },
-    /// A permission on AF_UNIX sockets of some names, where it changes otherwise than on the target's other sockets.
+    /// A permission on AF_UNIX sockets at some paths, if it changes differently than on the target's other sockets.
     Unix {
-        /// Who, what, on whose sockets.
+        /// The source, the operation, and the zone that owns the sockets.
         matter: AccessRequest,
-        /// The names, as rules spell them.
+        /// The socket paths, as rules spell them.
         paths: Vec<String>,
-        /// Where, and when.
+        /// The nodes, addresses, ports, phases and times at which the decision changes.
         space: Space,
-        /// What became of it.
+        /// The outcome under the old policy.
         before: Outcome,
-        /// What becomes of it.
+        /// The outcome under the new policy.
         after: Outcome,
     },
     /// The zone that workload selectors give to processes; `None` if they stay in the default zone.
     Workload {
-        /// Their program, if it makes a difference.
+        /// The path of the processes' program, if it makes a difference.
         path: Option<String>,
-        /// Whose processes, in words; empty if it is the same of all.
+        /// The affected processes, in words; empty if the change affects all alike.
         jobs: Vec<String>,
-        /// The zone that they got.
+        /// The processes' zone under the old policy.
         before: Option<ScId>,
-        /// The zone that they get.
+        /// The processes' zone under the new policy.
         after: Option<ScId>,
     },
-    /// The zone that has a container selector; `None` if none has.
+    /// The zone that has a container selector; `None` if no zone has it.
     Container {
-        /// The selector.
+        /// The selector that is added, removed or moved.
         selector: ContainerSelector,
-        /// In the policy before.
+        /// The selector's zone in the old policy.
         before: Option<ScId>,
-        /// In the policy after.
+        /// The selector's zone in the new policy.
         after: Option<ScId>,
     },
     /// Whether rules require the tunnel for the traffic of some zones.
     Encryption {
-        /// The zones.
+        /// The zones whose requirement changes.
         zones: Set,
-        /// Whether they require it now, and did not.
+        /// Whether the new policy requires the tunnel; the old policy did the opposite.
         required: bool,
     },
     /// Which programs a zone may execute.
     Programs {
-        /// The zone.
+        /// The zone whose restriction changes.
         zone: ScId,
-        /// In the policy before.
+        /// The programs that the old policy allows.
         before: Programs,
-        /// In the policy after.
+        /// The programs that the new policy allows.
         after: Programs,
     },
     /// Whether a zone pins a program.
     Pin {
-        /// The zone.
+        /// The zone whose pin changes.
         zone: ScId,
-        /// The program.
+        /// The digest of the pinned program.
         sha256: ProgramDigest,
-        /// Whether the zone pins it now, and did not.
+        /// Whether the new policy pins the program; the old policy did the opposite.
         pinned: bool,
     },
     /// The same change, by the same rules, for more pairs of zones than are listed one by one.
     Group {
-        /// The pairs.
+        /// The pairs of zones that the change affects.
         pairs: Pairs,
         /// The change for the first pair; [`ChangeKind::between`] gives it for another.
         what: Box<Self>,
@@ -138,7 +138,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Of a group the change for its first pair; otherwise itself.
+    /// For a group, the change for its first pair; otherwise this change itself.
     pub fn first(&self) -> &Self {
         match self {
             Self::Group { what, .. } => what,
@@ -154,7 +154,7 @@ impl ChangeKind {
         }
     }
 
-    /// The zones that it is about. The target is 0 where there is none.
+    /// The source and target zones of the change. The target is 0 if there is none.
     pub fn ends(&self) -> Option<(ScId, ScId)> {
         match self {
             Self::Permission { matter, .. } | Self::Unix { matter, .. } => {
@@ -172,7 +172,8 @@ impl ChangeKind {
         }
     }
 
-    /// The same change for another pair. A process that stays in its zone at a transition stays in the other one.
+    /// The same change for another pair of zones. A transition that keeps a process in its zone keeps it in the new
+    /// source zone.
     #[must_use]
     pub fn between(&self, source: ScId, target: ScId) -> Self {
         let mut what = self.clone();
@@ -207,14 +208,14 @@ impl ChangeKind {
     }
 }
 
-/// A decision that changes, and the rules that decide it in either policy; none is the default.
+/// A changed decision, with the rules that decide it in each policy. No rule means that the default decides.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
-    /// The decision.
+    /// The decision, with its old and new outcome.
     pub what: ChangeKind,
-    /// Rules of the policy before.
+    /// The deciding rules of the old policy.
     pub before: BTreeSet<u32>,
-    /// Rules of the policy after.
+    /// The deciding rules of the new policy.
     pub after: BTreeSet<u32>,
 }
 
@@ -254,7 +255,7 @@ impl Change {
                 };
                 match question {
                     Question::Host { node, scid } => speaks(*scid, *node),
-                    // Of a connection both ends speak.
+                    // Both ends of a connection send, so the hosting of both matters.
                     Question::Permission {
                         deed:
                             deed @ (Operation::Datagram | Operation::Reply | Operation::Connection),
@@ -276,9 +277,10 @@ impl Change {
 /// All that differs between two policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// Attributes of the document. If `default` is among them, then all that no rule of either policy names differs.
+    /// The changed attributes of the document. If `default` is among them, every decision that no rule of either policy
+    /// makes differs too.
     pub settings: Vec<Setting>,
-    /// Decisions that a rule of either policy makes.
+    /// The changed decisions that a rule of either policy makes.
     pub changes: Vec<Change>,
     /// Whether the comparison has stopped early, so that more decisions may differ than are listed. Rules that cross each
     /// other make a number of cases that is quadratic in the size of the documents.

@@ -29,17 +29,17 @@ use std::hash::Hash;
 pub(super) enum Detail {
     /// AF_UNIX sockets of this name.
     Path(String),
-    /// A transition of these processes to this zone.
+    /// A transition of the matching processes to a new zone.
     Transition(Whose, ScId),
 }
 
-/// What one rule says about each source with each target, in a box of the space.
+/// What one rule grants and denies for each source with each target, in a box of the decision space.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) family: Family,
     pub(super) sources: Set,
     pub(super) targets: Set,
-    /// `None` for all of a dimension.
+    /// The box's extent in each dimension; `None` for the whole dimension.
     pub(super) sides: [Option<Set>; DIMENSIONS],
     pub(super) staged: bool,
     pub(super) allow: u16,
@@ -49,7 +49,7 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Whether it grants or denies one of these bits.
+    /// Whether the claim grants or denies any of these permission bits.
     pub(super) fn names(&self, bits: u16) -> bool {
         (self.allow | self.deny) & bits != 0
     }
@@ -68,7 +68,7 @@ impl Claim {
         }
     }
 
-    /// Exchanges the ends. The ports of an end outside stay the remote ones.
+    /// Swaps source and target. The ports of an outside endpoint remain the remote ports.
     pub(super) fn turned(&self) -> Self {
         let mut turned = self.clone();
         std::mem::swap(&mut turned.sources, &mut turned.targets);
@@ -81,7 +81,7 @@ impl Claim {
         turned
     }
 
-    /// Its pair of zones, if it has only one.
+    /// The claim's pair of zones, if it has only one.
     fn key(&self) -> Option<(Family, u128, u128)> {
         Some((self.family, self.sources.only()?, self.targets.only()?))
     }
@@ -92,7 +92,7 @@ impl Claim {
 pub(super) struct Claims(Vec<Claim>);
 
 impl Claims {
-    /// The claims of an image about some zones among themselves.
+    /// The claims of an image whose source and target both satisfy `zones`.
     pub(super) fn of(image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
         let mut reader = Reader {
             image,
@@ -120,7 +120,7 @@ impl Claims {
         self.0.iter().filter(move |claim| claim.family == family)
     }
 
-    /// Those about one pair. Claims about one zone alone have the kernel as their target.
+    /// The claims about one pair of zones. Claims about a single zone have the kernel as their target.
     pub(super) fn between(
         &self,
         family: Family,
@@ -152,7 +152,7 @@ const fn ports(first: u16, last: u16) -> u32 {
     (first as u32) << 16 | last as u32
 }
 
-/// One entry of any kind.
+/// One image entry of any kind, in a uniform layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
     /// Rule, granted and denied bits, and the number of its detail: what all entries of a claim share.
@@ -208,7 +208,7 @@ fn numbered<T>(values: &[T], number: u32) -> Option<&T> {
     values.get(number.checked_sub(1)? as usize)
 }
 
-/// Reads elements and values, resolves names, and collects errors.
+/// Collects the claims from an image's tables.
 struct Reader<'r, 'i> {
     image: &'r Image<'i>,
     zones: &'r dyn Fn(ScId) -> bool,
@@ -365,7 +365,7 @@ fn factor(rows: &[Row], axis: usize, product: &mut Product, each: &mut dyn FnMut
     }
 }
 
-/// Rising numbers as a set.
+/// Converts ascending numbers to a set.
 fn numbers(numbers: &[u32]) -> Set {
     let runs = numbers.chunk_by(|a, b| a.checked_add(1) == Some(*b));
     let range = |run: &[u32]| (run[0].into(), run[run.len() - 1].into());

@@ -10,16 +10,17 @@ use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most combinations of a path with a selector that has none. Beyond it, a path is combined only with its own selectors.
+/// The most combinations of a path with a selector that has no path. Beyond that, a path is combined only with its own
+/// selectors.
 const MOST_COMBINATIONS: usize = 100_000;
 
 /// Why a policy cannot be analysed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnalysisError {
-    /// It gives no image.
+    /// The policy does not compile.
     #[error(transparent)]
     Compile(#[from] CompileError),
-    /// The image is none.
+    /// The image is invalid.
     #[error("{0}")]
     Image(ImageError),
     /// The image was made from another document.
@@ -42,7 +43,7 @@ pub struct Compiled {
 impl Compiled {
     /// Compiles a document.
     pub fn new(dsp: Dsp) -> Result<Self, AnalysisError> {
-        // Neither is an input to a decision.
+        // Neither the cluster nor the version affects a decision.
         let input = CompileInput {
             cluster_uuid: [0; 16],
             version: 1,
@@ -51,7 +52,7 @@ impl Compiled {
         Self::with_image(dsp, image)
     }
 
-    /// A document with the image that was made from it, as a server keeps the two.
+    /// Pairs a document with the image that was compiled from it, as a server stores them.
     pub fn with_image(dsp: Dsp, bytes: Vec<u8>) -> Result<Self, AnalysisError> {
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
         if *image.meta().source_sha256() != dsp.source_sha256 {
@@ -60,7 +61,8 @@ impl Compiled {
         Ok(Self::about(dsp, &image, |_| true).holding(bytes))
     }
 
-    /// What an image says of some zones among themselves, and nothing of others. It lacks the image's bytes yet.
+    /// Indexes only the image's claims among the zones that satisfy `zones`. The result does not hold the image's bytes
+    /// yet.
     pub(super) fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
         Self {
             names: Names::of(&dsp),
@@ -77,12 +79,12 @@ impl Compiled {
         Self { image, ..self }
     }
 
-    /// The document.
+    /// The parsed document.
     pub fn document(&self) -> &Dsp {
         &self.dsp
     }
 
-    /// Its names.
+    /// The names of the policy's zones, nodes and rules.
     pub fn names(&self) -> &Names {
         &self.names
     }
@@ -94,18 +96,18 @@ impl Compiled {
             .get(usize::try_from(id.checked_sub(1)?).ok()?)
     }
 
-    /// The image.
+    /// The bytes of the compiled image.
     pub fn image(&self) -> &[u8] {
         &self.image
     }
 
-    /// The view that the kernel asks.
+    /// The view of the image that the kernel queries.
     pub fn policy(&self) -> Policy<'_> {
         Policy::from_validated(&self.image, &self.meta)
     }
 }
 
-/// An image's selectors with their zones, by path. The empty path has those without one.
+/// An image's workload selectors with their zones, by program path. Selectors without a path are under the empty path.
 #[derive(Debug)]
 pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeSet<(Whose, ScId)>>);
 

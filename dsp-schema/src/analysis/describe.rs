@@ -11,23 +11,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Members of a set that a sentence names; machines get all of them.
+/// The most members of a set that a sentence lists; JSON has all of them.
 const SHOWN: usize = 6;
-/// A run of nodes or ports up to this long is named one by one.
+/// A range of nodes or ports up to this length is listed member by member.
 const SHORT_RUN: u128 = 3;
 
 /// A subset, given by its members or by its complement, whichever is shorter.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SetSummary {
-    /// These.
+    /// Only these members.
     Only(Vec<String>),
-    /// All but these.
+    /// All members except these.
     AnyBut(Vec<String>),
 }
 
 impl SetSummary {
-    /// `None` for the whole.
+    /// Summarizes `set` as a subset of `whole`; `None` if they are equal.
     fn of(set: &Set, whole: &Set, spell: impl Fn(&Set) -> Vec<String>) -> Option<Self> {
         if set == whole {
             return None;
@@ -56,13 +56,13 @@ impl fmt::Display for SetSummary {
     }
 }
 
-/// A time, without end or begin where it has none.
+/// A period of time, which may be open at either end.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Span {
-    /// The first second of it, in RFC 3339.
+    /// The first second of the period, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The first second after it.
+    /// The first second after the period, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -82,14 +82,14 @@ impl fmt::Display for Span {
 #[derive(Clone, Debug)]
 pub struct Describer<'n> {
     names: &'n Names,
-    /// The policy before, in which something may have had another name.
+    /// The names of the old policy, which may differ from the new policy's.
     before: Option<&'n Names>,
-    /// ScIDs whose name is that of another one in the other policy.
+    /// The ScIDs whose name belongs to a different ScID in the other policy.
     moved: BTreeSet<u32>,
 }
 
 impl<'n> Describer<'n> {
-    /// The names of a policy.
+    /// Creates a describer with the names of one policy.
     pub fn of(names: &'n Names) -> Self {
         Self {
             names,
@@ -98,7 +98,7 @@ impl<'n> Describer<'n> {
         }
     }
 
-    /// The names of a policy and of the one before. What the two call differently is told with its number.
+    /// Creates a describer for an old and a new policy. A name that has moved to another ScID is shown with its number.
     pub fn of_both(before: &'n Names, names: &'n Names) -> Self {
         let by_name: BTreeMap<&str, u32> =
             before.contexts().map(|(scid, name)| (name, scid)).collect();
@@ -115,7 +115,7 @@ impl<'n> Describer<'n> {
         }
     }
 
-    /// A zone, or outside.
+    /// Formats a zone, or `outside`.
     pub fn zone(&self, scid: ScId) -> String {
         let now = self.names.context(scid.0);
         let before = self.before.and_then(|names| names.context(scid.0));
@@ -131,7 +131,7 @@ impl<'n> Describer<'n> {
         }
     }
 
-    /// Zones: short runs of them by name, long ones by their numbers.
+    /// Summarizes a set of zones: short ranges by name, and long ranges by number.
     pub fn zones(&self, set: &Set) -> SetSummary {
         let mut spelt = Vec::new();
         for (first, last) in set.ranges() {
@@ -145,7 +145,7 @@ impl<'n> Describer<'n> {
         SetSummary::Only(spelt)
     }
 
-    /// A node.
+    /// Formats a node.
     pub fn node(&self, snid: u32) -> String {
         let name = self.names.node(snid);
         match name.or_else(|| self.before.and_then(|names| names.node(snid))) {
@@ -154,28 +154,28 @@ impl<'n> Describer<'n> {
         }
     }
 
-    /// Nodes; `None` for all that there may be.
+    /// Summarizes a set of nodes; `None` if it equals `whole`.
     pub fn nodes(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
         let node = |n: u128| u32::try_from(n).map_or_else(|_| n.to_string(), |n| self.node(n));
         SetSummary::of(set, whole, |set| runs(set, node))
     }
 
-    /// Nodes, where any node would be possible.
+    /// Summarizes a subset of all possible nodes.
     pub fn all_nodes(&self, set: &Set) -> Option<SetSummary> {
         self.nodes(set, &Set::range(1, u128::from(SnId::MAX)))
     }
 
-    /// Ports and runs of them.
+    /// Formats a set as ports and port ranges.
     pub fn port_list(&self, set: &Set) -> Vec<String> {
         runs(set, |port| port.to_string())
     }
 
-    /// Addresses, as networks; `None` for all that there may be.
+    /// Summarizes a set of addresses as networks; `None` if it equals `whole`.
     pub fn addresses(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
         SetSummary::of(set, whole, networks)
     }
 
-    /// Ports; `None` for all that there may be. `none` is what has no port.
+    /// Summarizes a set of ports; `None` if it equals `whole`. The word `none` stands for packets without a port.
     pub fn ports(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
         SetSummary::of(set, whole, |set| {
             let with = set.minus(&Set::one(0));
@@ -187,14 +187,14 @@ impl<'n> Describer<'n> {
         })
     }
 
-    /// Phases of a node's life; `None` for all that there may be.
+    /// Lists a set of lifecycle phases; `None` if it equals `whole`.
     pub fn phases(&self, set: &Set, whole: &Set) -> Option<Vec<&'static str>> {
         let phases = Phase::ALL.iter();
         let within = phases.filter(|phase| set.contains(u128::from(phase.number())));
         (set != whole).then(|| within.map(|phase| phase.name()).collect())
     }
 
-    /// Times; `None` for all that there may be.
+    /// Lists a set of times as periods; `None` if it equals `whole`.
     pub fn times(&self, set: &Set, whole: &Set) -> Option<Vec<Span>> {
         let last = whole.ranges().last().map(|(_, last)| *last);
         let span = |(first, end): &(u128, u128)| Span {
@@ -204,7 +204,7 @@ impl<'n> Describer<'n> {
         (set != whole).then(|| set.ranges().iter().map(span).collect())
     }
 
-    /// When a part of a whole is, with a space before it; nothing if that makes no difference.
+    /// Describes the phases and times of `space`, with a leading blank; empty if they equal those of `whole`.
     pub fn when(&self, space: &Space, whole: &Space) -> String {
         let mut text = String::new();
         if let Some(phases) = self.phases(space.phases(), whole.phases()) {
@@ -217,13 +217,13 @@ impl<'n> Describer<'n> {
         text
     }
 
-    /// Source and target of a matter, in a part of the whole that it could be about.
+    /// Describes the source and target of a request, with the limits that distinguish `space` from `whole`.
     pub fn ends(&self, matter: &AccessRequest, space: &Space, whole: &Space) -> (String, String) {
         let names = [matter.source, matter.target].map(|scid| self.zone(scid));
         self.ends_called(names, matter, space, whole)
     }
 
-    /// The same, with these words for the two zones.
+    /// Like [`Self::ends`], with the given words for the two zones.
     pub fn ends_called(
         &self,
         [source, target]: [String; 2],
@@ -272,7 +272,7 @@ fn ports_text(brief: Option<SetSummary>) -> String {
     }
 }
 
-/// Runs of numbers, short ones by what each is called.
+/// Formats ranges of numbers. The members of a short range are listed by name.
 fn runs(set: &Set, call: impl Fn(u128) -> String) -> Vec<String> {
     let mut spelt = Vec::new();
     for (first, last) in set.ranges() {
@@ -293,7 +293,7 @@ fn networks(set: &Set) -> Vec<String> {
         (set.intersection(&ipv4), 32, true),
         (set.minus(&ipv4), 128, false),
     ] {
-        // All of IPv6 is one network to people, although the numbers of IPv4's addresses lie in it.
+        // All of IPv6 is shown as one network, although the IPv4-mapped addresses lie inside it.
         let part = if !is_ipv4 && part == Set::range(0, u128::MAX).minus(&ipv4) {
             Set::range(0, u128::MAX)
         } else {
@@ -309,7 +309,7 @@ fn networks(set: &Set) -> Vec<String> {
                 };
                 let bits = aligned.min(fitting);
                 let address = if is_ipv4 {
-                    // Its last four bytes are the address.
+                    // The low 32 bits of the number are the IPv4 address.
                     IpAddr::V4(Ipv4Addr::from_bits(start as u32))
                 } else {
                     IpAddr::V6(Ipv6Addr::from_bits(start))

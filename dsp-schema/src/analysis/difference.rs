@@ -91,7 +91,7 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 word(meta.encrypts_all(), "required", "optional"),
             ),
             ("perimeter", word(meta.has_perimeter(), "closed", "open")),
-            // No attribute, but the first container selector changes how every container starts.
+            // This setting is not an attribute, but the first container selector changes how every container starts.
             (
                 "container_start",
                 word(meta.has_containers(), "checked", "unchecked"),
@@ -134,9 +134,9 @@ fn change(what: ChangeKind, (before, after): Rules) -> Change {
 struct Comparison<'p> {
     before: &'p Compiled,
     after: &'p Compiled,
-    /// How many more changes are listed.
+    /// How many more changes may be listed.
     room: usize,
-    /// How many more claims are visited.
+    /// How many more claims may be visited.
     steps: Cell<usize>,
     incomplete: Cell<bool>,
 }
@@ -157,7 +157,8 @@ impl Comparison<'_> {
         let claims: Vec<Held<'_>> = policies
             .flat_map(|(n, policy)| policy.claims.of_family(family).map(move |claim| (n, claim)))
             .collect();
-        // The engine treats these two specially. And a transition to a zone is no change for that zone's processes.
+        // These zones are compared separately. The engine treats `default` and `outside` specially, and a transition to
+        // a zone changes nothing for that zone's own processes.
         let special = [ScId::DEFAULT, ScId::OUTSIDE];
         let new_zones = claims.iter().filter_map(|(_, c)| Some(c.transition()?.1));
         let apart: Vec<Set> = special
@@ -203,7 +204,8 @@ impl Comparison<'_> {
         changes
     }
 
-    /// Adds the changes between two classes to those of the sources, each with 0 for its zones.
+    /// Adds the changes between two classes of zones to `row`, the changes of these sources. Each change has 0 in place
+    /// of its zones.
     fn class(
         &self,
         family: Family,
@@ -294,7 +296,7 @@ impl Comparison<'_> {
         changes
     }
 
-    /// Where a decision differs.
+    /// The regions in which a decision differs.
     fn parts(
         &self,
         matter: AccessRequest,
@@ -303,13 +305,13 @@ impl Comparison<'_> {
     ) -> Vec<([Outcome; 2], Space, Rules)> {
         let policies = [self.before.policy(), self.after.policy()];
         let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
-        // Without a claim the default decides; with the same ones, nothing can differ.
+        // Without a claim, the default decides. With the same claims in both policies, nothing can differ.
         let skip = |claims: &[Held<'_>], dimension: usize| {
             claims.is_empty()
                 || !self.visit(claims)
                 || (same_default && agree(matter.deed, claims, dimension))
         };
-        // A change that a more general decision undergoes as well is listed there.
+        // If a more general decision changes in the same way, only that one is listed.
         let general = match path {
             "" => matter
                 .deed
@@ -325,7 +327,7 @@ impl Comparison<'_> {
             let is_alike = |general: AccessRequest| {
                 outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)))
             };
-            // What no rule decides differs by the default, which is listed as one decision.
+            // A decision without a rule differs only by the default, which is listed once as a setting.
             let by_rule = (was.rule, is.rule) != (0, 0);
             if outcomes[0] != outcomes[1] && by_rule && !general.is_some_and(is_alike) {
                 parts.push(outcomes, space, (rule(&was), rule(&is)));
@@ -341,7 +343,7 @@ impl Comparison<'_> {
             held.map(|(_, claim)| *claim)
         };
         let said = |policy| of(policy).map(Claim::transition).collect::<BTreeSet<_>>();
-        // With the same transitions nothing can differ but by the default.
+        // With the same transitions in both policies, only the default can cause a difference.
         if said(0) == said(1) {
             return Vec::new();
         }
@@ -351,7 +353,7 @@ impl Comparison<'_> {
             let of = |policy: &Policy<'_>| policy.transition_of(&job.instance(), parent, binary);
             let (was, is) = (of(&old), of(&new));
             let became = |t: &dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);
-            // What no rule decides differs by the default, which is listed as one decision.
+            // A decision without a rule differs only by the default, which is listed once as a setting.
             let by_rule = (was.decision.rule, is.decision.rule) != (0, 0);
             let outcome = (became(&was), became(&is));
             if by_rule && outcome.0 != outcome.1 {
@@ -375,7 +377,7 @@ impl Comparison<'_> {
     }
 
     fn hostings(&self, scid: ScId, claims: &[Held<'_>]) -> Vec<Change> {
-        // It depends on the node alone, as a system permission does.
+        // Hosting depends only on the node, as a system permission does.
         let domain = AccessRequest {
             deed: Operation::Chroot,
             source: scid,
@@ -393,7 +395,7 @@ impl Comparison<'_> {
             let [was, is] = [self.before, self.after]
                 .map(|policy| !policy.policy().hosting(at.source_node, scid).is_refusal());
             if was != is {
-                // As in an answer: the rule for this node, or else the zone's first.
+                // As in an answer, this names the rule for this node, or else the zone's first hosting rule.
                 let rule = |n: usize| BTreeSet::from_iter(lowest(covering, n).or(firsts[n]));
                 parts.push(is, space, (rule(0), rule(1)));
             }
@@ -411,7 +413,7 @@ impl Comparison<'_> {
     }
 }
 
-/// Changes are listed by source, target, deed and outcomes.
+/// The sort key of a change: source, target, operation and outcomes.
 fn order(what: &ChangeKind) -> impl Ord + use<> {
     let decision = match what.first() {
         ChangeKind::Permission {
@@ -431,7 +433,7 @@ fn order(what: &ChangeKind) -> impl Ord + use<> {
     (what.ends(), decision)
 }
 
-/// A change for some pairs: one for each if they are few, otherwise one for all.
+/// Lists a change once for each pair if there are few pairs, and otherwise once for all.
 fn listed(what: &ChangeKind, pairs: Pairs) -> Vec<ChangeKind> {
     let mut each = pairs
         .iter()
@@ -444,7 +446,7 @@ fn listed(what: &ChangeKind, pairs: Pairs) -> Vec<ChangeKind> {
     Vec::from_iter(first.map(|what| ChangeKind::Group { pairs, what }))
 }
 
-/// The first ports from which on a label may be another.
+/// The ports at which the socket label may change.
 fn edges(policy: &Compiled, protocol: u8) -> impl Iterator<Item = u32> {
     policy
         .labels()
@@ -460,7 +462,7 @@ fn labels(before: &Compiled, after: &Compiled) -> Vec<Change> {
     let (old, new) = (before.policy(), after.policy());
     let mut changes = Vec::new();
     for protocol in [6, 17] {
-        // A socket that is bound to no port has no label by it.
+        // Starts at port 1, because a socket that is bound to no port gets no label.
         let mut starts = BTreeSet::from([1]);
         starts.extend(edges(before, protocol).chain(edges(after, protocol)));
         let mut found: BTreeMap<(Option<ScId>, Option<ScId>), (Ranges, Rules)> = BTreeMap::new();
@@ -541,7 +543,7 @@ impl Compiled {
         self.entries(|image| image.entries().collect())
     }
 
-    /// What a validated image holds; nothing, were it none.
+    /// Reads entries from the validated image; the default value if the image were invalid.
     fn entries<T: Default>(&self, read: impl FnOnce(&Image<'_>) -> T) -> T {
         Image::validate(&self.image)
             .map(|image| read(&image))

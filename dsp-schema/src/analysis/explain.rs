@@ -14,7 +14,7 @@ use crate::text::is_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 
 impl Rule {
-    /// Element, id, place and comment; `file` is the one that it stands in.
+    /// Describes a rule by its element, ID, location and comment. `file` is the file that contains it.
     pub fn in_words(&self, file: &str) -> String {
         self.called(self.xml_id.as_deref(), file)
     }
@@ -26,7 +26,7 @@ impl Rule {
             .as_ref()
             .map_or_else(String::new, |text| format!(": {text}"));
         let text = format!("{}{id} ({file}:{}){comment}", self.body.kind(), self.line);
-        // The comment is the author's, and may try to forge a line or to steer the terminal.
+        // The policy's author wrote the comment, which could forge a line or control the terminal.
         text.replace(is_unprintable, "?")
     }
 }
@@ -47,7 +47,7 @@ impl Compiled {
         }
     }
 
-    /// Whether whose process it is makes a difference.
+    /// Whether the answer depends on the process's unit, cgroup or user.
     pub(super) fn tells_jobs_apart(&self, question: &Question) -> bool {
         let Question::Execute { parent, binary, .. } = question else {
             return false;
@@ -70,7 +70,7 @@ impl Compiled {
         (range.map(|range| &*range.name)).or_else(|| Some(&group()?.name))
     }
 
-    /// What the engine said, in words.
+    /// Describes the engine's result for one check.
     pub fn in_words(&self, question: &Question, finding: &Finding, file: &str) -> String {
         let words = Describer::of(&self.names);
         let rule = self.rule_in_words(finding.rule, file);
@@ -135,7 +135,7 @@ impl Compiled {
         }
     }
 
-    /// Of a datagram, which of the two permissions the rule is about.
+    /// For a datagram, a note on which permission the rule names: the sender's or the receiver's.
     fn way(&self, question: &Question, finding: &Finding) -> String {
         if let Question::Permission {
             deed: Operation::Reply,

@@ -20,46 +20,47 @@ use std::net::IpAddr;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
     element: &'static str,
-    /// Its elements before the list of permissions, with their text; of an `<allow>`, its attributes `from` and `to`.
+    /// The rule's elements before the list of permissions, with their text. For an `<allow>`, the attributes `from` and
+    /// `to`.
     ends: Vec<(&'static str, String)>,
     permissions: BTreeSet<&'static str>,
-    /// Of a transition, whose processes.
+    /// For a transition, the processes that it applies to.
     whose: Whose,
-    /// Of an `<allow>`, its other attributes.
+    /// For an `<allow>`, its other attributes.
     traffic: Option<Traffic>,
 }
 
 /// Why adding a rule cannot allow an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// A deny beats every grant.
+    /// A rule denies the access, and a deny overrides every grant.
     #[error("rule {rule} denies it, and a deny overrides every grant")]
     Denied {
         /// Number of the rule.
         rule: u32,
     },
-    /// No rule can name this end.
+    /// No rule can name the source or the target.
     #[error("no rule can name ScID {scid}")]
     Reserved {
-        /// The kernel or the management.
+        /// The ScID of the kernel or of management.
         scid: ScId,
     },
-    /// The document does not declare this end.
+    /// The document does not declare the source or the target.
     #[error("ScID {scid} is not declared in <contexts>")]
     Undeclared {
-        /// The zone.
+        /// The undeclared ScID.
         scid: ScId,
     },
-    /// Some processes may execute it, by their unit, cgroup or user, and whose this one is was not asked.
+    /// The answer depends on the process's unit, cgroup or user, which the question does not give.
     #[error(
         "it depends on the unit, cgroup or user of the process, and a transition without one would apply to every \
          process"
     )]
     OfSome,
-    /// It is refused, and not because no rule grants it.
+    /// The access is denied for another reason than a missing grant.
     #[error("it is denied as `{}`, which adding a rule cannot fix", .reason.name())]
     NotForWantOfARule {
-        /// What the engine says.
+        /// The reason that the engine gives.
         reason: Reason,
     },
 }
@@ -101,7 +102,7 @@ impl Grant {
         xml + &format!("</{prefix}{element}>")
     }
 
-    /// Whether it is an `<allow>`, which stands outside of `<rules>`.
+    /// Whether the rule is an `<allow>`, which belongs outside `<rules>`.
     pub fn is_short(&self) -> bool {
         self.traffic.is_some()
     }
@@ -116,7 +117,8 @@ impl Grant {
         }
     }
 
-    /// Takes the permissions, ports or paths of another rule about the same ends; says whether it was one.
+    /// Merges in the permissions, ports or paths of another rule with the same ends. Returns whether the rules could be
+    /// merged.
     pub fn unite(&mut self, other: &Self) -> bool {
         let same =
             (self.element, &self.ends, &self.whose) == (other.element, &other.ends, &other.whose);
@@ -139,12 +141,12 @@ fn network((address, bits): (IpAddr, u8)) -> String {
     }
 }
 
-/// A port of what has none.
+/// The port range of packets that have no port.
 const NO_PORT: (u16, u16) = (0, 0);
 
 impl Question {
-    /// What a rule in the long form can say of it: it names no port of its source, none that is no port, and neither
-    /// replies nor `chroot` alone.
+    /// Widens the question to what a long-form rule can express. Such a rule names no source port and not port 0, and
+    /// cannot grant replies or `chroot` alone.
     #[must_use]
     pub fn as_a_rule_says_it(mut self) -> Self {
         let turned = self.is_turned();
@@ -168,7 +170,7 @@ impl Question {
         self
     }
 
-    /// Whether a datagram is allowed as the permission to receive: then the sender is the rule's target.
+    /// Whether a datagram is granted by the permission to receive. The sender is then the rule's target.
     pub(super) fn is_turned(&self) -> bool {
         match self {
             Self::Permission {
@@ -181,7 +183,8 @@ impl Question {
                 source,
                 target,
             } => {
-                // Who only says from which port may be answered, is the target of a permission to receive.
+                // A rule names only its target's port, so a question with only a source port needs the permission to
+                // receive.
                 *receive || (source.ports.is_some() && target.ports.is_none())
             }
             _ => false,
@@ -192,8 +195,8 @@ impl Question {
 impl Compiled {
     /// The question about a denial, in the terms that this policy uses.
     ///
-    /// In the short form, what is asked as the permission to receive is a reply. A policy that older modules can enforce
-    /// has neither ports between zones nor paths, and rules that are proposed for it must not add any.
+    /// In the short form, a question about the permission to receive is about a reply. A policy that older modules can
+    /// enforce has neither ports between zones nor paths, and rules that are proposed for it must not add any.
     pub fn in_its_terms(&self, question: &Question) -> Question {
         let is_old = !self.short_form && !self.meta.has_port_rules();
         match *question {
@@ -237,23 +240,23 @@ impl Compiled {
         }
     }
 
-    /// What the narrowest rule for a question is about, in the form that this policy uses.
+    /// The access that the narrowest rule for a question covers, in the form that this policy uses.
     pub fn narrowest(&self, question: &Question) -> Question {
         self.short(question)
             .unwrap_or_else(|| question.as_a_rule_says_it())
     }
 
-    /// What the `<allow>` for a question is about, if it gets one. Only the short form can name a path.
+    /// The access that an `<allow>` for a question covers, if the short form is used. Only the short form can name a path.
     fn short(&self, question: &Question) -> Option<Question> {
         allow::narrowest(question).filter(|_| self.short_form || question.path().is_some())
     }
 
-    /// The rule that would allow what no rule grants.
+    /// The XML of a rule that would allow an access which no rule grants.
     pub fn remedy(&self, question: &Question) -> Option<String> {
         self.grant(question).ok().map(|grant| grant.xml("", None))
     }
 
-    /// The same for some processes, of which a transition is; none for those that no transition can name.
+    /// Like [`Self::remedy`], with a transition limited to the processes in `whose`. `None` if no transition can name them.
     pub fn remedy_of(&self, question: &Question, whose: &Whose) -> Option<String> {
         if is_of_init(&whose.name) {
             return None;
@@ -263,10 +266,10 @@ impl Compiled {
         Some(Grant { whose, ..grant }.xml("", None))
     }
 
-    /// The same, to be united with others.
+    /// The rule that would allow an access, in a form that can be merged with others.
     ///
     /// # Errors
-    /// A rule cannot name its ends.
+    /// No rule can name the source or the target.
     pub fn grant(&self, question: &Question) -> Result<Grant, Obstacle> {
         let zone = |scid| self.zone_in_rule(scid);
 
@@ -382,11 +385,11 @@ impl Compiled {
         }
     }
 
-    /// The rules without which it is refused, or would be without the grants that are staged, each with the question that
-    /// it answers; none if it is allowed by rules that are enforced.
+    /// The rules that the access still needs, each with the question that it answers. Staged grants do not count. The
+    /// list is empty if enforced rules allow the access.
     ///
     /// # Errors
-    /// What stands in the way, first of all a rule that denies it.
+    /// The obstacle to allowing the access; a rule that denies it is reported first.
     pub fn missing(&self, question: &Question) -> Result<Vec<(Grant, Question)>, Obstacle> {
         if let (
             Question::Permission {
@@ -438,7 +441,7 @@ impl Compiled {
                     return Err(Obstacle::OfSome);
                 }
                 (Step::Transition, Reason::NoTransition, _) if rule == 0 => *question,
-                // A rule makes something else of it, and two transitions of the same would contradict each other.
+                // A rule already moves the process to another zone, and a second transition would contradict it.
                 (Step::Transition, Reason::NoTransition, _) => {
                     return Err(Obstacle::Denied { rule });
                 }
@@ -449,8 +452,8 @@ impl Compiled {
         Ok(rules)
     }
 
-    /// Whether a rule itself denies that the clock is set. One that denies `sys_admin` alone does so as long as none says who
-    /// may.
+    /// Whether a rule explicitly denies setting the clock. A rule that denies only `sys_admin` does so only while no
+    /// rule names `set_time`.
     fn denies_the_clock(&self, rule: u32) -> bool {
         let body = self.rule(rule).map(|rule| &rule.body);
         matches!(body, Some(RuleBody::SystemPermission { permissions, .. })

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Rules that would allow what is refused, tried before they are shown to anybody: the document with them is compiled,
-//! asked, and compared. What is proposed allows what was asked for, and nothing that its rules do not say.
+//! Inserts proposed rules into a document's text, and leaves the rest of the text unchanged.
 
 use super::grant::Grant;
 use super::question::Question;
@@ -10,16 +9,17 @@ use roxmltree::Node;
 /// A rule to be added.
 #[derive(Clone, Debug)]
 pub struct Addition {
-    /// The rule.
+    /// The rule's contents.
     pub grant: Grant,
-    /// What it is to say of itself.
+    /// The rule's `comment` attribute.
     pub comment: Option<String>,
-    /// What it is about: it may change these decisions and no others.
+    /// The accesses that the rule is for. It may change these decisions and no others.
     pub about: Vec<Question>,
 }
 
-/// A document with rules added, and these rules as they stand there; nothing else of it changes. Long rules go to the end
-/// of `<rules>`, which is added if there is none, and short ones to the end of the document. `None` if it is no XML.
+/// Returns the document with the rules added, and the rules' text; nothing else changes. Long-form rules go to the end
+/// of `<rules>`, which is added if it is missing, and short-form rules to the end of the document. `None` if the text
+/// is not XML.
 pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<String>)> {
     let document = roxmltree::Document::parse(text).ok()?;
     let root = document.root_element();
@@ -42,7 +42,7 @@ pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<Str
         short.extend(long.iter().map(|rule| format!("  {rule}")));
         short.push(format!("</{prefix}rules>"));
     }
-    // The later place first, so that the earlier one stays where it is.
+    // Inserts at the later offset first, so that the earlier offset stays valid.
     let mut whole = text.to_owned();
     for (parent, lines) in [(Some(root), short), (rules, long)] {
         if let Some(parent) = parent.filter(|_| !lines.is_empty()) {
@@ -53,7 +53,7 @@ pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<Str
     Some((whole, made))
 }
 
-/// What stands before an element's name, as in `dsp:`.
+/// The namespace prefix of an element's name, such as `dsp:`.
 fn prefix<'t>(text: &'t str, element: Node<'_, '_>) -> Option<&'t str> {
     let tag = text.get(element.range())?.strip_prefix('<')?;
     let name = tag.split([' ', '\t', '\r', '\n', '/', '>']).next()?;
@@ -88,7 +88,7 @@ fn at_end(
         let place = range.start + open.trim_end().len()..range.end;
         return Some((place, format!(">{newline}{block}{own}</{prefix}{name}>")));
     }
-    // The end tag is the last thing in it; what stands before it on its line is its own indent.
+    // The end tag is the last thing in the element. The white space before it on its line is its indentation.
     let end = range.start + element.rfind("</")?;
     Some(match indent_at(end) {
         Some(lead) => (end - lead.len()..end - lead.len(), block),

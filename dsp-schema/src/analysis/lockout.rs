@@ -16,32 +16,32 @@ use std::{fmt, iter};
 /// IP protocol number of TCP.
 const TCP: u8 = 6;
 
-/// Ends of rules behind which it is looked, beside that of all time.
+/// The most rule expiry times that are checked, besides the end of time.
 const MOST_ENDS: usize = 16;
 
-/// What listens on a TCP port.
+/// A service that listens on a TCP port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The zone of its processes.
+    /// The zone of the service's processes.
     pub zone: ScId,
-    /// The node that they are on; none for any.
+    /// The service's node; none for any node.
     pub node: SnId,
-    /// The port.
+    /// The TCP port that the service listens on.
     pub port: u16,
 }
 
 /// A port that a policy would make unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutOff {
-    /// The port.
+    /// The TCP port that becomes unreachable.
     pub port: u16,
-    /// On which nodes, for people.
+    /// The affected nodes, in words.
     pub nodes: String,
-    /// Why, with the rule that is to blame if there is one.
+    /// Why the port is unreachable, with the responsible rule if there is one.
     pub why: String,
-    /// By what the policy in force lets in.
+    /// The rule by which the active policy allows the port, in words.
     pub was: Option<String>,
-    /// A rule that would keep it.
+    /// A rule that would keep the port reachable.
     pub rule: Option<String>,
 }
 
@@ -56,8 +56,8 @@ impl fmt::Display for CutOff {
 }
 
 impl Compiled {
-    /// An image whose document was not read, which takes a hundred times as long, for [`cut_off`] and these ports alone: it
-    /// decides the same, and names nothing.
+    /// Loads an image without parsing its document, which takes a hundred times as long. The result is only for
+    /// [`cut_off`] with these ports: it makes the same decisions, but has no names.
     pub fn of_image(bytes: Vec<u8>, ports: &[u16]) -> Result<Self, AnalysisError> {
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
         let meta = image.meta();
@@ -66,8 +66,8 @@ impl Compiled {
         Ok(Self::about(unread, &image, |zone| zones.contains(&zone)).holding(bytes))
     }
 
-    /// All that a connection of a client to a service needs: its socket and its process reached, and that process's use of
-    /// the socket. A connection's packets pass in both directions.
+    /// The accesses that a client's connection to a service needs: reaching its socket and its process, and that
+    /// process's use of the socket. A connection's packets pass in both directions.
     pub fn connection(&self, client: End, service: Service) -> [Question; 4] {
         let Service { zone, node, port } = service;
         let labelled = self.policy().socket_label(TCP, port);
@@ -91,8 +91,8 @@ impl Compiled {
         [to_socket, to_zone, receives, sends]
     }
 
-    /// Nodes on which programs of the default zone can be reached on a port from outside of the cluster, directly or by way
-    /// of nodes on which they can, at some moment.
+    /// The nodes on which the default zone is reachable on a port from outside the cluster at a given moment, directly
+    /// or through other reachable nodes.
     fn reached(&self, port: u16, when: &When) -> Set {
         let mut reached = Set::default();
         if !self.policy().meta().enforcing() {
@@ -116,7 +116,7 @@ impl Compiled {
         }
     }
 
-    /// From where to where a zone, or who is outside, can connect to programs of the default zone.
+    /// The regions of source and target nodes in which a zone, or `outside`, can connect to the default zone.
     fn ways(&self, client: ScId, port: u16, when: &When) -> Vec<Space> {
         let service = Service {
             zone: ScId::DEFAULT,
@@ -167,10 +167,10 @@ fn every_node() -> Set {
     Set::range(1, u128::from(SnId::MAX))
 }
 
-/// In each phase, now and whenever rules of a policy have ended.
+/// The moments to check: in each phase, now and after each expiry of the policy's rules.
 fn moments(policy: &Compiled, now: u64) -> impl Iterator<Item = When> {
     let ends = iter::successors(Some(now), |time| policy.policy().next_end(*time));
-    // Behind the last second that a rule can name nothing ends.
+    // No rule expires after the last second that a rule can name.
     let times: Vec<u64> = ends
         .take(MOST_ENDS)
         .chain([Condition::FOREVER - 1])
@@ -185,9 +185,9 @@ fn moments(policy: &Compiled, now: u64) -> impl Iterator<Item = When> {
     })
 }
 
-/// The ports that somebody outside can reach under the policy in force, on some node, and would not under a new one, in some
-/// phase, now or once its rules have ended. Each policy comes with what it is called; without one in force all can be
-/// reached. `now`: seconds since 1970.
+/// The ports that are reachable from outside on some node under the active policy, and not under the new one: in some
+/// phase, now or after its rules expire. Each policy comes with its name. Without an active policy, all ports count as
+/// reachable. `now` is in seconds since 1970.
 pub fn cut_off(
     new: (&Compiled, &str),
     in_force: Option<(&Compiled, &str)>,
@@ -209,7 +209,7 @@ pub fn cut_off(
     found
 }
 
-/// Why a port is cut off on a node, and on others.
+/// Explains why a port is cut off on `node`, which is one of the nodes in `lost`.
 fn blame(
     (new, name): (&Compiled, &str),
     in_force: Option<(&Compiled, &str)>,
@@ -217,7 +217,7 @@ fn blame(
 ) -> CutOff {
     let service = Service {
         zone: ScId::DEFAULT,
-        // Of all nodes what is asked, and the rule that would help, name none.
+        // If every node is affected, neither the question nor the proposed rule names a node.
         node: if *lost == every_node() {
             SnId::NONE
         } else {
@@ -227,7 +227,7 @@ fn blame(
     };
     let [outside, inside] = [ScId::OUTSIDE, ScId::DEFAULT]
         .map(|client| new.connection(End::of(client, SnId::NONE), service));
-    // It was reached from outside, or else by way of another node.
+    // The port was reachable either directly from outside, or through another node.
     let direct = in_force.is_none_or(|(policy, _)| {
         let before = policy.connection(End::of(ScId::OUTSIDE, SnId::NONE), service);
         let lets_in = |question| policy.answer(question).verdict() != Verdict::Denied;
@@ -239,7 +239,7 @@ fn blame(
         let case = answer.cases.iter().find(|case| !case.is_allowed())?;
         let finding = case.findings.iter().find(|f| !f.is_allowed())?;
         let why = new.in_words(question, finding, name);
-        // A rule more helps where none grants, and not against one that denies.
+        // Adding a rule helps if no rule grants the access, but not if a rule denies it.
         let helps = finding.rule == 0;
         Some((why, helps.then(|| new.remedy(question)).flatten()))
     });

@@ -23,17 +23,17 @@ pub(super) const fn reverse(bits: u16) -> u16 {
 /// An operation that a permission controls. Each is one kind of query to the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
-    /// A process on a socket.
+    /// An operation of a process on a socket.
     Socket(SocketPermission),
-    /// A process on a process.
+    /// An operation of a process on another process.
     Process(ProcessPermission),
-    /// A process on the machine.
+    /// An operation of a process on the machine.
     System(SystemPermission),
-    /// A datagram from a zone to another: `send` of the one, or `receive` of the other.
+    /// A datagram from one zone to another: the source's `send`, or the target's `receive`.
     Datagram,
     /// A TCP connection that a zone opens to another.
     Connection,
-    /// A datagram to a group: one end is outside.
+    /// A datagram to a multicast group. One end is outside.
     Multicast,
     /// A datagram that reverses the addresses and ports of one that its target has sent.
     Reply,
@@ -42,12 +42,12 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The bits in the masks of a claim on which it depends.
+    /// The permission bits of a claim on which this operation depends.
     pub(super) fn bits(self) -> u16 {
         match self {
             Self::Socket(permission) => permission.bit(),
             Self::Process(permission) => permission.bit(),
-            // Where no rule says who may set the clock, those who administer may.
+            // If no rule names `set_time`, `sys_admin` decides who may set the clock.
             Self::System(SystemPermission::SetTime) => {
                 SystemPermission::SetTime.bit() | SystemPermission::SysAdmin.bit()
             }
@@ -62,7 +62,7 @@ impl Operation {
         }
     }
 
-    /// The deed that decides this one too, unless a rule has one of these bits.
+    /// The more general operation that also decides this one, unless a rule has one of the returned bits.
     pub(super) fn follows(self) -> Option<(Self, u16)> {
         match self {
             Self::Reply => Some((Self::Datagram, REQUEST | reverse(REQUEST))),
@@ -71,17 +71,17 @@ impl Operation {
         }
     }
 
-    /// Whether it is done to the machine, and so has no target.
+    /// Whether the operation acts on the machine, and so has no target.
     pub fn is_system(self) -> bool {
         self.family() == Family::System
     }
 
-    /// Whether it is about packets.
+    /// Whether the operation concerns packets.
     pub fn is_network(self) -> bool {
         self.family() == Family::Network
     }
 
-    /// Whether it is about an AF_UNIX socket, which may have a path.
+    /// Whether the operation concerns an AF_UNIX socket, which may have a path.
     pub fn is_unix(self) -> bool {
         use ProcessPermission::{UnixConnect, UnixSend};
         matches!(self, Self::Process(UnixConnect | UnixSend))
@@ -96,7 +96,7 @@ impl Operation {
         }
     }
 
-    /// The class of its permission, as the audit names it.
+    /// The class of the operation's permission, as the audit names it.
     pub fn class(self) -> &'static str {
         match self.family() {
             Family::Socket => "socket",
@@ -108,7 +108,7 @@ impl Operation {
         }
     }
 
-    /// The permission's name in the policy language; of a datagram the sender's.
+    /// The permission's name in the policy language; for a datagram, the sender's permission.
     pub fn permission(self) -> &'static str {
         match self {
             Self::Socket(permission) => permission.name(),
@@ -123,7 +123,7 @@ impl Operation {
     }
 }
 
-/// Decisions whose entries lie in the same sections.
+/// A family of decisions whose entries lie in the same sections of the image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Family {
     Socket,
@@ -167,16 +167,16 @@ impl Family {
 /// The outcome of an operation if the policy is enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// It is refused.
+    /// The operation is denied.
     Denied,
-    /// It goes ahead, and the audit is told, because a staged rule alone decides.
+    /// The operation is allowed and audited, because only a staged rule decides it.
     Told,
-    /// It goes ahead.
+    /// The operation is allowed.
     Allowed,
 }
 
 impl Outcome {
-    /// Of a decision.
+    /// The outcome of an engine decision.
     pub fn of(decision: &Decision) -> Self {
         match decision {
             decision if decision.is_refusal() => Self::Denied,
@@ -185,12 +185,12 @@ impl Outcome {
         }
     }
 
-    /// Whether it goes ahead.
+    /// Whether the operation is allowed, with or without an audit record.
     pub const fn is_allowed(self) -> bool {
         !matches!(self, Self::Denied)
     }
 
-    /// In a word.
+    /// The outcome as one word.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Denied => "denied",
@@ -203,17 +203,17 @@ impl Outcome {
 /// An operation by a source on a target. The target of a system permission is the machine, ScID 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessRequest {
-    /// What is done.
+    /// The requested operation.
     pub deed: Operation,
-    /// Who does it.
+    /// The zone that performs the operation.
     pub source: ScId,
-    /// To whom.
+    /// The zone that the operation acts on.
     pub target: ScId,
 }
 
 impl AccessRequest {
-    /// Whether anybody asks. A kernel asks of packets that a zone of its own sends or gets, and of a group only if the
-    /// other end is outside.
+    /// Whether a kernel ever makes this request. It checks only packets that a zone sends or receives, and multicast
+    /// only if the other end is outside.
     pub fn is_asked(&self) -> bool {
         let outside = [self.source, self.target].map(|end| end == ScId::OUTSIDE);
         match self.deed {
@@ -225,7 +225,7 @@ impl AccessRequest {
         }
     }
 
-    /// Whether a zone asks for its identity when it does this with the socket of this name.
+    /// Whether this operation on the socket at `path` is a zone's request for its identity.
     pub(super) fn asks_identity(&self, path: &str) -> bool {
         self.deed == Operation::Process(ProcessPermission::UnixConnect)
             && self.target == ScId::DEFAULT
@@ -233,12 +233,12 @@ impl AccessRequest {
             && path == WORKLOAD_SOCKET
     }
 
-    /// Asks the engine.
+    /// Evaluates the request with the engine at one point.
     pub fn ask(&self, policy: &Policy<'_>, at: &Point) -> Decision {
         self.ask_of_path(policy, at, "")
     }
 
-    /// The same of an AF_UNIX socket with this name; the empty one is a name that no rule has.
+    /// Like [`Self::ask`], for the AF_UNIX socket at `path`. The empty path matches no rule's path.
     pub fn ask_of_path(&self, policy: &Policy<'_>, at: &Point, path: &str) -> Decision {
         let policy = policy.at(at.moment);
         let end = |scid: ScId, snid: SnId| match scid {
@@ -262,7 +262,7 @@ impl AccessRequest {
                 let (zone, node) = (self.source, at.source_node);
                 let identity = policy.identity(zone, node);
                 let by_rule = policy.unix(zone, node, self.target, permission, path.as_bytes());
-                // Hosting is a question of its own, as for packets. The engine checks it last.
+                // Hosting is a separate check, as for packets. The engine checks it last.
                 match identity.reason {
                     Reason::NotHosted if by_rule.is_refusal() => Decision::PERMIT,
                     Reason::NotHosted => by_rule,
@@ -285,7 +285,7 @@ impl AccessRequest {
         }
     }
 
-    /// All that a decision on it can depend on. A dimension that it does not depend on has one value, 0.
+    /// The space on which the request's decision can depend. A dimension that it does not depend on has the single value 0.
     pub fn domain(&self) -> Space {
         let nodes = || Set::range(1, u128::from(SnId::MAX));
         let nothing = || Set::one(0);
@@ -316,7 +316,7 @@ impl AccessRequest {
         if self.source == ScId::OUTSIDE || self.target == ScId::OUTSIDE {
             space.0[ADDRESS] = Set::range(0, u128::MAX);
         }
-        // Rules name the port of their target. Of a datagram both count: a rule may be about its replies.
+        // Rules name the port of their target. For a datagram both ports count, because a rule may cover its replies.
         let [source_port, target_port] = self.port_dimensions();
         space.0[target_port] = ports();
         if datagram {

@@ -26,12 +26,12 @@ pub struct Pairs {
     pub sources: Set,
     /// ScIDs of the targets; 0 alone where a decision has no target.
     pub targets: Set,
-    /// How they combine.
+    /// How the sources and targets are combined.
     pub pairing: Pairing,
 }
 
 impl Pairs {
-    /// How many there are.
+    /// The number of pairs.
     pub fn count(&self) -> u128 {
         let all = self.sources.count() * self.targets.count();
         let own = || self.sources.intersection(&self.targets).count();
@@ -42,7 +42,7 @@ impl Pairs {
         }
     }
 
-    /// Whether a pair is one of them.
+    /// Whether the set contains a pair.
     pub fn contains(&self, source: ScId, target: ScId) -> bool {
         let fits = match self.pairing {
             Pairing::All => true,
@@ -52,7 +52,7 @@ impl Pairs {
         fits && self.sources.contains(source.0.into()) && self.targets.contains(target.0.into())
     }
 
-    /// Each of them, in rising order.
+    /// Iterates over the pairs in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (ScId, ScId)> {
         let own = self.pairing == Pairing::Own;
         let pairs = zones(&self.sources).flat_map(move |source| {
@@ -86,17 +86,17 @@ pub(super) fn classes<'c>(
     })
 }
 
-/// The targets for which something holds of one class of sources.
+/// The targets to which a change applies, for one class of sources.
 #[derive(Default)]
 pub(super) struct Targets {
-    /// It holds of each source with each of these that is another zone.
+    /// The change applies between each source and each of these zones except itself.
     pub(super) others: Vec<Set>,
-    /// It holds of each of these with itself.
+    /// The change applies between each of these zones and itself.
     pub(super) own: Vec<Set>,
 }
 
 impl Targets {
-    /// The same as pairs, with these sources.
+    /// Converts the targets to pairs with these sources.
     pub(super) fn with(self, sources: &Set) -> Vec<Pairs> {
         let pairs = |sources: &Set, targets, pairing| Pairs {
             sources: sources.clone(),
@@ -126,12 +126,13 @@ impl Targets {
     }
 }
 
-/// The same pairs in fewer descriptions. No pair may be given twice.
+/// Describes the same pairs with fewer entries. The input must not contain a pair twice.
 pub(super) fn unite(all: Vec<Pairs>) -> Vec<Pairs> {
     let (own, rest): (Vec<Pairs>, Vec<Pairs>) = all
         .into_iter()
         .partition(|pairs| pairs.pairing == Pairing::Own);
-    // A mesh among zones whose own traffic another rule decides comes as one row a zone, each lacking that zone.
+    // If another rule decides the zones' traffic to themselves, a mesh arrives as one row for each zone, without that
+    // zone as a target.
     let is_row = |pairs: &Pairs| {
         pairs.pairing == Pairing::All
             && pairs.sources.only().is_some()

@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A claim, and which of two policies makes it.
 pub(super) type Held<'c> = (usize, &'c Claim);
 
-/// Whether two policies say the same of a deed in what is left of the space once the dimensions before this one are
-/// settled, by whatever rules.
+/// Whether two policies grant and deny the same for an operation, by whatever rules, in the dimensions from `dimension` on.
 pub(super) fn agree(deed: Operation, claims: &[Held<'_>], dimension: usize) -> bool {
     let of = |policy: usize| {
         let held = claims.iter().filter(|(held, _)| *held == policy);
@@ -28,8 +27,8 @@ pub(super) fn agree(deed: Operation, claims: &[Held<'_>], dimension: usize) -> b
     of(0) == of(1)
 }
 
-/// Cuts a space along the sides of claims. `leaf` gets each part and the claims that cover it; a part for which `skip`
-/// is true, from some dimension on, is left out.
+/// Splits a space along the sides of claims. `leaf` gets each region and the claims that cover it. A region for which
+/// `skip` returns true at some dimension is left out.
 pub(super) fn survey<'c>(
     claims: &[Held<'c>],
     domain: &Space,
@@ -76,7 +75,7 @@ fn descend<'c>(
     part.0[dimension] = whole;
 }
 
-/// The numbers by which sides they lie in; the sides by their place, in rising order.
+/// Groups all numbers by the sides that contain them. Each key lists the indexes of those sides in ascending order.
 pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<usize>, Ranges> {
     let mut edges: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(0, Vec::new())]);
     for (n, side) in sides.enumerate() {
@@ -91,7 +90,7 @@ pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<u
     let mut within = BTreeSet::new();
     let mut rest = edges.iter().peekable();
     while let Some((first, crossed)) = rest.next() {
-        // A side does not touch itself, so an edge of it is its begin or its end.
+        // The ranges of one side never touch, so each edge either opens or closes that side.
         for n in crossed {
             if !within.remove(n) {
                 within.insert(*n);
@@ -136,7 +135,7 @@ impl<K: Ord + Clone, R> Parts<K, R> {
     }
 }
 
-/// Puts parts of the same kind together wherever they make a larger box. What goes with them is put together by `join`.
+/// Merges regions with the same key wherever they form a larger box. `join` merges their attached values.
 pub(super) fn coalesce<K: Ord + Clone, R>(
     mut parts: Vec<(K, Space, R)>,
     join: impl Fn(&mut R, R),

@@ -36,9 +36,9 @@ impl SocketPath {
         Some(Self { bytes, len })
     }
 
-    /// The name.
+    /// The path as text.
     pub fn as_str(&self) -> &str {
-        // It was a string, of which at most an ASCII prefix was removed.
+        // The bytes are valid UTF-8: they come from a string, with at most an ASCII prefix removed.
         std::str::from_utf8(&self.bytes[..self.len.into()]).unwrap_or_default()
     }
 }
@@ -49,7 +49,7 @@ impl fmt::Debug for SocketPath {
     }
 }
 
-/// Whether a name is another one, or stands for a directory above it.
+/// Whether the socket path `name` equals `other`, or stands for a directory above it.
 pub(super) fn covers(name: &str, other: &str) -> bool {
     match name.strip_suffix('*').filter(|name| name.ends_with('/')) {
         Some(directory) => other.starts_with(directory),
@@ -57,9 +57,9 @@ pub(super) fn covers(name: &str, other: &str) -> bool {
     }
 }
 
-/// The claims about one deed between two zones.
+/// The claims about one operation between two zones, by socket path.
 pub(super) struct ByPath<'c> {
-    /// Those that name no path.
+    /// The claims that name no path.
     pub(super) general: Vec<Held<'c>>,
     named: BTreeMap<&'c str, Vec<Held<'c>>>,
 }

@@ -10,26 +10,26 @@ use crate::model::Whose;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Most processes that are asked about where conditions multiply: beyond it, no more units are put into slices, and of
-/// users only those count whom a condition names together with the place.
+/// The most processes that are evaluated when conditions multiply. Beyond it, no more units are combined with slices,
+/// and only users that a condition names together with the unit or cgroup count.
 const MOST: usize = 5000;
 
-/// The conditions among claims about transitions; none where there is only a rule without.
+/// The process conditions in claims about transitions; empty if no transition has one.
 pub(super) fn conditions<'c>(claims: impl Iterator<Item = &'c Claim>) -> Vec<&'c Whose> {
     let whose = claims.filter_map(|claim| Some(claim.transition()?.0));
     whose.filter(|whose| !whose.is_any()).collect()
 }
 
-/// A process that stands for all of its kind.
+/// A process that represents a whole class of processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Job {
     cgroup: String,
     user: u32,
-    /// The slice that it is told to be in.
+    /// The slice that the description of the class names.
     slice: String,
-    /// The unit or cgroup that it is told to be in; empty: none that is named.
+    /// The unit or cgroup that the description of the class names; empty if no condition names it.
     name: String,
-    /// Whether its user is none that is named.
+    /// Whether the user stands for all users that no condition names.
     others: bool,
 }
 
@@ -42,7 +42,7 @@ impl Job {
     }
 }
 
-/// One of each kind that the conditions of one policy, or of several, tell apart, of those that are asked about.
+/// One process from each class that the conditions of the policies distinguish, among the processes in `asked`.
 pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
     let names = Names::of(policies, asked);
     let (cgroups, units): (Vec<&str>, Vec<&str>) = names
@@ -63,7 +63,7 @@ pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
     for cgroup in &cgroups {
         kinds.add(cgroup, "", cgroup);
     }
-    // Units in no slice that is named. Where these have the last word, no slice makes a difference.
+    // First the units outside any named slice. If a unit's own conditions decide, it need not be combined with slices.
     let mut rest = units.clone();
     rest.retain(|unit| !kinds.add_unit("", unit));
     for slice in slices().filter(|slice| *slice == asked.name) {
@@ -82,21 +82,21 @@ pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
     kinds.found
 }
 
-/// What conditions say of one name.
+/// The users that conditions name together with one unit or cgroup.
 #[derive(Default)]
 struct Users {
     named: BTreeSet<u32>,
-    /// How many policies have a transition for whatever user.
+    /// How many policies have a transition for any user.
     any: usize,
 }
 
-/// All names that conditions have, and the one that is asked about.
+/// The units and cgroups that conditions name, and the one in the question.
 struct Names<'w> {
     said: BTreeMap<&'w str, Users>,
     by_hash: HashMap<u64, Vec<&'w str>>,
-    /// How many policies have conditions. In one without, all processes fare alike.
+    /// How many policies have conditions. A policy without any treats all processes alike.
     policies: usize,
-    /// A user whom none names.
+    /// A user that no condition names.
     other: u32,
 }
 
@@ -126,7 +126,7 @@ impl<'w> Names<'w> {
         }
     }
 
-    /// The names that a process of this cgroup can be known by, the most telling one first.
+    /// The names that match a process in this cgroup, the most specific first.
     fn fitting(&self, cgroup: &str) -> Vec<&'w str> {
         let mut fitting = Vec::new();
         let user = ANY_USER;
@@ -140,7 +140,7 @@ impl<'w> Names<'w> {
     }
 }
 
-/// Kinds of processes, as they are found.
+/// Collects the classes of processes.
 struct Kinds<'a> {
     names: &'a Names<'a>,
     asked: &'a Whose,
@@ -148,12 +148,12 @@ struct Kinds<'a> {
     found: Vec<Job>,
 }
 
-/// What no name of a policy's has in it.
+/// A placeholder that occurs in no unit or cgroup name of a policy.
 const UNNAMED: &str = "?";
 
 impl Kinds<'_> {
-    /// Adds the processes of a cgroup, one of each user who makes a difference there. Says whether conditions that name this
-    /// cgroup have the last word: then it makes none within which slice it is.
+    /// Adds one process in a cgroup for each user that makes a difference there. Returns whether the conditions that
+    /// name this cgroup always decide, in which case its slice does not matter.
     fn add(&mut self, cgroup: &str, slice: &str, name: &str) -> bool {
         self.looked_at += 1;
         let fitting = self.names.fitting(cgroup);
@@ -165,7 +165,7 @@ impl Kinds<'_> {
             }
             let said = &self.names.said[fits];
             users.extend(&said.named);
-            // What is less telling has no say after this one.
+            // Less specific names cannot override this one.
             if said.any == self.names.policies {
                 is_settled = !fits.is_empty();
                 break;
@@ -193,19 +193,20 @@ impl Kinds<'_> {
         is_settled
     }
 
-    /// The same for a unit, within a slice that is named or in none.
+    /// Like [`Self::add`] for a unit, within a named slice or in none.
     fn add_unit(&mut self, slice: &str, unit: &str) -> bool {
-        // An instance that is not named itself.
+        // A template stands for an instance that no condition names.
         let member = unit.replace('*', UNNAMED);
-        // As systemd does, so that the name is not taken for one that it has done that to.
+        // Escapes a leading underscore as systemd does, so that the name is not mistaken for an escaped one.
         let escape = if member.starts_with('_') { "_" } else { "" };
-        // In a slice more: right here its cgroup may be named, too.
+        // Nests the unit in one more slice, because a condition may also name its cgroup directly below this slice.
         let cgroup = format!("{slice}/{UNNAMED}.slice/{escape}{member}");
         self.add(&cgroup, slice, unit)
     }
 }
 
-/// The processes of each outcome in words, as few as tell them apart; none if there is one outcome only.
+/// Describes the processes of each outcome, in as few words as distinguish them. The descriptions are empty if there is
+/// only one outcome.
 pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String>> {
     let mut outcomes: BTreeMap<K, Vec<String>> = BTreeMap::new();
     for (_, outcome) in found {
@@ -220,7 +221,7 @@ pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String
         places.entry(place).or_default().push((job, outcome));
     }
     for ((slice, name), here) in &places {
-        // How all others fare, and who fares in another way.
+        // The outcome for all other users, and the users whose outcome differs from it.
         let of = |here: &[(&Job, &K)]| -> (Option<K>, BTreeMap<u32, K>) {
             let rest = here.iter().find(|(job, _)| job.others);
             let rest = rest.map(|(_, outcome)| (*outcome).clone());
@@ -228,7 +229,7 @@ pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String
             let apart = apart.map(|(job, outcome)| (job.user, (*outcome).clone()));
             (rest.clone(), apart.collect())
         };
-        // A unit that fares alike in any slice is told of once.
+        // A unit that has the same outcome in every slice is listed once.
         let anywhere = places.get(&("", *name)).filter(|_| !slice.is_empty());
         if anywhere.is_some_and(|anywhere| of(anywhere) == of(here)) {
             continue;

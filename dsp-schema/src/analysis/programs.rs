@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Programs {
     /// Any program.
     Any,
-    /// Signed programs and those that it pins.
+    /// Signed programs, and those that the zone pins.
     Signed,
-    /// Only those that it pins.
+    /// Only the programs that the zone pins.
     Pinned,
 }
 
@@ -30,7 +30,7 @@ impl Programs {
         }
     }
 
-    /// As the object of "executes".
+    /// Describes the programs, as the object of the verb "executes".
     pub const fn in_words(self) -> &'static str {
         match self {
             Self::Any => "any program",

@@ -23,13 +23,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Proposed rules that have been verified.
 #[derive(Debug)]
 pub struct Proposal {
-    /// The rules as XML, in the order in which they stand.
+    /// The rules as XML, in document order.
     pub rules: Vec<String>,
-    /// The main document with them, all else as it was.
+    /// The main document with the rules added, and otherwise unchanged.
     pub main: String,
-    /// The same with the files that it includes, as [`pack`](files::pack) makes one of them; of one file its bytes.
+    /// The new main document and its included files, as [`pack`](files::pack) joins them. For a single file, its bytes.
     pub source: Vec<u8>,
-    /// The same, to be asked.
+    /// The extended policy, compiled for analysis.
     pub policy: Compiled,
 }
 
@@ -47,31 +47,31 @@ impl Proposal {
 /// Why no rules can be proposed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposalError {
-    /// No rule more would help.
+    /// Adding a rule would not help.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
-    /// The document cannot be added to.
+    /// The rules cannot be inserted into the document.
     #[error("cannot find where to add a rule in the document")]
     NoPlace,
-    /// The document with the rules is none.
+    /// The document with the rules is invalid.
     #[error("the policy is invalid with the rules added: {0}")]
     Faults(Box<Diagnostics>),
-    /// It cannot be asked.
+    /// The document with the rules cannot be analysed.
     #[error("the policy cannot be analysed with the rules added: {0}")]
     Foresight(#[from] AnalysisError),
-    /// With the rules something is refused all the same.
+    /// An access is still denied with the rules.
     #[error("it is still denied with the rules added")]
     Refused,
-    /// The rules would change more than they say.
+    /// The rules would change more decisions than requested.
     #[error("the rules would change {0} unrelated decisions")]
     Beyond(usize),
 }
 
 impl Compiled {
-    /// The least rules that allow all of these, one or more for each that is refused. `source` is the document's text.
+    /// The narrowest rules that allow all `questions`: one or more for each denied access. `source` is the document's text.
     ///
     /// # Errors
-    /// There are none, or they are not right; see [`ProposalError`].
+    /// No such rules exist, or they fail verification; see [`ProposalError`].
     pub fn propose(
         &self,
         source: &[u8],
@@ -93,8 +93,8 @@ impl Compiled {
         self.try_out(source, &additions, questions)
     }
 
-    /// Adds rules, and sees to it that all of `questions` are allowed then and that no other decision changes than those
-    /// which the rules are about.
+    /// Adds rules, and verifies that all `questions` are then allowed and that only the decisions which the rules are
+    /// for change.
     ///
     /// # Errors
     /// See [`ProposalError`].
@@ -104,7 +104,7 @@ impl Compiled {
         additions: &[Addition],
         questions: &[Question],
     ) -> Result<Proposal, ProposalError> {
-        // Of several files the rules go to the main one, which may say all.
+        // The rules go into the main file, which may grant anything.
         let mut files = files::unpack("proposal", source).map_err(|_| ProposalError::NoPlace)?;
         let main = files.first_mut().ok_or(ProposalError::NoPlace)?;
         let text = encoding::decode("proposal", &main.bytes).map_err(|_| ProposalError::NoPlace)?;
@@ -138,12 +138,12 @@ impl Compiled {
         }
     }
 
-    /// How many decisions are others in `after` that none of these questions is about, or are not allowed there.
+    /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let difference = difference(self, after);
         let permissions = requested(about);
         let is_granted = |matter: &AccessRequest, space: &Space, path: &str| {
-            // What allows a deed allows those that follow it.
+            // A grant of a general operation also allows the operations that follow it.
             let general = matter
                 .deed
                 .follows()
@@ -206,7 +206,7 @@ impl Compiled {
                     })
                     .collect();
                 let named = |(first, last): &(u128, u128)| {
-                    // A run longer than all that was asked for is not made of it.
+                    // A range that is longer than the list of requested nodes cannot be covered by them.
                     last - first < hosts.len() as u128
                         && (*first..=*last).all(|node| hosts.contains(&node))
                 };
@@ -231,7 +231,7 @@ fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
         let Some((matter, space)) = question.scope() else {
             continue;
         };
-        // Who may administer may set the clock, where no rule says who may.
+        // If no rule names `set_time`, `sys_admin` also allows setting the clock.
         if matter.deed == Operation::System(SystemPermission::SysAdmin) {
             let deed = Operation::System(SystemPermission::SetTime);
             let time = permissions.entry(AccessRequest { deed, ..matter });
@@ -258,7 +258,7 @@ fn is_covered<'s>(space: &Space, others: impl Iterator<Item = &'s Space>) -> boo
     false
 }
 
-/// What of a box is not in another, as boxes.
+/// The part of the box `space` that is not in `other`, as boxes.
 fn minus(space: &Space, other: &Space) -> Vec<Space> {
     let common = space.intersection(other);
     if common.point().is_none() {

@@ -10,16 +10,16 @@ use dsi_engine::outside::{Address, IPV4_PREFIX};
 use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
 
-/// One end of a question.
+/// The source or the target of a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct End {
-    /// Its zone, or outside; 0 for the machine, and for what has no zone.
+    /// The zone, or `outside`; 0 for the machine, and for anything without a zone.
     pub scid: ScId,
-    /// Its node; none for any.
+    /// The node; none for any node.
     pub node: SnId,
-    /// Where outside: the first address of a network, and its bits that count; none for anywhere.
+    /// For an end outside, its network as first address and prefix length; `None` for any address.
     pub network: Option<(IpAddr, u8)>,
-    /// Its ports; none for any.
+    /// The first and last port; `None` for any port.
     pub ports: Option<(u16, u16)>,
 }
 
@@ -38,15 +38,15 @@ impl End {
 /// A question about a policy. What it leaves open, such as a node or an address, ranges over all values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Question {
-    /// May one do this to the other?
+    /// May the source perform an operation on the target?
     Permission {
-        /// What.
+        /// The requested operation.
         deed: Operation,
-        /// Whether it was asked as the permission to receive, by the target.
+        /// Whether the question was phrased as the target's permission to receive.
         receive: bool,
-        /// Who: of a datagram the sender.
+        /// The end that performs the operation; for a datagram, the sender.
         source: End,
-        /// To whom.
+        /// The end that the operation acts on.
         target: End,
     },
     /// May a process execute a binary?
@@ -55,14 +55,14 @@ pub enum Question {
         parent: ScId,
         /// Label of the binary.
         binary: ScId,
-        /// What it has to become; anything if it is none.
+        /// The zone that the process must enter; `None` for any zone.
         becomes: Option<ScId>,
     },
-    /// May a node speak for a zone?
+    /// May a node host a zone?
     Host {
-        /// The node.
+        /// The hosting node.
         node: SnId,
-        /// The zone.
+        /// The hosted zone.
         scid: ScId,
     },
     /// May a process connect or send to the AF_UNIX socket with this name?
@@ -76,17 +76,18 @@ pub enum Question {
         /// The name that the server has bound.
         path: SocketPath,
     },
-    /// Does a workload selector move a process of the default zone when it starts a program? [`When`] says whose process.
+    /// Does a workload selector move a process of the default zone when it starts a program? [`When`] identifies the
+    /// process.
     Start {
-        /// The program.
+        /// The program that the process starts.
         program: Program,
-        /// The zone that it has to get; any that a selector gives if it is none.
+        /// The zone that the process must enter; `None` for any zone that a selector gives.
         becomes: Option<ScId>,
     },
 }
 
 impl Question {
-    /// What a question about a permission is about: who does what to whom, and in which part of the space.
+    /// For a question about a permission, its access request and its region of the decision space.
     pub fn scope(&self) -> Option<(AccessRequest, Space)> {
         let (deed, source, target) = match *self {
             Self::Permission {
@@ -119,7 +120,7 @@ impl Question {
         Some((matter, matter.domain().intersection(&wanted)))
     }
 
-    /// The name of the AF_UNIX socket that it is about.
+    /// The path of the AF_UNIX socket that the question is about.
     pub fn path(&self) -> Option<&str> {
         match self {
             Self::Unix { path, .. } => Some(path.as_str()),
@@ -131,31 +132,31 @@ impl Question {
 /// A question with its expected answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expectation {
-    /// Line in its file.
+    /// The line number in the file of expectations.
     pub line: usize,
-    /// As it was written, without comments.
+    /// The expectation as it was written, without comments.
     pub text: String,
-    /// Whether it is to be allowed.
+    /// Whether the access is expected to be allowed.
     pub allowed: bool,
-    /// The question.
+    /// The access that is tested.
     pub question: Question,
-    /// When it is asked, and of whose processes.
+    /// The phase, time and process that the question is limited to.
     pub when: When,
 }
 
 /// The phase, time and process that a question is limited to. What it leaves open ranges over all values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct When {
-    /// The phase of the node's life.
+    /// The node's lifecycle phase.
     pub phase: Option<Phase>,
-    /// Seconds since 1970.
+    /// The time, in seconds since 1970.
     pub time: Option<u64>,
-    /// Of a transition or workload, whose process executes the binary.
+    /// For a transition or workload, the process that executes the binary.
     pub whose: Whose,
 }
 
 impl When {
-    /// Whether it leaves everything open.
+    /// Whether no phase, time or process is given.
     pub fn is_any(&self) -> bool {
         *self == Self::default()
     }
@@ -171,7 +172,7 @@ impl When {
     }
 }
 
-/// What the ends of a question leave open.
+/// The region of the decision space that the ends of a question select.
 fn wanted(matter: &AccessRequest, source: &End, target: &End) -> Space {
     let mut space = Space(std::array::from_fn(|_| Set::range(0, u128::MAX)));
     let [source_port, target_port] = matter.port_dimensions();
@@ -202,8 +203,8 @@ fn wanted(matter: &AccessRequest, source: &End, target: &End) -> Space {
 pub enum Program {
     /// Any program.
     Any,
-    /// One that no selector names.
+    /// A program that no selector names.
     Other,
-    /// One that the policy names; see [`Compiled::program`](super::Compiled::program).
+    /// A program that the policy names; see [`Compiled::program`](super::Compiled::program).
     Named(usize),
 }

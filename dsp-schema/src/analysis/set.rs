@@ -5,7 +5,7 @@
 /// Ranges, each by its first and its last number.
 pub(super) type Ranges = Vec<(u128, u128)>;
 
-/// Numbers, as ranges (first, last) in rising order that neither overlap nor touch; so equal sets are equal values.
+/// A set of numbers, as ascending ranges (first, last) that neither overlap nor touch. Equal sets therefore compare equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Set(Vec<(u128, u128)>);
 
@@ -15,7 +15,7 @@ impl Set {
         Self::of(vec![(first, last)])
     }
 
-    /// One number.
+    /// The set with one number.
     pub fn one(number: u128) -> Self {
         Self(vec![(number, number)])
     }
@@ -27,7 +27,7 @@ impl Set {
         let mut whole: Vec<(u128, u128)> = Vec::with_capacity(ranges.len().min(1));
         for (first, last) in ranges {
             match whole.last_mut() {
-                // Touching is enough: what follows the last number starts the next range.
+                // Adjacent ranges are merged too.
                 Some((_, end)) if end.checked_add(1).is_none_or(|next| first <= next) => {
                     *end = last.max(*end);
                 }
@@ -37,17 +37,17 @@ impl Set {
         Self(whole)
     }
 
-    /// The ranges.
+    /// The set's ranges in ascending order.
     pub fn ranges(&self) -> &[(u128, u128)] {
         &self.0
     }
 
-    /// Whether there is no number in it.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many numbers are in it, or `u128::MAX` if there are more.
+    /// The number of members, or `u128::MAX` if there are more.
     pub fn count(&self) -> u128 {
         let len = |(first, last): &(u128, u128)| (last - first).saturating_add(1);
         self.0.iter().map(len).fold(0, u128::saturating_add)
@@ -66,7 +66,7 @@ impl Set {
         }
     }
 
-    /// Whether a number is in it.
+    /// Whether the set contains a number.
     pub fn contains(&self, number: u128) -> bool {
         let after = self.0.partition_point(|(first, _)| *first <= number);
         after
@@ -75,12 +75,12 @@ impl Set {
             .is_some_and(|(_, last)| number <= *last)
     }
 
-    /// The numbers of both and of either.
+    /// The numbers that are in either set.
     pub fn union(&self, other: &Self) -> Self {
         Self::of([self.0.as_slice(), other.0.as_slice()].concat())
     }
 
-    /// The numbers that are in both.
+    /// The numbers that are in both sets.
     pub fn intersection(&self, other: &Self) -> Self {
         let (mut a, mut b) = (self.0.as_slice(), other.0.as_slice());
         let mut common = Vec::new();
@@ -89,18 +89,18 @@ impl Set {
             if first <= last {
                 common.push((first, last));
             }
-            // Skipping by search keeps one number cheap against a long list.
+            // Skipping by binary search keeps the intersection of one number with a long list fast.
             if a_last < b_last {
                 a = &a_rest[a_rest.partition_point(|(_, last)| last < b_first)..];
             } else {
                 b = &b_rest[b_rest.partition_point(|(_, last)| last < a_first)..];
             }
         }
-        // Parts of ranges that do not touch do not touch.
+        // The result needs no merging, because parts of ranges that do not touch cannot touch either.
         Self(common)
     }
 
-    /// The numbers that are in this one and not in the other.
+    /// The numbers that are in this set and not in the other.
     pub fn minus(&self, other: &Self) -> Self {
         let mut gaps = Vec::with_capacity(other.0.len() + 1);
         let mut next = Some(0);
@@ -130,7 +130,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn set() -> impl Strategy<Value = (Set, Vec<(u128, u128)>)> {
-        // Both ends of the numbers, where arithmetic would overflow.
+        // Tests the lowest and the highest numbers, where arithmetic could overflow.
         let number = prop_oneof![0_u128..12, (u128::MAX - 11)..=u128::MAX];
         proptest::collection::vec((number.clone(), number), 0..5)
             .prop_map(|ranges| (Set::of(ranges.clone()), ranges))

@@ -45,7 +45,7 @@ impl Space {
         &self.0[OWN_PORT]
     }
 
-    /// Phases of the node's life, by their numbers.
+    /// The node's lifecycle phases, by their numbers.
     pub fn phases(&self) -> &Set {
         &self.0[PHASE]
     }
@@ -55,7 +55,7 @@ impl Space {
         &self.0[TIME]
     }
 
-    /// Whether a point lies in it.
+    /// Whether the box contains a point.
     pub fn contains(&self, at: &Point) -> bool {
         let place = [
             u128::from(at.source_node.get()),
@@ -75,10 +75,10 @@ impl Space {
         }))
     }
 
-    /// A point of it; `None` if it is empty.
+    /// Some point in the box; `None` if the box is empty.
     pub(super) fn point(&self) -> Option<Point> {
         let first = |dimension: usize| self.0[dimension].first();
-        // Values of a domain fit; what did not would only ask about something else.
+        // The values of a domain fit these types. A value that did not would only select another point.
         let node = |n: u128| SnId::from_u16(u16::try_from(n).unwrap_or(0));
         let port = |n: u128| u16::try_from(n).unwrap_or(0);
         let phase = u32::try_from(first(PHASE)?)
@@ -101,17 +101,17 @@ impl Space {
 /// One point of the decision space, at which the engine is queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// Node of the source; none of what is outside.
+    /// The source's node; none if the source is outside.
     pub source_node: SnId,
-    /// Node of the target; none of what is outside.
+    /// The target's node; none if the target is outside.
     pub target_node: SnId,
     /// Address of the end that is outside.
     pub address: Address,
-    /// Its port; between zones, the source's.
+    /// Port of the end that is outside; between zones, the source's.
     pub remote_port: u16,
     /// Port of the end that is a zone; between zones, the target's.
     pub own_port: u16,
-    /// When.
+    /// The node's phase and the time.
     pub moment: Moment,
 }
 
@@ -125,10 +125,11 @@ fn address_of(number: u128) -> Address {
     Address((number >> 64) as u64, number as u64)
 }
 
-/// The IPv4 addresses among all.
+/// The range of the IPv4 addresses among all address numbers.
 pub(super) const IPV4: (u128, u128) = (0xFFFF_0000_0000, 0xFFFF_FFFF_FFFF);
 
-/// The addresses of a prefix, as the engine's look-up takes them: one that is shorter than IPv4's says nothing of IPv4.
+/// The addresses of a prefix, as the engine matches them: a prefix that is shorter than the IPv4-mapped one does not
+/// cover IPv4.
 pub(super) fn network(address: Address, prefix: u8) -> Set {
     let first = number_of(address.first(prefix));
     let last = first | u128::MAX.checked_shr(u32::from(prefix)).unwrap_or(0);

@@ -30,7 +30,7 @@ impl Compiled {
         selected.map(|selected| (selected.zone, selected.rule))
     }
 
-    /// What becomes of the processes that a question is about, each outcome with those processes in words.
+    /// The zones that the processes of a question enter, each with a description of those processes.
     pub(super) fn starts(
         &self,
         program: Program,
@@ -62,7 +62,7 @@ impl Compiled {
         let mut found = told(&of(asked));
         for path in paths.filter(|path| program == Program::Any && !path.is_empty()) {
             let jobs = of(path);
-            // The other jobs fare as with any program.
+            // The other processes have the same outcome as with any program.
             let by_path = |(job, is): &(Job, Finding)| *is != finding(self.selected(job, ""));
             let outcomes: BTreeSet<Finding> = jobs
                 .iter()

@@ -11,8 +11,8 @@ use std::hash::Hash;
 
 const OTHER: &str = "the other rule";
 
-/// Two words that are the same of any two rules that contradict each other or count toward one limit of ports, and of few
-/// others.
+/// A 128-bit key that is equal for any two rules that contradict each other or count toward the same limit of ports,
+/// and for few others.
 #[inline]
 pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
@@ -38,10 +38,10 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
     }
 }
 
-/// All contradictions of a document's rules. Two rules contradict each other if they name exactly the same zones and
-/// nodes, by whatever names, under the same conditions and in one file; where one says less than the other it is an
-/// exception, and what two files say of the same is decided as ever, deny before grant: no author can make another's file
-/// faulty.
+/// Reports all contradictions among a document's rules. Two rules can contradict each other only if they are in one
+/// file and cover exactly the same zones and nodes, by whatever names, under the same conditions. A narrower rule is an
+/// exception instead. Between two files, a deny overrides a grant as usual, so that no author can make another's file
+/// invalid.
 pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
     transitions(rules, faults);
     labels(rules, faults);
@@ -108,7 +108,7 @@ pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
     permissions(of_systems, SystemPermission::NAMED, faults);
 }
 
-/// An `<allow>` and a `<deny>` with the same lists. Where any list differs, the `<deny>` is an exception.
+/// Reports an `<allow>` and a `<deny>` with the same lists. If any list differs, the `<deny>` is an exception.
 fn accesses(rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for &rule in rules {
@@ -130,14 +130,14 @@ fn accesses(rules: &[&Rule], faults: &mut Collector) {
     }
 }
 
-/// For each tuple and permission the first rule that grants and the first that denies it.
+/// Reports, for each tuple and permission, the first rule that grants it and the first that denies it.
 fn permissions<'r, K: Hash + Eq>(
     rules: impl Iterator<Item = (K, Permissions, &'r Rule)>,
     names: &[(&'static str, u16)],
     faults: &mut Collector,
 ) {
     let all = names.iter().fold(0, |bits, (_, bit)| bits | bit);
-    // Most rules name zones that no other one names together; a table that grows is filled again each time.
+    // Reserves room for all rules, because most have a unique key and a growing table rehashes repeatedly.
     let most = rules.size_hint().1.unwrap_or_default();
     let mut seen: HashMap<K, Vec<(Permissions, &'r Rule)>> = HashMap::with_capacity(most);
     for (key, permissions, rule) in rules {
@@ -146,7 +146,7 @@ fn permissions<'r, K: Hash + Eq>(
             deny: permissions.deny,
         };
         let earlier = seen.entry(key).or_default();
-        // Within the rule first, then against each earlier rule that said something new.
+        // Checks the rule against itself first, and then against each earlier rule that added a permission.
         for (other, other_rule) in std::iter::once((own, rule)).chain(earlier.iter().copied()) {
             let both = own.grant & other.deny | own.deny & other.grant;
             if both == 0 {
@@ -181,8 +181,8 @@ fn permissions<'r, K: Hash + Eq>(
     }
 }
 
-/// Nothing says which of two transitions of the same processes is the exception, so they must agree wherever they overlap.
-/// One fault for each two rules is enough.
+/// Reports overlapping transitions of the same processes that disagree, because neither can be taken as the exception.
+/// Each pair of rules gets one error.
 fn transitions(rules: &[&Rule], faults: &mut Collector) {
     let mut seen: HashMap<_, (u32, &Rule)> = HashMap::new();
     for &rule in rules {
@@ -215,8 +215,8 @@ fn transitions(rules: &[&Rule], faults: &mut Collector) {
     }
 }
 
-/// Ranges that overlap with different ScIDs. Sorted by first port, a range contradicts if it starts within the one
-/// that reaches furthest so far, or within the furthest one of another ScID.
+/// Reports port ranges that overlap with different ScIDs. In the order of first ports, a range conflicts if it starts
+/// within the furthest-reaching range so far, or within the furthest-reaching range of another ScID.
 fn labels(rules: &[&Rule], faults: &mut Collector) {
     for (protocol, name) in [(6, "tcp"), (17, "udp")] {
         let mut ranges: Vec<_> = rules
@@ -232,7 +232,7 @@ fn labels(rules: &[&Rule], faults: &mut Collector) {
             })
             .collect();
         ranges.sort_by_key(|(first, _, _, rule)| (*first, rule.id));
-        // The furthest-reaching range, and the furthest-reaching one of any other ScID than its.
+        // The furthest-reaching range, and the furthest-reaching range with a different ScID.
         let mut furthest: Option<(u16, u32, &Rule)> = None;
         let mut second: Option<(u16, u32, &Rule)> = None;
         for (first, last, new, rule) in ranges {

@@ -31,14 +31,14 @@ impl<'d> Sides<'d> {
     pub(crate) fn of(dsp: &'d Dsp) -> Self {
         let owners = Owners::of(dsp);
         let mut sides: HashMap<_, United> = HashMap::new();
-        // Those of the main document come first.
+        // The main document's rules come first.
         let main = dsp.rules.partition_point(|rule| rule.part == 0);
         for rule in &dsp.rules[main..] {
             lower::pieces(&rule.body, |piece, path| {
                 let Some(said) = Said::of(piece, path) else {
                     return;
                 };
-                // What stays among its own zones concerns nobody.
+                // A grant among a part's own zones needs no consent.
                 if said.permissions.grant != 0 && !owners.met(rule.part, &said.ends).is_empty() {
                     let key = (rule.part, said.kind, rule.condition, path);
                     sides.entry(key).or_default().consent(said);
@@ -55,8 +55,8 @@ impl<'d> Sides<'d> {
         }
     }
 
-    /// Calls `each` with the pieces that a rule comes to. Those of the main document hold as they are written, and so do those
-    /// of a part about its own zones; on zones of another part it grants only what that part grants too.
+    /// Calls `each` with the effective pieces of a rule. The main document's rules, and a part's rules about its own
+    /// zones, apply as written. On another part's zones, a part grants only what that part grants too.
     #[inline]
     pub(crate) fn effects<'r>(
         &self,
@@ -75,7 +75,7 @@ impl<'d> Sides<'d> {
         });
     }
 
-    /// What a piece of a part's rule comes to that needs another part's consent; `None` of one that holds as it is said.
+    /// The effect of a piece that needs another part's consent; `None` if the piece applies as written.
     fn narrowed(
         &self,
         dsp: &Dsp,
@@ -121,7 +121,7 @@ impl<'d> Sides<'d> {
         Some(effects)
     }
 
-    /// Numbers of the other parts on whose zones a rule of a part grants something, rising.
+    /// The numbers of the other parts on whose zones a part's rule grants something, in ascending order.
     fn met(&self, rule: &Rule, said: &Said<'_>) -> Vec<usize> {
         match said.permissions.grant {
             0 => Vec::new(),
@@ -129,8 +129,8 @@ impl<'d> Sides<'d> {
         }
     }
 
-    /// What a rule of a part grants on zones of another part without that part's consent: by the other part's number and the
-    /// element of the long form, the bits.
+    /// The permission bits that a part's rule grants on another part's zones without consent, by the other part's
+    /// number and the long-form element.
     pub(crate) fn unanswered(&self, rule: &Rule) -> BTreeMap<(usize, &'static str), u16> {
         let mut unanswered = BTreeMap::new();
         lower::pieces(&rule.body, |piece, path| {
@@ -152,7 +152,7 @@ impl<'d> Sides<'d> {
     /// What both a piece of a part's rule and the rules of another part grant.
     fn agreements(&self, rule: &Rule, said: &Said<'_>, part: usize) -> United {
         let mut agreed = United::default();
-        // A grant without a condition answers any, and so does one without a path.
+        // A grant without a condition matches any condition, and a grant without a path matches any path.
         let own = Some(rule.condition).filter(|condition| !condition.is_none());
         let conditions = std::iter::once(Condition::NONE).chain(own);
         let paths = || std::iter::once(None).chain(said.path.map(Some));
@@ -184,7 +184,7 @@ fn common_ports(a: Ports, b: Ports) -> Option<Ports> {
     (first <= last).then_some(Some((first, last)))
 }
 
-/// Which part each zone was given to: first and last of each run, rising, and the part's number.
+/// The owner of each delegated zone: the first and last ScID of each range, and the part's number, in ascending order.
 struct Owners(Vec<(u32, u32, usize)>);
 
 impl Owners {
@@ -197,7 +197,7 @@ impl Owners {
         Self(runs)
     }
 
-    /// Numbers of the parts other than this one that ends are of, rising.
+    /// The numbers of the other parts that own a zone of these ends, in ascending order.
     fn met(&self, part: usize, ends: &Ends) -> Vec<usize> {
         let mut met = Vec::new();
         for (first, last) in ends.source.runs().iter().chain(ends.target.runs()) {
@@ -213,12 +213,13 @@ impl Owners {
     }
 }
 
-/// Where each of many grants is, so that those which meet a rule are found without looking at the others: for each zone
-/// and node that it names source, target, their nodes (0 for any) and its number. No larger than an image is.
+/// An index of grants, which finds those that overlap a rule without scanning the others. For each zone and node that a
+/// grant names, it holds the source, the target, their nodes (0 for any) and the grant's number. It is no larger than
+/// an image.
 struct Places {
-    /// The source's node before the target's.
+    /// Sorted with the source's node before the target's node.
     by_source: Vec<[u32; 5]>,
-    /// The target's node before the source's.
+    /// Sorted with the target's node before the source's node.
     by_target: Vec<[u32; 5]>,
 }
 
@@ -243,10 +244,10 @@ impl Places {
         }
     }
 
-    /// Numbers of the grants that have a zone and node of either end in common with these ends, rising.
+    /// The numbers of the grants that share a zone and node at each end with these ends, in ascending order.
     fn near(&self, ends: &Ends) -> Vec<usize> {
         let nodes = |nodes: &Nodes| -> Vec<u32> {
-            // A grant for any node is about each.
+            // A grant for any node, stored as 0, matches every node.
             let named = nodes.iter().map(SnId::get).filter(|node| *node != 0);
             std::iter::once(0).chain(named).collect()
         };
@@ -283,14 +284,14 @@ fn pairs(ends: &Ends) -> impl Iterator<Item = (u32, u32)> {
         .flat_map(move |source| targets().map(move |target| (source.0, target)))
 }
 
-/// The places that begin so.
+/// The index entries that start with the prefix `begin`.
 fn within<'p>(places: &'p [[u32; 5]], begin: &[u32]) -> &'p [[u32; 5]] {
     let first = places.partition_point(|place| place[..begin.len()] < *begin);
     let len = places[first..].partition_point(|place| place[..begin.len()] == *begin);
     &places[first..first + len]
 }
 
-/// Grants, those of the same ends as one, in the order in which they came.
+/// Grants in their original order, with those for the same ends merged.
 #[derive(Default)]
 struct United {
     said: Vec<(Ends, BTreeMap<Ports, u16>)>,
@@ -309,7 +310,7 @@ impl United {
         *self.said[place].1.entry(ports).or_default() |= grant;
     }
 
-    /// Adds a grant, and the other ways to say the same or less.
+    /// Adds a grant, and the equivalent or narrower grants that it implies.
     fn consent(&mut self, said: Said<'_>) {
         let grant = said.permissions.grant;
         if said.kind != Kind::Network {
@@ -319,7 +320,8 @@ impl United {
         // Requests are more than `send`, and less than `send` with `receive`.
         let request = has(SEND | RECEIVE, REQUEST);
         self.add(&said.ends, said.ports, grant | request | has(REQUEST, SEND));
-        // That one sends to the other is that the other receives from it. Ports are the target's, so they do not turn.
+        // The source's `send` equals the target's `receive`. Ports belong to the target, so a grant with ports cannot
+        // be reversed.
         if said.ports.is_none() {
             let turned = Ends {
                 source: said.ends.target,

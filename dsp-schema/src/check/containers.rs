@@ -16,7 +16,7 @@ use std::ops::Range;
 
 /// Most container selectors in a policy.
 pub(crate) const MAX_SELECTORS: usize = ContainerEntry::MAX_COUNT as usize;
-/// Most patterns in all `containers` lists, and in all `k8s_namespaces` lists. Each is compared with each.
+/// Most patterns in all `containers` lists, and in all `k8s_namespaces` lists. Every pair of patterns is compared.
 const MAX_DELEGATED: usize = 4096;
 /// The units of well-known container engines.
 const ENGINES: [&str; 10] = [

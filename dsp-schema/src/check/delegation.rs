@@ -7,13 +7,13 @@ use crate::model::members::Zones;
 use crate::model::{Dsp, Part, Permissions, RuleBody, lower};
 use dsi_engine::ScId;
 
-/// Faults of rules that go beyond what their part was given.
+/// Reports rules that go beyond what is delegated to their part.
 pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
     let parts = dsp.parts.iter().flat_map(|part| part.zones.runs());
     let given = Zones::of(parts.copied().collect());
     for rule in &dsp.rules {
         let Some(part) = dsp.part(rule) else { continue };
-        // It moves other zones' traffic into the tunnel too, and needs image version 7 on every node.
+        // Encryption moves other zones' traffic into the tunnel too, and needs image version 7 on every node.
         let encryption = rule.encrypted.then(|| DiagnosticKind::NotDelegated {
             what: "a rule that requires encryption".to_owned(),
         });
@@ -26,7 +26,7 @@ pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
     }
 }
 
-/// `given` is what all parts were given.
+/// The error for a rule that exceeds its part's delegation. `given` holds the zones that are delegated to any part.
 fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind> {
     let own = &part.zones;
     let not_own = |zones: &Zones| {
@@ -91,7 +91,8 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
     }
 }
 
-/// A rule of two ends: one has to be the part's own, and a grant to zones of no part has to be within its reach.
+/// Checks a rule with two ends. One end must be the part's own, and a grant to undelegated zones must be within the
+/// part's reach.
 fn between(
     given: &Zones,
     part: &Part,

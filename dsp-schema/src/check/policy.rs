@@ -10,7 +10,7 @@ use crate::model::{Dsp, Rule};
 
 /// Reports the errors of a policy as a whole.
 pub(crate) fn policy(dsp: &Dsp, faults: &mut Collector) {
-    // What is too large to be expanded is looked at no further, as that would expand it.
+    // A policy that is too large to expand gets no further checks, because they would expand it.
     let mut size = Size::default();
     let mut rules = dsp.rules.iter();
     match rules.find_map(|rule| size.overflow(rule, &rule.body, None)) {
@@ -19,18 +19,18 @@ pub(crate) fn policy(dsp: &Dsp, faults: &mut Collector) {
     }
 }
 
-/// The same of one whose rules are not too large as they are said. Contradictions are looked for among `suspects`.
+/// Runs the remaining checks on a policy that has passed the size check. Only `suspects` are searched for contradictions.
 pub(crate) fn expanded<'d>(
     dsp: &'d Dsp,
     suspects: impl Iterator<Item = &'d Rule>,
     faults: &mut Collector,
 ) {
     let suspects: Vec<&Rule> = suspects.collect();
-    // First, because it also bounds the work of matching the grants of two parts.
+    // This check comes first, because it also bounds the work of matching the grants of two parts.
     if let Some(fault) = crowded(dsp, &suspects) {
         return faults.push(fault);
     }
-    // Without parts, rules come to what they say.
+    // Without parts, every rule applies as written.
     if !dsp.parts.is_empty() {
         delegation::faults(dsp, faults);
         workloads::delegated(dsp, faults);

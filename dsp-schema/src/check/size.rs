@@ -40,20 +40,20 @@ pub(super) fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Diagnostic> {
     Some(Diagnostic::new(kind, rule.span.clone()))
 }
 
-/// Bytes of the entries of rules.
+/// The total size in bytes of the image entries of some rules.
 #[derive(Default)]
 pub(crate) struct Size(u128);
 
 impl Size {
-    /// Adds a rule's, and says whether an image has room for all so far.
+    /// Adds a rule's entries, and returns whether the total still fits in an image.
     #[inline]
     pub(crate) fn admits(&mut self, body: &RuleBody) -> bool {
         self.0 += body.size(None).1;
         self.0 <= MAX_LEN as u128
     }
 
-    /// Adds a rule or a piece of it; a fault if the image has no room for it. A few lines that name groups or lists can say
-    /// more than any memory holds, so this is asked before anything is expanded.
+    /// Adds a rule or a piece of it, and returns an error if the image has no room for it. A few lines with groups or
+    /// lists can expand beyond any memory, so this is checked before anything is expanded.
     #[inline]
     pub(super) fn overflow(
         &mut self,

@@ -15,14 +15,14 @@ use dsi_engine::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Most rules of which each is compared with each; of more only those are compared that name the same.
+/// The most rules that are compared pairwise. Beyond that, only rules with the same zones are compared.
 const MOST_COMPARED: usize = 3000;
 /// Most pieces of an `<allow>` or `<deny>` that is compared with other rules.
 const MOST_PIECES: u64 = 16;
 /// Most ranges of zones and nodes that all comparisons together look at. It bounds their time.
 const MOST_STEPS: usize = 100_000_000;
 
-/// What is to be warned of in a document that was parsed from these bytes under this name; `None` if nothing is. `now`:
+/// The warnings about a document that was parsed from `bytes` under `name`; `None` if there are none. `now` is in
 /// seconds since 1970.
 pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnostics> {
     let mut found = Collector::default();
@@ -50,7 +50,7 @@ pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnos
     ))
 }
 
-/// Rules whose time is out.
+/// Warns of expired rules.
 fn ended(dsp: &Dsp, now: u64, found: &mut Collector) {
     for rule in dsp.rules.iter().filter(|r| r.condition.until <= now) {
         let kind = DiagnosticKind::Ended {
@@ -60,7 +60,7 @@ fn ended(dsp: &Dsp, now: u64, found: &mut Collector) {
     }
 }
 
-/// Contexts that no rule is about, and groups that nothing names.
+/// Warns of contexts that no rule covers, and of groups that nothing refers to.
 fn unused(dsp: &Dsp, found: &mut Collector) {
     let mut runs = Vec::new();
     for rule in &dsp.rules {
@@ -167,7 +167,8 @@ impl<'r> Said<'r> {
         })
     }
 
-    /// Whether it is about all that the other one is about. Of networks and paths only the same one, or any.
+    /// Whether this rule covers everything that the other covers. A network or path covers only the identical one, and
+    /// an absent one covers all.
     fn covers(&self, other: &Self) -> bool {
         let parts = |said: &Self| said.place.map_or((None, None), |p| (p.network, p.ports));
         let ((network, ports), (other_network, other_ports)) = (parts(self), parts(other));
@@ -184,7 +185,7 @@ impl<'r> Said<'r> {
             && nodes.is_none_or(|(own, other)| own.covers(other))
     }
 
-    /// The most ranges that it takes to find whether another one covers it.
+    /// The most ranges that are visited to check whether another rule covers this one.
     fn steps(&self) -> usize {
         let zones = self.target.iter().chain([&self.source]).map(Zones::runs);
         let nodes = self.target_nodes.iter().chain([&self.source_nodes]);
@@ -208,8 +209,8 @@ fn names(rule: &Rule, class: &str, bits: u16) -> Vec<&'static str> {
     named.map(|(name, _)| *name).collect()
 }
 
-/// Grants wholly beneath denies, and rules that say only what an earlier one says. What a `<zone>` implies is left out: it
-/// is there to be overridden.
+/// Warns of grants that denies override completely, and of rules that only repeat an earlier one. What a `<zone>`
+/// implies is left out, because it is meant to be overridden.
 fn idle(dsp: &Dsp, found: &mut Collector) {
     let mut said: Vec<(&Rule, Said<'_>)> = Vec::new();
     for rule in &dsp.rules {
@@ -274,11 +275,11 @@ fn idle(dsp: &Dsp, found: &mut Collector) {
     }
 }
 
-/// The first of the rules that make a piece of another rule idle.
+/// The first rules that make a piece of another rule ineffective.
 struct Cover<'d> {
-    /// They deny all that it grants.
+    /// The first of the rules that together deny everything that the piece grants.
     denied: Option<&'d Rule>,
-    /// They come earlier and say all that it says.
+    /// The first of the earlier rules that together say everything that the piece says.
     repeated: Option<&'d Rule>,
 }
 
@@ -291,12 +292,12 @@ impl<'d> Cover<'d> {
             if other_rule.id == rule.id || !other.covers(one) || !covering.covers(condition) {
                 continue;
             }
-            // A staged deny takes nothing away.
+            // A staged deny is not enforced, so it overrides no grant.
             if !covering.staged && other.permissions.deny & one.permissions.grant & !denied != 0 {
                 denied |= other.permissions.deny & one.permissions.grant;
                 by.get_or_insert(*other_rule);
             }
-            // What a part grants may lack the other part's consent, and then it says less than it seems to.
+            // Another part's grant may lack consent and have less effect than it seems, so it does not count.
             if other_rule.id < rule.id && (other_rule.part == 0 || other_rule.part == rule.part) {
                 repeated.0 |= other.permissions.grant & one.permissions.grant;
                 repeated.1 |= other.permissions.deny & one.permissions.deny;
@@ -312,7 +313,7 @@ impl<'d> Cover<'d> {
     }
 }
 
-/// Network permissions for nodes none of which may speak for any of the zones.
+/// Warns of network permissions whose nodes may host none of their zones.
 fn unhosted(dsp: &Dsp, found: &mut Collector) {
     let mut hosts: BTreeMap<ScId, BTreeSet<u32>> = BTreeMap::new();
     let mut host = |zone, nodes: &Nodes| {
@@ -353,7 +354,7 @@ fn unhosted(dsp: &Dsp, found: &mut Collector) {
         if ends.has_outside() {
             continue;
         }
-        // Who sends has to be hosted where it sends from; of a connection both ends send.
+        // A sender must be hosted on the node that it sends from. In a connection, both ends send.
         let bits = permissions.grant | permissions.deny;
         let zones = if bits & receive == 0 && never(&ends.source, &ends.source_nodes) {
             &ends.source
@@ -369,7 +370,7 @@ fn unhosted(dsp: &Dsp, found: &mut Collector) {
     }
 }
 
-/// Grants of the main document from one part's zones to another's.
+/// Warns of grants in the main document from one part's zones to another's.
 fn across(dsp: &Dsp, found: &mut Collector) {
     for rule in dsp.rules.iter().filter(|rule| rule.part == 0) {
         let ends = match &rule.body {
@@ -403,7 +404,7 @@ fn across(dsp: &Dsp, found: &mut Collector) {
     }
 }
 
-/// Grants of a part that another one does not answer.
+/// Warns of a part's grants that the other part does not match.
 fn unanswered(dsp: &Dsp, found: &mut Collector) {
     let sides = Sides::of(dsp);
     for rule in dsp.rules.iter().filter(|rule| rule.part != 0) {

@@ -103,7 +103,7 @@ fn shared_users(parts: &[Part], faults: &mut Collector) {
         ranges.extend(part.workloads.users.iter().map(|range| (*range, part)));
     }
     ranges.sort_by_key(|(range, _)| *range);
-    // If any two overlap, two neighbours do. Those of one part never do.
+    // If any two of the sorted ranges overlap, two neighbours do. The ranges of one part never overlap.
     for (((_, last), other), ((first, _), part)) in ranges.iter().zip(ranges.iter().skip(1)) {
         if first <= last {
             faults.push(shared(format!("user {first}"), part, other));

@@ -23,7 +23,7 @@ use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The youngest permission, that older modules do not know.
+/// The newest system permission, which older modules do not know.
 const CLOCK: u16 = SystemPermission::SetTime.bit();
 
 /// The header fields of an image that do not come from the document.
@@ -31,7 +31,7 @@ const CLOCK: u16 = SystemPermission::SetTime.bit();
 pub struct CompileInput {
     /// UUID of the cluster that the policy is for.
     pub cluster_uuid: [u8; 16],
-    /// Version of the policy: above that of the one in force.
+    /// Version of the policy, which must be above that of the active policy.
     pub version: u64,
 }
 
@@ -62,7 +62,7 @@ struct Tables<'d> {
     rules: &'d [Rule],
     /// Cache of [`Self::clock_is_granted`].
     clock_is_granted: OnceCell<bool>,
-    /// By protocol, prefix length and first port.
+    /// The socket labels, by protocol, prefix length and first port.
     labels: BTreeMap<(u8, u8, u16), (ScId, u32)>,
     sockets: Merged<(ScId, SnId, ScId)>,
     networks: Merged<Tuple>,
@@ -152,7 +152,7 @@ impl<'d> Tables<'d> {
                     .entry((**selector).clone())
                     .or_insert((*zone, rule));
             }
-            // They arrive as their pieces.
+            // These rules arrive here already lowered to their pieces.
             RuleBody::Zone { .. } | RuleBody::Access(_) => {}
             // See `programs` and `containers`.
             RuleBody::Program { .. } | RuleBody::Container { .. } => {}
@@ -166,8 +166,8 @@ impl<'d> Tables<'d> {
         mut permissions: Permissions,
         rule: u32,
     ) {
-        // Who denies everything denies `sys_admin`, which decides where none says who may set the clock. Modules that
-        // are older than that permission take the image then.
+        // A rule that denies everything denies `sys_admin`, which covers the clock if no rule grants `set_time`.
+        // Dropping that bit lets older modules accept the image.
         if permissions.deny == SystemPermission::MASK && !self.clock_is_granted() {
             permissions.deny &= !CLOCK;
         }
@@ -503,7 +503,7 @@ impl Merged<(ScId, SnId, ScId)> {
     }
 }
 
-/// Of the entries of each key the first one.
+/// Keeps only the first entry for each key.
 fn firsts<E: Entry>(mut entries: Vec<E>) -> Vec<E> {
     let mut repeated = vec![false; entries.len()];
     for pair in bloom::alike(&entries, E::key, |key| *key).windows(2) {

@@ -6,60 +6,60 @@
 pub enum ContainerError {
     /// An attribute without a value.
     Empty {
-        /// Its name.
+        /// The attribute's name.
         attribute: &'static str,
     },
     /// A malformed name, image, namespace or label requirement.
     Malformed {
-        /// What it should be.
+        /// The kind of value that was expected.
         what: &'static str,
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
-        /// The rule that it breaks.
+        /// The syntax rule that the value breaks.
         expected: &'static str,
         /// What the author probably meant.
         instead: Option<String>,
     },
     /// A `<workload>` that selects both containers and processes.
     Mixed {
-        /// Its attribute for containers.
+        /// The attribute that selects containers.
         container: &'static str,
-        /// Its attribute for processes.
+        /// The attribute that selects processes.
         process: &'static str,
     },
     /// `k8s_labels` without `k8s_namespace`.
     LabelsWithoutNamespace,
     /// Two label requirements that no pod meets together.
     ContradictoryLabels {
-        /// The two.
+        /// The two contradictory requirements.
         requirements: [String; 2],
     },
     /// Identical selectors in two zones.
     Tie,
     /// A selector of a part beyond what its `<include>` delegates.
     NotDelegated {
-        /// The selector.
+        /// The scope of the selector.
         found: String,
-        /// The part.
+        /// The name of the part's file.
         part: String,
     },
     /// A selector of a part that could take containers from a selector of the main document.
     Outranks {
-        /// The part.
+        /// The name of the part's file.
         part: String,
     },
     /// Patterns of two parts that match a common name.
     DelegatedTwice {
         /// The attribute of the `<include>`.
         attribute: &'static str,
-        /// The two patterns.
+        /// The two overlapping patterns.
         patterns: [String; 2],
     },
     /// More selectors or delegated patterns than a policy may have.
     TooMany {
         /// What is counted.
         what: &'static str,
-        /// The limit.
+        /// The maximum that is allowed.
         most: usize,
     },
     /// A warning: a workload selects a container engine, whose containers then inherit its zone.

@@ -7,7 +7,7 @@ use crate::text::printable;
 use std::fmt;
 use std::ops::Range;
 
-/// Most faults that one parse reports; the rest is only counted.
+/// The most errors that one parse reports; further errors are only counted.
 pub const MAX_FAULTS: usize = 100;
 
 /// Another location that a diagnostic refers to.
@@ -15,7 +15,7 @@ pub const MAX_FAULTS: usize = 100;
 pub struct Related {
     /// Range of the document's bytes.
     pub span: Range<usize>,
-    /// What is there.
+    /// A note on what is at this location.
     pub note: &'static str,
 }
 
@@ -26,7 +26,7 @@ pub struct Diagnostic {
     pub kind: DiagnosticKind,
     /// Range of the document's bytes.
     pub span: Range<usize>,
-    /// The other places that it is about.
+    /// The other locations that the diagnostic refers to.
     pub related: Vec<Related>,
 }
 
@@ -61,7 +61,7 @@ impl Collector {
         }
     }
 
-    /// How many have been found.
+    /// The number of diagnostics found so far.
     pub(crate) fn len(&self) -> usize {
         self.faults.len() + self.omitted
     }
@@ -112,7 +112,7 @@ impl Diagnostics {
         }
     }
 
-    /// Of a document without faults, what it is to be warned of.
+    /// Builds the list of warnings about a document without errors.
     pub(crate) fn warnings(source: Source, found: Collector) -> Self {
         Self {
             warnings: true,
@@ -120,22 +120,22 @@ impl Diagnostics {
         }
     }
 
-    /// Whether they are warnings only.
+    /// Whether the diagnostics are only warnings.
     pub fn are_warnings(&self) -> bool {
         self.warnings
     }
 
-    /// The document.
+    /// The text of the document that the diagnostics refer to.
     pub fn source(&self) -> &Source {
         &self.source
     }
 
-    /// The faults, at least one.
+    /// Iterates over the diagnostics; there is at least one.
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
         self.faults.iter()
     }
 
-    /// How many there are beyond those that are kept.
+    /// The number of further diagnostics that were only counted.
     pub fn omitted(&self) -> usize {
         self.omitted
     }

@@ -6,7 +6,7 @@ use crate::language::NAMESPACE;
 use crate::text::printable;
 
 impl DiagnosticKind {
-    /// How to fix it. Unprintable characters of the document are escaped.
+    /// How to fix the problem. Unprintable characters of the document are escaped.
     pub fn help(&self) -> String {
         printable(&self.raw_help()).into_owned()
     }

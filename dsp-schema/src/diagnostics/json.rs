@@ -6,7 +6,7 @@ use super::source::Source;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::ops::Range;
 
-/// A place for machines.
+/// A location in the JSON form.
 #[derive(serde::Serialize)]
 struct Place {
     file: String,

@@ -5,15 +5,15 @@ use super::container::ContainerError;
 use dsi_engine::SnId;
 use std::net::Ipv4Addr;
 
-/// What a document may declare but few of.
+/// The name of the limit on namespace prefixes, in error messages.
 pub(crate) const NAMESPACES: &str = "namespace prefixes (xmlns:)";
 
 /// Number space of an identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Id {
-    /// Security context.
+    /// The ID of a security context, that is, of a zone.
     ScId,
-    /// Node.
+    /// The ID of a node.
     SnId,
 }
 
@@ -45,198 +45,198 @@ impl Id {
 pub enum DiagnosticKind {
     /// The document is too large to be read.
     TooLarge {
-        /// Its bytes.
+        /// The document's size in bytes.
         len: usize,
     },
     /// A byte that is not UTF-8.
     NotUtf8 {
-        /// Its offset.
+        /// The byte's offset in the file.
         offset: usize,
     },
-    /// A byte that no text has.
+    /// A NUL byte, which no text may contain.
     Nul {
-        /// Its offset.
+        /// The byte's offset in the file.
         offset: usize,
     },
     /// A document that declares an encoding which is not supported.
     Encoding {
-        /// What it says.
+        /// The encoding that the document declares.
         found: String,
     },
-    /// A document type declaration, in which entities would be.
+    /// A document type declaration, which could define entities.
     Dtd,
-    /// More of something than a policy has, and than an XML parser is to be given.
+    /// More XML constructs of one kind than any policy needs, and than the XML parser can safely be given.
     TooMany {
-        /// Of what.
+        /// The kind of construct that is counted.
         what: &'static str,
-        /// How many are read.
+        /// The maximum that is allowed.
         most: usize,
     },
     /// Not well-formed XML.
     Syntax {
-        /// What the XML parser says.
+        /// The XML parser's error message.
         message: String,
     },
     /// The outermost element is not a DSP of this version.
     WrongRoot {
-        /// Its name.
+        /// The root element's name.
         found: String,
-        /// Its namespace.
+        /// The root element's namespace.
         namespace: Option<String>,
     },
     /// An element that is not known here.
     UnknownElement {
-        /// Its name.
+        /// The element's name.
         found: String,
-        /// The element that it stands in.
+        /// The name of the parent element.
         parent: String,
-        /// The known one that is nearest.
+        /// The known element with the most similar name.
         nearest: Option<&'static str>,
-        /// All that are known there.
+        /// The elements that are allowed there.
         known: &'static [&'static str],
     },
     /// An element with the right name and another namespace.
     WrongNamespace {
-        /// Its name.
+        /// The element's name.
         found: String,
     },
     /// An attribute that is not known here.
     UnknownAttribute {
-        /// Its name.
+        /// The attribute's name.
         found: String,
-        /// The element that it stands on.
+        /// The name of the element that has the attribute.
         element: String,
-        /// The known one that is nearest.
+        /// The known attribute with the most similar name.
         nearest: Option<&'static str>,
-        /// All that are known there.
+        /// The attributes that are allowed there.
         known: &'static [&'static str],
     },
     /// An element is missing.
     MissingElement {
-        /// Its name.
+        /// The name of the missing element.
         name: &'static str,
-        /// Where.
+        /// The name of the parent element.
         parent: String,
     },
     /// An attribute is missing.
     MissingAttribute {
-        /// Its name.
+        /// The name of the missing attribute.
         name: &'static str,
-        /// Where.
+        /// The name of the element that lacks the attribute.
         element: String,
     },
-    /// An element that may stand once stands twice.
+    /// An element that may occur only once is repeated.
     RepeatedElement {
-        /// Its name.
+        /// The name of the repeated element.
         name: String,
-        /// Where.
+        /// The name of the parent element.
         parent: String,
     },
     /// Text between elements.
     StrayText {
-        /// Where.
+        /// The name of the parent element.
         parent: String,
     },
     /// An element without the text that it needs.
     Empty {
-        /// Its name.
+        /// The element's name.
         element: String,
     },
     /// One of a few words was expected.
     BadWord {
         /// What the word is for.
         what: String,
-        /// The word.
+        /// The word as it was written.
         found: String,
-        /// The known one that is nearest.
+        /// The most similar allowed word.
         nearest: Option<&'static str>,
-        /// All that are known.
+        /// The allowed words.
         known: Vec<&'static str>,
     },
     /// Neither a number nor a name.
     BadId {
-        /// Of which kind.
+        /// Whether a ScID or a SnID was expected.
         id: Id,
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
     },
     /// A number with leading zeros or a sign.
     BadNumber {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
     },
     /// A number that no ScID or SnID has.
     OutOfRange {
-        /// Of which kind.
+        /// Whether a ScID or a SnID was expected.
         id: Id,
-        /// The number.
+        /// The number as it was written.
         found: String,
     },
     /// ScID 0 or 1.
     Reserved {
-        /// The number.
+        /// The reserved ScID.
         found: u64,
     },
     /// A number that the document does not declare.
     Undeclared {
-        /// Its number.
+        /// The undeclared number.
         found: u32,
     },
     /// A name that the document does not declare.
     UnknownName {
-        /// Of which kind.
+        /// Whether a ScID or a SnID was expected.
         id: Id,
-        /// The name.
+        /// The undeclared name.
         found: String,
-        /// The declared one that is nearest.
+        /// The most similar declared name.
         nearest: Option<String>,
     },
     /// `outside` where a zone of the cluster is needed.
     OutsideNotAllowed {
-        /// The element.
+        /// The name of the element that contains `outside`.
         element: String,
     },
     /// A node named for a peer outside.
     NodeOutside,
-    /// Something that cannot be a name.
+    /// A malformed name.
     BadName {
-        /// What it is.
+        /// The name as it was written.
         found: String,
     },
-    /// A name that the language has given already.
+    /// A name that the language reserves.
     ReservedName {
-        /// The name.
+        /// The reserved name.
         found: String,
     },
     /// A name, number or id that is declared twice.
     Redeclared {
-        /// What: `name`, `ScID`, `SnID`, `id`.
+        /// What is declared twice: `name`, `ScID`, `SnID` or `id`.
         what: &'static str,
-        /// The value.
+        /// The repeated value.
         found: String,
     },
-    /// Not an address or network, or one of IPv4 in the clothes of IPv6.
+    /// A malformed address or network, or an IPv4-mapped IPv6 one.
     BadAddress {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
-        /// What would say the same, if something does.
+        /// An equivalent valid spelling, if there is one.
         instead: Option<String>,
     },
     /// A network whose address has bits below its prefix.
     HostBits {
-        /// The address.
+        /// The address as it was written.
         address: String,
         /// The network that the prefix gives.
         network: String,
     },
     /// An address in a rule without an end outside, or an address or port in one with two.
     PlaceInside {
-        /// The element.
+        /// The name of the misplaced element.
         element: String,
     },
     /// Not a port or range of ports.
     BadPort {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
     },
     /// A range whose last port comes before its first.
@@ -246,168 +246,168 @@ pub enum DiagnosticKind {
         /// Last port.
         last: u16,
     },
-    /// A range of ScIDs or SnIDs whose last one comes before its first.
+    /// A range of ScIDs or SnIDs whose last number is below its first.
     RangeReversed {
-        /// First of it.
+        /// The first number of the range.
         first: u32,
-        /// Last of it.
+        /// The last number of the range.
         last: u32,
     },
-    /// ScIDs that are declared already, by a range or within this one.
+    /// A declaration of ScIDs that overlaps an earlier declaration.
     Overlap {
-        /// The first of them.
+        /// The first ScID that is declared twice.
         found: u32,
-        /// The name that they have.
+        /// The name of the earlier declaration.
         name: String,
     },
     /// A name of several zones where one is needed.
     SeveralZones {
-        /// The name.
+        /// The name of the group or range.
         found: String,
-        /// How many zones it has.
+        /// The number of zones that the name covers.
         zones: u64,
     },
     /// A name of several nodes where one is needed.
     SeveralNodes {
-        /// The name.
+        /// The name of the node group.
         found: String,
-        /// How many nodes it has.
+        /// The number of nodes that the name covers.
         nodes: u64,
     },
-    /// A group that holds itself.
+    /// A group that contains itself.
     GroupCycle {
-        /// Its name, the groups in between, and its name again.
+        /// The group's name, the groups in between, and the group's name again.
         path: Vec<String>,
     },
-    /// Groups that hold more than is kept.
+    /// The groups together contain more ranges than the limit.
     GroupsTooLarge,
     /// A rule with which the image grows too large.
     TooManyEntries {
-        /// How many zones and nodes the parts of the rule name, where it is more than one.
+        /// The lengths of the rule's lists of zones and nodes that have more than one member.
         parts: Vec<u64>,
-        /// Their product.
+        /// The product of those lengths.
         combinations: u128,
         /// Bytes of the image up to this rule.
         bytes: u128,
     },
-    /// An included file that is not there.
+    /// An included file is missing.
     NoFile {
-        /// Its name.
+        /// The file's name in the `<include>`.
         href: String,
     },
-    /// A name of a file that could be anywhere.
+    /// An `href` that is not a path below the document's directory.
     BadHref {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
     },
     /// A file that is included twice.
     IncludedTwice {
-        /// Its name.
+        /// The file's name in the `<include>`.
         href: String,
     },
-    /// Bytes that are no files of a policy, or others than the document includes.
+    /// The packed files are malformed, or do not match the document's includes.
     BadFiles,
-    /// An included file that is no part, or a part that stands alone.
+    /// An included file that is not a part, or a part that is used as a whole policy.
     WrongPart {
-        /// Name of its outermost element.
+        /// The name of the file's root element.
         found: String,
-        /// Whether it stands alone.
+        /// Whether a part was used as a whole policy.
         alone: bool,
     },
-    /// Zones that are given to two parts, or that can be given to none.
+    /// Zones that are delegated to two parts, or that cannot be delegated at all.
     NotGrantable {
-        /// The first of them.
+        /// The first such ScID.
         found: u32,
-        /// The part that has it.
+        /// The part that already owns the zone.
         part: Option<String>,
     },
-    /// A zone that a part names as its own and was not given.
+    /// A zone that a part treats as its own, but that is not delegated to it.
     NotOwn {
-        /// The zone.
+        /// The zone's ScID.
         found: u32,
-        /// The part.
+        /// The name of the part's file.
         part: String,
     },
-    /// A rule that no part can make.
+    /// A kind of rule that only the main document may contain.
     NotDelegated {
-        /// What it is.
+        /// A description of the rule.
         what: String,
     },
-    /// A zone of the main document that a part's grant names.
+    /// A part's grant names a zone of the main document that is outside the part's reach.
     OutOfReach {
-        /// The zone.
+        /// The zone's ScID.
         found: u32,
-        /// Whether the rule is one that could reach it.
+        /// Whether the rule is a network permission, which `reach` could allow.
         network: bool,
     },
-    /// Of a warning: a context that no rule is about.
+    /// A warning: no rule covers a context.
     UnusedContext {
-        /// Its name.
+        /// The context's name.
         name: String,
     },
-    /// Of a warning: a group that nothing names.
+    /// A warning: nothing refers to a group.
     UnusedGroup {
-        /// Its name.
+        /// The group's name.
         name: String,
     },
-    /// Of a warning: a grant wholly beneath denies.
+    /// A warning: denies override a grant completely.
     Shadowed {
         /// Names of the permissions.
         permissions: Vec<&'static str>,
     },
-    /// Of a warning: a rule whose time is out.
+    /// A warning: a rule has expired.
     Ended {
-        /// Since when.
+        /// When the rule expired.
         until: String,
     },
-    /// Of a warning: a rule that says what an earlier one says.
+    /// A warning: a rule only repeats an earlier one.
     Repeated,
-    /// Of a warning: a rule for nodes that may not speak for its zones.
+    /// A warning: a rule names nodes that may not host its zones.
     Unhosted {
-        /// The first of the zones.
+        /// The first ScID of the rule's zones.
         found: u32,
     },
-    /// Of a warning: a grant of the main document from a part's zones to another's.
+    /// A warning: the main document grants access from one part's zones to another's.
     Across {
-        /// The one part.
+        /// The part that owns the source zones.
         from: String,
-        /// The other part.
+        /// The part that owns the target zones.
         to: String,
     },
-    /// Of a warning: a grant of a part that another part's file does not grant.
+    /// A warning: a part's grant is not matched by the other part.
     Unanswered {
         /// Names of the permissions.
         permissions: Vec<&'static str>,
-        /// The other part.
+        /// The part whose consent is missing.
         part: String,
     },
-    /// Not a time.
+    /// A malformed time.
     BadTime {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
     },
     /// A condition of a rule that cannot have any.
     ConditionNotAllowed {
-        /// Its attribute.
+        /// The condition's attribute.
         attribute: &'static str,
         /// The rule's element.
         element: String,
     },
-    /// No name of a unit or cgroup, or no number of a user.
+    /// A malformed unit name, cgroup path or user number.
     BadInstance {
-        /// What it should be: `unit`, `cgroup`, `user`.
+        /// The kind of value that was expected: `unit`, `cgroup` or `user`.
         what: &'static str,
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
         /// What was probably meant.
         instead: Option<String>,
     },
-    /// The unit or cgroup of the node's first process.
+    /// A condition names the unit or cgroup of the node's init process.
     OfInit {
-        /// Its name.
+        /// The name of the unit or cgroup.
         found: String,
     },
-    /// A transition that names both.
+    /// A rule names both a unit and a cgroup.
     UnitAndCgroup,
     /// Two rules, or one, grant and deny the same permission on the same tuple.
     GrantAndDeny {
@@ -424,57 +424,57 @@ pub enum DiagnosticKind {
         binary: u32,
         /// New ScID of this rule.
         new: u32,
-        /// New ScID of the other one.
+        /// New ScID of the other rule.
         other: u32,
     },
     /// Two socket labels of the same port to different ScIDs.
     TwoLabels {
         /// Name of the protocol.
         protocol: &'static str,
-        /// First port that both name.
+        /// The first port that both rules name.
         port: u16,
         /// New ScID of this rule.
         new: u32,
-        /// New ScID of the other one.
+        /// New ScID of the other rule.
         other: u32,
     },
     /// A byte that is invalid in the document's encoding.
     NotInEncoding {
-        /// Its offset.
+        /// The byte's offset in the file.
         offset: usize,
-        /// The encoding.
+        /// The name of the document's encoding.
         encoding: &'static str,
     },
     /// A document in UTF-8 that declares a single-byte encoding.
     LooksLikeUtf8 {
-        /// What it declares.
+        /// The encoding that the document declares.
         found: String,
     },
     /// A no-break space where XML needs an ordinary one.
     NoBreakSpace,
     /// A time without a time zone.
     NoTimeZone {
-        /// The time.
+        /// The time as it was written.
         found: String,
     },
     /// A netmask that is not a prefix.
     BadNetmask {
-        /// The mask.
+        /// The invalid netmask.
         mask: Ipv4Addr,
     },
     /// A netmask as an item of a list of addresses.
     LoneNetmask {
-        /// The mask.
+        /// The netmask as it was written.
         found: String,
     },
     /// A list attribute without items.
     EmptyList {
-        /// Its name.
+        /// The attribute's name.
         attribute: &'static str,
     },
     /// A `<zone>` with a range of ScIDs, or with that of `default`.
     BadZone {
-        /// Whether it is a range.
+        /// Whether the zone has a range of ScIDs.
         range: bool,
     },
     /// A `<workload>` without a selector.
@@ -483,16 +483,16 @@ pub enum DiagnosticKind {
     Container(ContainerError),
     /// Not the path of a program, or not the name of an AF_UNIX socket.
     BadPath {
-        /// What it is.
+        /// The invalid value as it was written.
         found: String,
         /// Whether a socket was expected.
         socket: bool,
     },
     /// Not a SHA-256 in hexadecimal.
     BadDigest {
-        /// Its characters.
+        /// The number of characters in the value.
         length: usize,
-        /// The first one that is not a hexadecimal digit.
+        /// The first character that is not a hexadecimal digit.
         stray: Option<char>,
     },
     /// A rule about AF_UNIX sockets that names peers outside.
@@ -510,53 +510,53 @@ pub enum DiagnosticKind {
     TooManyPorts {
         /// The source of the pair.
         source: String,
-        /// Its target.
+        /// The target of the pair.
         target: String,
     },
     /// A workload of a part beyond what its `<include>` delegates.
     WorkloadNotDelegated {
-        /// What it selects by.
+        /// The unit, cgroup or user that the workload selects.
         found: String,
-        /// The part.
+        /// The name of the part's file.
         part: String,
     },
     /// Processes that are delegated to two parts.
     DelegatedTwice {
-        /// Their unit, cgroup or user.
+        /// The unit, cgroup or user that both parts have.
         found: String,
     },
-    /// A question ends before it is one.
+    /// An incomplete question.
     MissingPart {
         /// What is missing.
         what: &'static str,
     },
-    /// A word of a question that nothing can be made of.
+    /// An unexpected word in a question.
     StrayPart {
-        /// The word.
+        /// The word as it was written.
         found: String,
     },
-    /// A part of a question that stands twice.
+    /// A clause that occurs twice in a question.
     RepeatedPart {
-        /// Its word.
+        /// The clause's keyword.
         what: &'static str,
     },
     /// A permission of several classes where one is needed.
     Ambiguous {
-        /// The permission.
+        /// The permission's name.
         word: String,
-        /// The classes that have it.
+        /// The classes that have the permission.
         classes: Vec<&'static str>,
     },
     /// A port in a question whose answer does not depend on it.
     IdlePort {
-        /// Whether the question is about packets, and the port is their source's.
+        /// Whether the question is about packets, and the port is a source port.
         outside: bool,
     },
-    /// A question that nobody asks, for want of an end that is a zone, or of one that is outside.
+    /// A question about traffic that no kernel checks: no end is a zone, or no end of multicast is outside.
     WrongEnds {
-        /// Whether it is multicast.
+        /// Whether the question is about multicast.
         multicast: bool,
     },
-    /// A node for a socket or process, which is always on the subject's.
+    /// A question names a node for a socket or process, which is always on the subject's node.
     NodeOfObject,
 }

@@ -4,46 +4,47 @@
 
 use std::ops::Range;
 
-/// A place as people count: both from 1, the column in characters.
+/// A line and column, both counted from 1. The column counts characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub struct Position {
-    /// Line.
+    /// The line number, from 1.
     pub line: usize,
-    /// Column.
+    /// The column in characters, from 1.
     pub column: usize,
 }
 
-/// Bytes of which lines and characters are counted anew for a place. What was before them is known, however long a line
-/// is or however many there are. Every rule is asked for its place, so a large document is read as fast as this is small.
+/// The distance in bytes between cached counts of lines and characters. Finding a position counts at most this many
+/// bytes, however long the lines are. Every rule needs its position, so a small block makes large documents faster to
+/// read.
 const BLOCK: usize = 64;
-/// Most bytes of one place that are shown, and most beside it on its line.
+/// The most bytes of a span that are shown, and the most bytes beside it on its line.
 const SHOWN: usize = 1000;
 
-/// What has been passed before a byte of the text. Small numbers: there are as many of these as blocks, and a text of more
-/// than [`u32::MAX`] bytes is far beyond what a document may have.
+/// The numbers of line feeds and characters before a byte of the text. They have 32 bits, because there is a mark for
+/// each block and a document is far smaller than [`u32::MAX`] bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     newlines: u32,
     characters: u32,
 }
 
-/// The names and text of a document's files, one after the other: a place is an offset in all of it.
+/// The names and the concatenated text of a document's files. A location is an offset in the concatenated text.
 #[derive(Clone, Debug)]
 pub struct Source {
     /// Name of each file, the offset of its first byte, and the number of its first line.
     files: Vec<(String, usize, usize)>,
     text: String,
-    /// At each multiple of [`BLOCK`].
+    /// The cached counts at each multiple of [`BLOCK`].
     marks: Vec<Mark>,
 }
 
-/// Lines around a place, as much of them as can be shown.
+/// The lines around a span, shortened if they are too long to show.
 pub(crate) struct Excerpt<'s> {
     /// Number of the first line.
     pub(crate) line: usize,
-    /// The text.
+    /// The text of the lines.
     pub(crate) text: &'s str,
-    /// The place in it.
+    /// The span, relative to the excerpt's text.
     pub(crate) span: Range<usize>,
     /// Whether the text begins within its line.
     pub(crate) is_cut: bool,
@@ -54,13 +55,13 @@ impl Source {
         Self::of([(name.to_owned(), text)])
     }
 
-    /// Of several files, the main document first.
+    /// Concatenates several files, the main document first.
     pub(crate) fn of<'t>(parts: impl IntoIterator<Item = (String, &'t str)>) -> Self {
         let (mut files, mut text) = (Vec::new(), String::new());
         let mut line = 0;
         for (name, part) in parts {
             if !files.is_empty() {
-                // Each file starts with a line.
+                // Each file starts on a new line.
                 text.push('\n');
                 line += 1;
             }
@@ -91,7 +92,7 @@ impl Source {
         self.file_at(offset).0
     }
 
-    /// Offset of the first byte of each file, and its text.
+    /// The offset of a file's first byte, and the file's text.
     pub(crate) fn part(&self, file: usize) -> (usize, &str) {
         let Some((_, start, _)) = self.files.get(file) else {
             return (self.text.len(), "");
@@ -138,7 +139,7 @@ impl Source {
                 .map_or(rest.len(), |(at, _)| at)
     }
 
-    /// The lines that a range touches. Of a range or line that is too long to be shown, a part.
+    /// The lines that a range touches. A range or line that is too long to show is shortened.
     pub(crate) fn excerpt(&self, range: &Range<usize>) -> Excerpt<'_> {
         let from = range.start.min(self.text.len());
         let to = range.end.clamp(from, self.text.len());
@@ -157,7 +158,7 @@ impl Source {
         }
     }
 
-    /// The begin of the character that an offset is in.
+    /// The start of the character that contains an offset.
     fn boundary(&self, offset: usize) -> usize {
         let mut at = offset;
         while !self.text.is_char_boundary(at) {
@@ -166,7 +167,7 @@ impl Source {
         at
     }
 
-    /// What is before a byte.
+    /// The numbers of line feeds and characters before an offset.
     fn mark(&self, offset: usize) -> Mark {
         let block = (offset / BLOCK).min(self.marks.len().saturating_sub(1));
         let Some(mark) = self.marks.get(block) else {
@@ -180,7 +181,7 @@ impl Source {
         if line == 0 {
             return 0;
         }
-        // It follows the line feed of this number, which is in the last block that begins before it.
+        // The line starts after line feed number `line`, which is in the last block that has fewer line feeds before it.
         let before = |mark: &Mark| (mark.newlines as usize) < line;
         let after = self.marks.partition_point(before);
         let Some((block, mark)) = after.checked_sub(1).map(|n| (n, self.marks[n])) else {
@@ -204,12 +205,12 @@ impl Mark {
     }
 }
 
-/// The line feeds, and the characters that begin, in some bytes of a text.
+/// Counts the line feeds, and the characters that start, in some bytes of a text.
 fn passed(bytes: &[u8]) -> Mark {
     let count = |which: fn(&u8) -> bool| bytes.iter().filter(|byte| which(byte)).count() as u32;
     Mark {
         newlines: count(|byte| *byte == b'\n'),
-        // All others go on with one.
+        // Every byte except a UTF-8 continuation byte starts a character.
         characters: count(|byte| *byte & 0xC0 != 0x80),
     }
 }
@@ -218,7 +219,7 @@ fn passed(bytes: &[u8]) -> Mark {
 mod tests {
     use super::*;
 
-    /// Line and column as one counts them by hand.
+    /// Computes a line and column naively.
     fn counted(text: &str, offset: usize) -> Position {
         let before = &text[..offset];
         let start = before.rfind('\n').map_or(0, |at| at + 1);

@@ -4,7 +4,7 @@
 use super::kind::DiagnosticKind;
 use crate::language::MAX_NAME;
 
-/// Characters of a faulty value that a message shows.
+/// The most characters of an invalid value that a message shows.
 const SHOWN: usize = 40;
 /// A value as messages show it: not more than a line of it.
 pub(crate) fn shown(text: &str) -> String {
@@ -24,7 +24,7 @@ pub(crate) fn bad_word(what: &str, found: &str, known: &[&'static str]) -> Diagn
     }
 }
 
-/// The known word that somebody probably meant; of equally near ones the first in the alphabet.
+/// The known word that the author probably meant. Among equally close words, the first in alphabetical order wins.
 pub(crate) fn nearest<'k>(found: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     if found.len() > 2 * MAX_NAME {
         return None;

@@ -7,7 +7,7 @@ use crate::text::{is_unprintable, printable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
 use std::ops::Range;
 
-/// All faults, with colours if `color`.
+/// Renders all diagnostics, with colours if `color` is set.
 pub fn render(faults: &Diagnostics, color: bool) -> String {
     let renderer = if color {
         Renderer::styled()
@@ -54,7 +54,8 @@ fn one(renderer: &Renderer, source: &Source, fault: &Diagnostic, level: Level<'_
     renderer.render(&[error, help])
 }
 
-/// Adds the lines of a place, cut out of the document so that a fault at the end of a large one costs no more.
+/// Adds the lines of a span. They are cut out of the document, so that an error at the end of a large document costs no
+/// more.
 fn place<'a>(
     group: Group<'a>,
     source: &'a Source,
@@ -71,7 +72,7 @@ fn place<'a>(
     if !excerpt.is_cut && !excerpt.text[..excerpt.span.start].contains(is_escaped) {
         return group.element(lines.path(file));
     }
-    // Its column is not that of what is shown.
+    // The excerpt's column may differ from the real one, so the real position is shown separately.
     let Position { line, column } = source.position(span.start);
     let origin = Origin::path(file).line(line).char_column(column);
     group.element(origin).element(lines)
@@ -82,7 +83,7 @@ fn is_escaped(c: char) -> bool {
     is_unprintable(c) && !matches!(c, '\n' | '\t')
 }
 
-/// Lines of a document with their unprintable characters escaped, and where a range of them is then.
+/// Escapes the unprintable characters in some lines, and returns them with the adjusted span.
 fn escaped(text: &str, span: &Range<usize>) -> (String, Range<usize>) {
     let escape = |range: Range<usize>| {
         let mut out = String::new();
@@ -116,7 +117,7 @@ mod tests {
         );
         let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
         let shown = render(&faults, false);
-        // The last one that is kept is the 99th <a>: one is of the mode.
+        // The last error that is kept is the 99th <a>, because one error is about the mode.
         let column = text.lines().nth(1).unwrap().find("<a/>").unwrap() + 98 * 4 + 2;
         assert!(
             shown.contains(&format!("one-line.xml:2:{column}")),

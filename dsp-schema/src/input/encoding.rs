@@ -98,7 +98,7 @@ fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (DiagnosticKind, Range
         {
             Err((DiagnosticKind::LooksLikeUtf8 { found }, label))
         }
-        // In the others, a reviewer would see markup that the parser does not.
+        // In encodings that are not ASCII-compatible, a reviewer could see markup that the parser does not.
         Some(encoding) if encoding.is_ascii_compatible() => Ok(encoding),
         _ => Err((DiagnosticKind::Encoding { found }, label)),
     }
@@ -118,7 +118,8 @@ fn declared_label(bytes: &[u8]) -> Option<Range<usize>> {
     Some(start..start + label.len())
 }
 
-/// Of a text with white space before its declaration: the byte order mark, that space, the declaration and the rest.
+/// Splits a text with white space before its declaration into the byte order mark, that space, the declaration and the
+/// rest.
 fn indented_declaration(text: &str) -> Option<[&str; 4]> {
     let (mark, unmarked) = text.split_at(usize::from(text.starts_with(BOM)) * BOM.len_utf8());
     let (space, rest) = unmarked.split_at(unmarked.len() - unmarked.trim_ascii_start().len());

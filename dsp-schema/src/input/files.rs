@@ -25,21 +25,21 @@ const MAX_HREF: usize = 255;
 /// A file of a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Of the main document what its file is called, of the others the `href` by which it includes them.
+    /// For the main document, its file name. For an included file, its `href`.
     pub name: String,
-    /// Its content.
+    /// The file's contents.
     pub bytes: Vec<u8>,
 }
 
-/// Bytes that begin like a policy of several files and are none.
+/// The error for bytes that start like a packed policy but are malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the policy's files are not in the format that `dsictl` packs: error at byte {at}")]
 pub struct PackError {
-    /// Offset of the faulty byte.
+    /// Offset of the invalid byte.
     pub at: usize,
 }
 
-/// The files of a policy as one; of a single file its bytes.
+/// Packs the files of a policy into one byte string. A single file is returned unchanged.
 pub fn pack(files: &[File]) -> Vec<u8> {
     if let [file] = files {
         return file.bytes.clone();
@@ -65,7 +65,7 @@ pub fn unpack(name: &str, bytes: &[u8]) -> Result<Vec<File>, PackError> {
     Ok(files.collect())
 }
 
-/// The name of each file of a policy, and where in its bytes the file is.
+/// The name of each file of a packed policy, and its byte range.
 pub(crate) fn places<'b>(
     name: &'b str,
     bytes: &'b [u8],
@@ -90,7 +90,7 @@ pub(crate) fn places<'b>(
             .get(len..)
             .and_then(|after| after.strip_prefix(b"\n"))
             .ok_or(error)?;
-        // The main document may have any name that is one; the others are looked for beside it.
+        // The main document may have any plain file name. The other names are paths relative to it.
         let is_name = if files.is_empty() {
             !name.is_empty() && !name.contains('/')
         } else {
@@ -124,8 +124,8 @@ pub fn is_href(text: &str) -> bool {
     text.len() <= MAX_HREF && text.split('/').all(part)
 }
 
-/// The files that a main document includes, for whoever has to read them; none if the document is faulty, which
-/// [`parse`](crate::parse()) tells.
+/// The names of the files that a main document includes, so that the caller can read them. The list is empty if the
+/// document is invalid, which [`parse`](crate::parse()) reports.
 pub fn includes(bytes: &[u8]) -> Vec<String> {
     let Ok(text) = encoding::decode("", bytes) else {
         return Vec::new();
@@ -148,7 +148,7 @@ pub fn includes(bytes: &[u8]) -> Vec<String> {
         if is_href(href) && !found.iter().any(|other| other == href) {
             found.push(href.to_owned());
         }
-        // More is a fault, which the parser tells.
+        // More includes are an error, which the parser reports.
         if found.len() > MAX_INCLUDES {
             break;
         }
@@ -156,13 +156,13 @@ pub fn includes(bytes: &[u8]) -> Vec<String> {
     found
 }
 
-/// What errors call each file of a policy whose main document has this name.
+/// The name of each file in error messages, given the main document's name.
 pub(crate) fn labels(main: &str, files: &[File]) -> impl Iterator<Item = String> {
     let included = files.iter().skip(1).map(|file| beside(main, &file.name));
     std::iter::once(main.to_owned()).chain(included)
 }
 
-/// What a file is called that is included by a document of this name.
+/// The path of an included file, given the name of the including document.
 pub(crate) fn beside(main: &str, href: &str) -> String {
     Path::new(main)
         .with_file_name(href)
@@ -196,7 +196,8 @@ mod tests {
             [file("one.xml", &files[0].bytes)]
         );
         for end in MAGIC.len()..packed.len() {
-            // Cut off after a file it is one file less; the document's includes say that it is missing.
+            // Truncating after a file leaves a valid pack with one file less. The document's includes reveal the
+            // missing file.
             if let Ok(found) = unpack("x", &packed[..end]) {
                 assert_eq!(pack(&found), packed[..end]);
             }

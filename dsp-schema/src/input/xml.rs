@@ -14,21 +14,21 @@ pub(crate) const MAX_NODES: u32 = 12_000_000;
 /// Most tags and comments, and most attributes: the parser makes room for all of them before it reads the first.
 const MAX_TAGS: usize = 10_000_000;
 const MAX_ATTRIBUTES: usize = 5_000_000;
-/// Most quotation marks between two tags, two for each attribute: the parser compares each attribute of an element with
-/// each.
+/// Most quotation marks between two tags, two for each attribute. The parser compares every pair of an element's
+/// attributes.
 const MAX_QUOTES: usize = 1000;
-/// Most prefixes: the parser notes for each element those that hold there.
+/// Most namespace prefixes. The parser stores for each element the prefixes that are in scope.
 pub(crate) const MAX_PREFIXES: usize = 32;
-/// Fewer namespaces than the parser has numbers for.
+/// A number of namespaces that is safely below the XML parser's limit.
 const SAFE_NAMESPACES: usize = 65_000;
 /// Longest message of the XML parser that is shown: it quotes names, which may be as long as the document.
 const MAX_MESSAGE: usize = 200;
 
-/// Why a text is not read. Its place is one in that text.
+/// Why a text cannot be parsed. The location is relative to that text.
 pub(crate) enum Unread {
-    /// What the XML parser says; it names a line and column.
+    /// An error of the XML parser, with a line and column.
     Xml(Error),
-    /// What we say.
+    /// An error from this module's own checks.
     Diagnostic(Box<Diagnostic>),
 }
 
@@ -38,7 +38,7 @@ impl Unread {
     }
 }
 
-/// Reads a text of at most so many nodes.
+/// Parses a text that has at most `nodes_limit` XML nodes.
 pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread> {
     if let Some((kind, span)) = excess(text) {
         return Err(Unread::fault(kind, span));
@@ -69,7 +69,8 @@ pub(crate) fn read(text: &str, nodes_limit: u32) -> Result<Document<'_>, Unread>
     }
 }
 
-/// How much a text has of all that is bounded over a whole file. Pieces that are cut before a `<` add up to the whole.
+/// A text's counts of everything that is limited for a whole file. The counts of pieces that are cut before a `<` add
+/// up to those of the whole.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     tags: usize,
@@ -90,7 +91,7 @@ impl Tally {
         }
     }
 
-    /// That of the text without a piece of it.
+    /// The counts of the text without one of its pieces.
     pub(crate) fn minus(self, piece: Self) -> Option<Self> {
         Some(Self {
             tags: self.tags.checked_sub(piece.tags)?,
@@ -109,9 +110,9 @@ impl Tally {
         }
     }
 
-    /// Whether it is certain that files of these have too much of nothing.
+    /// Whether files with these counts are certain to be within all limits.
     pub(crate) fn are_within_bounds(files: &[Self]) -> bool {
-        // A tag makes one node at most, and so does the text before it; one is the file itself.
+        // A tag makes at most one node, and so does the text before it. The file itself is one more node.
         let nodes: usize = files.iter().map(|file| 2 * file.tags + 1).sum();
         nodes < MAX_NODES as usize
             && files.iter().all(|file| {
@@ -123,7 +124,7 @@ impl Tally {
     }
 }
 
-/// What there is too much of, and where it gets too much.
+/// The limit that a text exceeds, and where it does.
 fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     let (mut tags, mut attributes, mut quotes) = (0, 0, 0);
     for (at, byte) in text.bytes().enumerate() {
@@ -152,7 +153,7 @@ fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     Some((kind, at..at + prefix.len()))
 }
 
-/// What is wrong with the XML declaration, of which the parser looks at the syntax alone, and only after a blank.
+/// Checks the XML declaration. The XML parser checks only its syntax, and only if a blank follows `<?xml`.
 fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     let start = text.len() - unmarked(text).len();
     let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
@@ -168,7 +169,7 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     loop {
         let next = rest.trim_start_matches(is_space);
         if next.is_empty() {
-            // Without any there is no version.
+            // A declaration without attributes lacks the required version.
             return if rest.len() == inner.len() {
                 malformed()
             } else {
@@ -193,7 +194,7 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
         let minor = value.strip_prefix("1.").unwrap_or("");
         let is_fine = match name {
             "version" => !minor.is_empty() && minor.bytes().all(|b| b.is_ascii_digit()),
-            // Behind a byte order mark, nothing else has looked at it.
+            // After a byte order mark, no earlier check has looked at the declared encoding.
             "encoding" => encoding_rs::Encoding::for_label(value.as_bytes()).is_some(),
             _ => ["yes", "no"].contains(&value),
         };
@@ -214,11 +215,11 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     }
 }
 
-/// An instruction with a name that is XML's own, other than the declaration.
+/// Finds a processing instruction with the reserved name `xml`, other than the declaration.
 fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
     let begin = unmarked(text);
     let start = text.len() - begin.len();
-    // Most documents have none, and need not be searched.
+    // Most documents have no processing instruction, and need not be searched.
     begin.strip_prefix("<?xml").unwrap_or(begin).find("<?")?;
     let instructions = document.descendants().filter(Node::is_pi);
     let mut own = instructions.filter(|node| {
@@ -250,7 +251,7 @@ fn unmarked(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
-/// What the XML parser says, without the place that it puts at the end: the fault carries a better one.
+/// The XML parser's message without its trailing position, because the diagnostic has a better one.
 pub(crate) fn message(error: &Error) -> String {
     let message = error.to_string();
     let bare = match message.rfind(" at ") {

@@ -42,8 +42,8 @@ pub(crate) fn tuples(ends: &Ends, mut each: impl FnMut(Tuple)) {
     );
 }
 
-/// Permissions of tuples, each said by the first rule that says it: what later rules repeat takes no room and no
-/// time of a look-up. What a rule with conditions says, the others have to say all the same.
+/// The permissions of tuples, each attributed to the first rule that states it. What later rules repeat takes no space
+/// and no lookup time. A conditional rule does not make a later rule redundant.
 pub(crate) struct Merged<K>(Vec<(K, Permissions, u32)>);
 
 impl<K> Default for Merged<K> {
@@ -53,12 +53,13 @@ impl<K> Default for Merged<K> {
 }
 
 impl<K: Ord + Copy> Merged<K> {
-    /// `rule` has the bit of conditions if it has any. All of a rule comes before anything of the next.
+    /// Adds a rule's permissions for a key. `rule` has the conditional bit if the rule has conditions. Add all entries
+    /// of a rule before those of the next.
     pub(crate) fn add(&mut self, key: K, permissions: Permissions, rule: u32) {
         self.0.push((key, permissions, rule));
     }
 
-    /// What is new of all that was added, in that order. `words` should tell most keys apart.
+    /// The added entries in their order, without repeated permissions. `words` should distinguish most keys.
     pub(crate) fn entries(self, words: impl Fn(&K) -> (u64, u64)) -> Vec<(K, Permissions, u32)> {
         const NOTHING: Permissions = Permissions { grant: 0, deny: 0 };
         let mut entries = self.0;
@@ -73,7 +74,7 @@ impl<K: Ord + Copy> Merged<K> {
                     entries[earlier].1.deny |= moved.deny;
                 }
             }
-            // What is said without conditions, and what that and the latest rule with conditions say.
+            // The permissions stated without conditions, and those together with the latest conditional rule's.
             let mut always = NOTHING;
             let mut conditionally = (0, NOTHING);
             for (_, n) in same {
@@ -97,7 +98,7 @@ impl<K: Ord + Copy> Merged<K> {
     }
 }
 
-/// What an entry with ports is about. The kernel scans all entries of one tuple and network.
+/// The key of an entry with ports. The kernel scans all entries of one tuple and network.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Placed {
     pub(crate) tuple: Tuple,
@@ -107,7 +108,7 @@ pub(crate) struct Placed {
 }
 
 impl Placed {
-    /// No network has so long a prefix.
+    /// The marker for traffic between zones. No real network has so long a prefix.
     pub(crate) const INSIDE: (Address, u8) = (Address(0, 0), u8::MAX);
 
     pub(crate) fn words(&self) -> (u64, u64) {
@@ -149,7 +150,7 @@ impl Merged<Placed> {
     }
 }
 
-/// Networks as the image keeps them; of no network, the two that are all addresses of a family.
+/// The networks as the image stores them. No network becomes two: all IPv4 and all IPv6 addresses.
 fn networks_of(place: &Place) -> Vec<(Address, u8)> {
     match place.network {
         Some((address @ IpAddr::V4(_), bits)) => vec![(Address::of(address), IPV4_PREFIX + bits)],

@@ -115,7 +115,7 @@ impl Access {
         [peers(&self.from), peers(&self.to), services as u64]
     }
 
-    /// The bytes of its entries, computed without expanding it.
+    /// The size in bytes of the rule's image entries, computed without expanding it.
     pub(crate) fn bytes(&self) -> u128 {
         let zones = |peers: &Peers| u128::from(peers.zones.as_ref().map_or(0, Zones::count));
         let services = self.traffic.services().len() as u128;

@@ -18,12 +18,12 @@ pub(crate) fn join(mut runs: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
     joined
 }
 
-/// Runs of numbers, rising and apart. The same ones are always kept in the same way.
+/// Disjoint ranges of numbers in ascending order. Each set has exactly one representation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Runs {
-    /// One, or [`Runs::NONE`]. Nearly all are such, and a pass over the rules follows no pointer for them.
+    /// One range, or [`Runs::NONE`]. Nearly all sets are like this, so a pass over the rules follows no pointer for them.
     Few((u32, u32)),
-    /// Two or more. Shared, as many rules name one group.
+    /// Two or more ranges. They are shared, because many rules name the same group.
     Many(Arc<[(u32, u32)]>),
 }
 
@@ -47,7 +47,7 @@ impl Runs {
         Self::Few((number, number))
     }
 
-    /// Of runs that are rising and apart.
+    /// Wraps ranges that are already ascending and disjoint.
     fn new(runs: Vec<(u32, u32)>) -> Self {
         match runs[..] {
             [] => Self::NONE,
@@ -65,7 +65,7 @@ impl Runs {
         after.checked_sub(1).is_some_and(|n| number <= self[n].1)
     }
 
-    /// Whether all of a run is in one of these.
+    /// Whether one of these ranges contains the whole given range.
     fn covers_run(&self, (first, last): (u32, u32)) -> bool {
         let after = self.partition_point(|(start, _)| *start <= first);
         after.checked_sub(1).is_some_and(|n| last <= self[n].1)
@@ -75,7 +75,7 @@ impl Runs {
         std::ptr::eq(&**self, &**other) || other.iter().all(|run| self.covers_run(*run))
     }
 
-    /// The runs from the first one on that others can meet.
+    /// The ranges from the first one that can overlap `others`.
     fn from(&self, others: &Self) -> std::slice::Iter<'_, (u32, u32)> {
         let first = others.first().map_or(0, |(first, _)| *first);
         self[self.partition_point(|(_, last)| *last < first)..].iter()
@@ -138,7 +138,7 @@ impl Runs {
     fn each(&self, mut each: impl FnMut(u32)) {
         for (first, last) in self.iter() {
             for number in u64::from(*first)..u64::from(*last) + 1 {
-                // It is at most `last`.
+                // The cast is safe, because the number is at most `last`.
                 each(number as u32);
             }
         }
@@ -155,42 +155,42 @@ impl Zones {
         Self(Runs::one(scid.0))
     }
 
-    /// Those of runs, which may overlap.
+    /// The zones in some ranges, which may overlap.
     pub(crate) fn of(runs: Vec<(u32, u32)>) -> Self {
         Self(Runs::of(runs))
     }
 
-    /// First and last ScID of each run of them, rising.
+    /// The first and last ScID of each range, in ascending order.
     pub fn runs(&self) -> &[(u32, u32)] {
         &self.0
     }
 
-    /// Whether this one is among them.
+    /// Whether the set contains a zone.
     pub fn contains(&self, scid: ScId) -> bool {
         self.0.contains(scid.0)
     }
 
-    /// Whether all of the others are among them.
+    /// Whether the set contains all zones of `others`.
     pub fn covers(&self, others: &Self) -> bool {
         self.0.covers(&others.0)
     }
 
-    /// Those that are among the others too.
+    /// The zones that are in both sets.
     pub(crate) fn intersection(&self, others: &Self) -> Self {
         Self(self.0.intersection(&others.0))
     }
 
-    /// Those that are not among the others.
+    /// The zones that are not in `others`.
     pub(crate) fn minus(&self, others: &Self) -> Self {
         Self(self.0.minus(&others.0))
     }
 
-    /// Whether there are none: of what is left of some, never of a rule.
+    /// Whether the set is empty. The result of a set operation can be, but a rule's set never is.
     pub(crate) fn is_empty(&self) -> bool {
         self.runs().is_empty()
     }
 
-    /// The first number of a run that is not among them.
+    /// The first number of a range that is not in the set.
     pub(crate) fn first_missing(&self, first: u32, last: u32) -> Option<u32> {
         let after = self.runs().partition_point(|(start, _)| *start <= first);
         let before = after.checked_sub(1).map(|n| self.runs()[n].1);
@@ -201,17 +201,17 @@ impl Zones {
         }
     }
 
-    /// The first one.
+    /// The zone with the lowest ScID.
     pub(crate) fn first(&self) -> Option<ScId> {
         self.runs().first().map(|(first, _)| ScId(*first))
     }
 
-    /// How many there are.
+    /// The number of zones.
     pub fn count(&self) -> u64 {
         self.0.count()
     }
 
-    /// The zone, if there is one only.
+    /// The only zone, if there is exactly one.
     pub fn only(&self) -> Option<ScId> {
         match self.runs() {
             [(first, last)] if first == last => Some(ScId(*first)),
@@ -219,17 +219,17 @@ impl Zones {
         }
     }
 
-    /// Whether it is what is outside of the cluster.
+    /// Whether the set stands for `outside`.
     pub fn is_outside(&self) -> bool {
         self.only() == Some(ScId::OUTSIDE)
     }
 
-    /// Each of them, rising.
+    /// Iterates over the zones in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = ScId> {
         self.0.numbers().map(ScId)
     }
 
-    /// As [`Self::iter`], where it counts that nested loops begin quickly.
+    /// Like [`Self::iter`], but cheaper to start, which matters in nested loops.
     #[inline]
     pub(crate) fn each(&self, mut each: impl FnMut(ScId)) {
         self.0.each(|number| each(ScId(number)));
@@ -246,7 +246,7 @@ impl Nodes {
         Self(Runs::NONE)
     }
 
-    /// One node, or any if it is none.
+    /// The set of one node, or any node if `snid` is none.
     pub fn one(snid: SnId) -> Self {
         if snid.is_none() {
             Self::any()
@@ -255,32 +255,32 @@ impl Nodes {
         }
     }
 
-    /// Those of runs, which may overlap; any node if there are none.
+    /// The nodes in some ranges, which may overlap; any node if there are no ranges.
     pub(crate) fn of(runs: Vec<(u32, u32)>) -> Self {
         Self(Runs::of(runs))
     }
 
-    /// First and last SnID of each run of them, rising.
+    /// The first and last SnID of each range, in ascending order.
     pub(crate) fn runs(&self) -> &[(u32, u32)] {
         &self.0
     }
 
-    /// Whether they are not restricted.
+    /// Whether the set stands for any node.
     pub fn is_any(&self) -> bool {
         self.runs().is_empty()
     }
 
-    /// Whether a rule that names them is about this node.
+    /// Whether a rule with this set applies to a node.
     pub fn contains(&self, snid: SnId) -> bool {
         self.is_any() || self.0.contains(snid.get())
     }
 
-    /// Whether a rule that names them is about all that a rule of the others is about.
+    /// Whether a rule with this set applies to every node that `others` covers.
     pub fn covers(&self, others: &Self) -> bool {
         self.is_any() || (!others.is_any() && self.0.covers(&others.0))
     }
 
-    /// Nodes that a rule of these and one of the others are about, both; `None` for no node.
+    /// The nodes that both sets cover; `None` if there are none.
     pub(crate) fn intersection(&self, others: &Self) -> Option<Self> {
         match (self.is_any(), others.is_any()) {
             (true, _) => Some(others.clone()),
@@ -292,12 +292,12 @@ impl Nodes {
         }
     }
 
-    /// How many entries of an image name them, at least one.
+    /// The number of image entries that the set needs, at least one.
     pub fn count(&self) -> u64 {
         self.0.count().max(1)
     }
 
-    /// The node, if there is one only.
+    /// The only node, if there is exactly one.
     pub fn only(&self) -> Option<SnId> {
         match self.runs() {
             [(first, last)] if first == last => SnId::node(*first),
@@ -305,14 +305,14 @@ impl Nodes {
         }
     }
 
-    /// Each of them, rising; none if it is any.
+    /// Iterates over the nodes in ascending order. For any node, it yields the SnID that means none.
     pub fn iter(&self) -> impl Iterator<Item = SnId> {
         let any = self.is_any().then_some(SnId::NONE);
         any.into_iter()
             .chain(self.0.numbers().filter_map(SnId::node))
     }
 
-    /// As [`Self::iter`], where it counts that nested loops begin quickly.
+    /// Like [`Self::iter`], but cheaper to start, which matters in nested loops.
     #[inline]
     pub(crate) fn each(&self, mut each: impl FnMut(SnId)) {
         if self.is_any() {

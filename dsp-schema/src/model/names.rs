@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 /// Where a rule comes from.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RuleName {
-    /// Its element.
+    /// The name of the rule's element.
     pub kind: String,
-    /// The included file that it stands in; none for the main document.
+    /// The included file that contains the rule; `None` for the main document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// Line of its start tag.
+    /// The line of the rule's start tag.
     pub line: usize,
-    /// Its `id` attribute.
+    /// The rule's `id` attribute.
     pub id: Option<String>,
-    /// Its `comment` attribute.
+    /// The rule's `comment` attribute.
     pub comment: Option<String>,
 }
 
@@ -25,7 +25,7 @@ pub struct RuleName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Names {
     contexts: BTreeMap<u32, String>,
-    /// Ranges of zones by their first ScID: the last one, and the name of all.
+    /// The ranges of zones by their first ScID, each with its last ScID and its name.
     ranges: BTreeMap<u32, (u32, String)>,
     nodes: BTreeMap<u32, String>,
     rules: Vec<RuleName>,

@@ -9,20 +9,20 @@ use std::ops::Range;
 /// A checked distributed security policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dsp {
-    /// What its author calls this version of it.
+    /// The author's label for this version of the policy.
     pub version_label: Option<String>,
     /// Permissive or enforcing.
     pub mode: Mode,
-    /// Whether what no rule names is allowed.
+    /// Whether an access that no rule covers is allowed.
     pub default_allow: bool,
-    /// Whether refused packets are answered with a rejection; otherwise they are dropped.
+    /// Whether denied packets are answered with a rejection; otherwise they are dropped.
     pub reject: bool,
     /// Whether the module may be unloaded while the policy is enforcing.
     pub unload: bool,
-    /// Whether each TCP segment carries a label; otherwise those of the handshake do.
+    /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
     pub every_packet: bool,
-    /// Whether a node is put in quarantine when somebody proves to have a key that it had before. The servers' matter: the image
-    /// does not say it.
+    /// Whether a node is quarantined when a peer proves that it holds one of the node's former keys. Only the servers
+    /// use this setting; it is not in the image.
     pub quarantine: bool,
     /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
     pub kernel_as_default: bool,
@@ -30,19 +30,19 @@ pub struct Dsp {
     pub encrypt_all: bool,
     /// Whether managers close their nodes to non-members.
     pub perimeter: bool,
-    /// Zones that it names, by `<context>` or by `<zone>`.
+    /// The zones that the policy declares, by `<context>` or by `<zone>`.
     pub contexts: Vec<Context>,
     /// Groups of zones.
     pub groups: Vec<Group<Zones>>,
-    /// Nodes that it names.
+    /// The nodes that the policy declares.
     pub nodes: Vec<Node>,
     /// Groups of nodes.
     pub node_groups: Vec<Group<Nodes>>,
-    /// Rules in the order of the document; the id of each is its place, from 1.
+    /// The rules in document order. Each rule's id is its position, from 1.
     pub rules: Vec<Rule>,
-    /// The files of others that it includes.
+    /// The included files, which other operators write.
     pub parts: Vec<Part>,
-    /// SHA-256 of the XML; of several files, of what [`files::pack`](crate::input::files::pack) makes of them.
+    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
     pub source_sha256: [u8; 32],
 }
 
@@ -70,17 +70,17 @@ impl Dsp {
         }
     }
 
-    /// Whether any of its files has a `<zone>`, an `<allow>` or a `<deny>`.
+    /// Whether any file of the policy has a `<zone>`, an `<allow>` or a `<deny>`.
     pub fn uses_short_form(&self) -> bool {
         self.rules.iter().any(|rule| rule.body.is_short())
     }
 
-    /// The part whose file has a rule; none of the main document's.
+    /// The part that contains a rule; `None` for a rule of the main document.
     pub fn part(&self, rule: &Rule) -> Option<&Part> {
         self.parts.get(rule.part.checked_sub(1)?)
     }
 
-    /// When a rule holds, by its number; that of a rule without conditions if there is no such rule.
+    /// The condition of the rule with this number; no condition if there is no such rule.
     pub fn condition(&self, id: u32) -> Condition {
         let at = id.checked_sub(1).and_then(|at| usize::try_from(at).ok());
         at.and_then(|at| self.rules.get(at))
@@ -88,18 +88,18 @@ impl Dsp {
     }
 }
 
-/// An included file, and what it was given.
+/// An included file, and what is delegated to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Its `href`.
+    /// The file's `href` in the `<include>`.
     pub name: String,
-    /// Its own zones: no other part has them.
+    /// The part's own zones, which no other part has.
     pub zones: Zones,
-    /// Zones of no part that its network permissions may name, outside among them.
+    /// The undelegated zones that the part's network permissions may name. They can include `outside`.
     pub reach: Option<Zones>,
-    /// The processes that its workloads may select.
+    /// The processes that the part's workloads may select.
     pub workloads: Delegated,
-    /// Its `href` in the main document, as a range of the document's bytes.
+    /// The location of the `href` in the main document, as a byte range.
     pub span: Range<usize>,
 }
 
@@ -128,18 +128,18 @@ impl Delegated {
 /// A named zone, or a range of zones with one name for all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context {
-    /// Its ScID, or the first one of the range.
+    /// The zone's ScID, or the first ScID of the range.
     pub scid: ScId,
-    /// The last one of the range; of one zone, its ScID.
+    /// The last ScID of the range; for a single zone, its ScID.
     pub last: ScId,
-    /// Its name.
+    /// The name by which rules refer to the zone or range.
     pub name: String,
-    /// The name, as a range of the document's bytes.
+    /// The location of the name, as a range of the document's bytes.
     pub span: Range<usize>,
 }
 
 impl Context {
-    /// Its zones.
+    /// The zones that the context declares.
     pub fn zones(&self) -> Zones {
         Zones::of(vec![(self.scid.0, self.last.0)])
     }
@@ -148,21 +148,21 @@ impl Context {
 /// A named group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group<M> {
-    /// Its name.
+    /// The name by which rules refer to the group.
     pub name: String,
-    /// All that is in it, the members of groups in it too.
+    /// The group's members, including those of nested groups.
     pub members: M,
-    /// The name, as a range of the document's bytes.
+    /// The location of the name, as a range of the document's bytes.
     pub span: Range<usize>,
-    /// Whether a rule or another group names it.
+    /// Whether a rule or another group refers to this group.
     pub used: bool,
 }
 
 /// A named node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its SnID.
+    /// The node's SnID.
     pub snid: SnId,
-    /// Its name.
+    /// The name by which rules refer to the node.
     pub name: String,
 }

@@ -9,18 +9,18 @@ pub struct Whose {
     /// Name of a unit, as `shop.service`; of all instances of a template, as `shop@*.service`; or path of a cgroup, which
     /// stands for those below it too. Empty for any.
     pub name: String,
-    /// Their real uid; [`ANY_USER`] for any.
+    /// The process's real uid; [`ANY_USER`] for any.
     pub user: u32,
 }
 
 impl Whose {
-    /// Anybody's.
+    /// The condition that matches every process.
     pub const ANY: Self = Self {
         name: String::new(),
         user: ANY_USER,
     };
 
-    /// Whether it is about all processes.
+    /// Whether the condition matches every process.
     pub fn is_any(&self) -> bool {
         *self == Self::ANY
     }
@@ -32,7 +32,7 @@ impl Default for Whose {
     }
 }
 
-/// Whether a name is that of the cgroup, or unit, that the node's first process is in. No transition names it.
+/// Whether a name is the cgroup or unit of the node's init process. No transition may name it.
 pub(crate) fn is_of_init(name: &str) -> bool {
     let name = name.strip_prefix('/').unwrap_or(name);
     name.split('/').next() == Some("init.scope")

@@ -22,7 +22,7 @@ impl ProgramDigest {
         }
     }
 
-    /// The `<program>` that pins it.
+    /// The `<program>` element that pins this digest.
     pub fn xml(&self, comment: &str) -> String {
         format!(
             "<program sha256=\"{self}\" comment=\"{}\"/>",

@@ -14,30 +14,30 @@ use std::ops::Range;
 /// A rule and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Place in the order of the rules, from 1: what decisions and the audit call it.
+    /// The rule's position in the document, from 1. Decisions and the audit refer to the rule by it.
     pub id: u32,
-    /// The file that it stands in: 0 is the main document, 1 the first part.
+    /// The file that contains the rule: 0 is the main document, and 1 the first part.
     pub part: usize,
-    /// What the author calls it: its `id` attribute.
+    /// The rule's `id` attribute.
     pub xml_id: Option<String>,
-    /// Its `comment` attribute.
+    /// The rule's `comment` attribute.
     pub comment: Option<String>,
-    /// Line of its start tag.
+    /// The line of the rule's start tag.
     pub line: usize,
-    /// Column of its start tag.
+    /// The column of the rule's start tag.
     pub column: usize,
-    /// The name in its start tag, as a range of the document's bytes.
+    /// The location of the name in the rule's start tag, as a range of the document's bytes.
     pub span: Range<usize>,
-    /// When it holds, and whether it is enforced.
+    /// When the rule applies, and whether it is enforced.
     pub condition: Condition,
-    /// Whether the zones that it names must use the tunnel between nodes. Only a grant between zones can require that.
+    /// Whether the rule's zones must use the tunnel between nodes. Only a grant between zones can require that.
     pub encrypted: bool,
-    /// What it says.
+    /// The rule's kind and values.
     pub body: RuleBody,
 }
 
 impl Rule {
-    /// Its id as entries have it: with the bit of conditions if it has any.
+    /// The rule's id as image entries store it, with the conditional bit if the rule has conditions.
     pub(crate) fn number(&self) -> u32 {
         match self.condition.is_none() {
             true => self.id,
@@ -49,54 +49,54 @@ impl Rule {
 /// Permissions that a rule grants and denies, as bits of the image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permissions {
-    /// Granted.
+    /// The granted permission bits.
     pub grant: u16,
-    /// Denied.
+    /// The denied permission bits.
     pub deny: u16,
 }
 
 /// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Place {
-    /// The first address and the number of its bits that count; none is any address.
+    /// The network's first address and prefix length; `None` for any address.
     pub network: Option<(IpAddr, u8)>,
-    /// First and last port; none is any port.
+    /// The first and last port; `None` for any port.
     pub ports: Option<(u16, u16)>,
 }
 
 impl Place {
-    /// `None` if neither limits a rule.
+    /// Combines a network and ports; `None` if both are absent.
     pub(crate) fn of(network: Option<(IpAddr, u8)>, ports: Option<(u16, u16)>) -> Option<Self> {
         (network.is_some() || ports.is_some()).then_some(Self { network, ports })
     }
 
-    /// In how many families of addresses it is.
+    /// The number of address families that the addresses cover.
     pub(super) fn families(&self) -> u64 {
         if self.network.is_some() { 1 } else { 2 }
     }
 }
 
-/// Who and whom a network permission is about: each source with each target.
+/// The sources and targets of a network permission. It applies to each source with each target.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ends {
     /// Source zones.
     pub source: Zones,
-    /// Their nodes.
+    /// The nodes of the source zones.
     pub source_nodes: Nodes,
     /// Target zones.
     pub target: Zones,
-    /// Their nodes.
+    /// The nodes of the target zones.
     pub target_nodes: Nodes,
 }
 
 impl Ends {
-    /// Whether one of them is outside the cluster.
+    /// Whether the source or the target is outside the cluster.
     pub fn has_outside(&self) -> bool {
         self.source.is_outside() || self.target.is_outside()
     }
 }
 
-/// What a rule says. Where it names several zones or nodes, it says it of each combination.
+/// The contents of a rule. A rule with several zones or nodes applies to each combination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleBody {
     /// Sockets bound to these ports get a ScID.
@@ -114,88 +114,88 @@ pub enum RuleBody {
     SocketPermission {
         /// Zones of the processes.
         source: Zones,
-        /// Their nodes.
+        /// The nodes that the processes run on.
         source_nodes: Nodes,
         /// ScIDs of the sockets.
         target: Zones,
-        /// What they may and may not do.
+        /// The granted and denied permissions.
         permissions: Permissions,
     },
-    /// What a zone may do to another one.
+    /// What network traffic a zone may exchange with another.
     NetworkPermission {
-        /// Which ones to which ones.
+        /// The source and target zones, with their nodes.
         ends: Ends,
-        /// The addresses and ports that it is limited to.
+        /// The addresses and ports that the rule is limited to.
         place: Option<Place>,
-        /// What it may and may not do.
+        /// The granted and denied permissions.
         permissions: Permissions,
     },
     /// What processes may do to processes of another zone on their node.
     ProcessPermission {
         /// Zones of the processes.
         source: Zones,
-        /// Their nodes.
+        /// The nodes that the processes run on.
         source_nodes: Nodes,
-        /// Zones of the others.
+        /// Zones of the target processes.
         target: Zones,
-        /// What they may and may not do.
+        /// The granted and denied permissions.
         permissions: Permissions,
     },
-    /// What of the machine processes may use with their capabilities.
+    /// Which system-wide operations processes may perform with their capabilities.
     SystemPermission {
         /// Zones of the processes.
         source: Zones,
-        /// Their nodes.
+        /// The nodes that the processes run on.
         source_nodes: Nodes,
-        /// What they may and may not do.
+        /// The granted and denied permissions.
         permissions: Permissions,
     },
-    /// What a process becomes that executes a labelled binary.
+    /// The zone that a process enters when it executes a labelled binary.
     Transition {
-        /// ScIDs of the process before.
+        /// The ScIDs that the process may have before the transition.
         parent: Zones,
         /// ScIDs of the binary.
         binary: Zones,
-        /// ScID of the process after.
+        /// The process's ScID after the transition.
         new: ScId,
-        /// Whose processes.
+        /// The unit, cgroup and user that the transition is limited to.
         whose: Whose,
     },
-    /// Nodes may speak for ScIDs, and no node that is not named may.
+    /// Only the named nodes may host these zones, that is, send with their ScIDs.
     Hosting {
-        /// The nodes.
+        /// The nodes that may host the zones.
         nodes: Nodes,
-        /// The ScIDs.
+        /// The hosted zones.
         zones: Zones,
     },
     /// A `<zone>`: what an ordinary service needs to run in it.
     Zone {
-        /// Its ScID.
+        /// The zone's ScID.
         zone: ScId,
-        /// The nodes that host it; any if it names none.
+        /// The nodes that host the zone; any node if it names none.
         nodes: Nodes,
-        /// Whether it has `programs="signed"`.
+        /// Whether the zone has `programs="signed"`.
         signed: bool,
     },
     /// A `<program>`: a program that its zone pins.
     Program {
-        /// The zone.
+        /// The zone that pins the program.
         zone: ScId,
         /// The SHA-256 of the program's file.
         sha256: ProgramDigest,
     },
     /// A `<workload>`: processes of `default` that enter a zone when they execute a program.
     Workload {
-        /// The zone.
+        /// The zone that the processes enter.
         zone: ScId,
-        /// The processes.
+        /// The conditions that select the processes.
         selector: Box<Selector>,
     },
     /// A `<workload>` that selects containers.
     Container {
-        /// The zone.
+        /// The zone that the containers enter.
         zone: ScId,
-        /// The containers.
+        /// The conditions that select the containers.
         selector: Box<ContainerSelector>,
     },
     /// An `<allow>` or a `<deny>`.
@@ -221,7 +221,7 @@ impl RuleBody {
         }
     }
 
-    /// Whether it is of the short form.
+    /// Whether the rule is in the short form.
     pub const fn is_short(&self) -> bool {
         matches!(
             self,

@@ -27,16 +27,16 @@ pub const ZONE_SOCKETS: &[&str] = &[
 /// The processes that a `<workload>` selects. All of its conditions must match, and it has at least one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Selector {
-    /// Their unit or cgroup, and their user.
+    /// The processes' unit or cgroup, and their user.
     pub whose: Whose,
-    /// The absolute path of their program; empty for any.
+    /// The absolute path of the processes' program; empty for any.
     pub path: String,
 }
 
 /// An `<allow>` or a `<deny>`. Its lists are sorted and free of repetitions, so equal rules compare equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Access {
-    /// Whether it is an `<allow>`.
+    /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
     pub allow: bool,
     /// The clients.
     pub from: Peers,
@@ -51,14 +51,14 @@ pub struct Access {
 pub struct Peers {
     /// Zones of the cluster, `default` included.
     pub zones: Option<Zones>,
-    /// Whether it names all of `outside`.
+    /// Whether this end includes all of `outside`.
     pub outside: bool,
     /// Networks outside, as first address and prefix length. Empty if `outside` is set.
     pub networks: Vec<(IpAddr, u8)>,
 }
 
 impl Peers {
-    /// Whether it names anything outside the cluster.
+    /// Whether this end includes anything outside the cluster.
     pub fn has_outside(&self) -> bool {
         self.outside || !self.networks.is_empty()
     }
@@ -69,16 +69,16 @@ impl Peers {
 pub struct Traffic {
     /// Ranges of the server's TCP ports, neither overlapping nor adjacent.
     pub tcp: Vec<(u16, u16)>,
-    /// The same for UDP.
+    /// Ranges of the server's UDP ports, neither overlapping nor adjacent.
     pub udp: Vec<(u16, u16)>,
-    /// Ping.
+    /// Whether the rule covers ping (ICMP echo).
     pub echo: bool,
     /// Names of AF_UNIX sockets, with `/var/run/` spelled `/run/`.
     pub unix: Vec<String>,
 }
 
 impl Traffic {
-    /// Whether it names no service, and so covers all TCP, UDP and ping.
+    /// Whether the rule names no service, and so covers all TCP, UDP and ping.
     pub fn is_all(&self) -> bool {
         self.tcp.is_empty() && self.udp.is_empty() && !self.echo && self.unix.is_empty()
     }
@@ -99,7 +99,7 @@ pub fn is_socket_path(text: &str) -> bool {
     is_named && text.len() <= MAX_SOCKET_PATH && !text.contains(crate::text::is_separator)
 }
 
-/// Whether it is absolute and has only one spelling: no `.`, `..` or empty component.
+/// Whether a path is absolute and canonical: it has no `.`, `..` or empty component.
 fn is_plain_path(text: &str) -> bool {
     let is_name = |name| !matches!(name, "" | "." | "..");
     let names = text.strip_prefix('/').map(|rest| rest.split('/'));
@@ -111,7 +111,8 @@ fn is_literal(text: &str) -> bool {
     !text.contains(|c| c == '*' || is_unprintable(c))
 }
 
-/// The cgroup of a slice, which lies in those that its name begins with; `None` if the name is no slice's.
+/// The cgroup path of a slice, which is nested in the slices that its name's prefixes denote; `None` if the name is not
+/// a slice's.
 pub fn cgroup_of_slice(name: &str) -> Option<String> {
     let stem = name
         .strip_suffix(".slice")

@@ -14,10 +14,11 @@ use dsi_engine::image::{
 };
 
 impl RuleBody {
-    /// The lengths of the lists that multiply in it, and the bytes of its entries. `path` is that of a lowered piece.
+    /// The lengths of the lists that multiply in the rule, and the size of its entries in bytes. `path` is that of a
+    /// lowered piece.
     #[inline]
     pub(crate) fn size(&self, path: Option<&str>) -> ([u64; 4], u128) {
-        // Each combination takes so many entries of so many bytes.
+        // Each combination takes `entries` entries of `len` bytes.
         let (factors, entries, len) = match self {
             Self::Access(access) => {
                 let [from, to, services] = access.factors();
@@ -39,7 +40,7 @@ impl RuleBody {
                 let texts: usize = selector.texts().map(str::len).iter().sum();
                 ([1; 4], 1, ContainerEntry::LEN + texts)
             }
-            // No group is in it, and there are not more ports than fit.
+            // A socket label names no group, and the entries of all ports always fit.
             Self::SocketLabel { .. } => ([1; 4], 0, SocketLabelEntry::LEN),
             Self::SocketPermission {
                 source,

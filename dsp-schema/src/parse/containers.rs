@@ -171,7 +171,7 @@ fn is_lowercase(text: &str) -> bool {
     !text.contains(|c: char| c.is_ascii_uppercase())
 }
 
-/// Whether it is the hexadecimal part of a SHA-256 digest.
+/// Whether a text is the hexadecimal part of a SHA-256 digest.
 fn is_hex(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }

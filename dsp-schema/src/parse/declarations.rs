@@ -24,7 +24,7 @@ impl Reader<'_> {
     /// The contexts and groups that the children of a file's root declare, in their order.
     pub(super) fn declarations(&mut self, children: &[Node<'_, '_>]) -> Read {
         let mut read = Read::default();
-        // A second one has been reported.
+        // A second `<contexts>` has already been reported as an error.
         let section = children
             .iter()
             .find(|node| node.tag_name().name() == "contexts");
@@ -80,14 +80,14 @@ impl Reader<'_> {
         Some(context)
     }
 
-    /// Takes a name in the space that all files share for zones and their groups.
+    /// Claims a name in the namespace that all files share for zones and their groups.
     pub(super) fn zone_name(&mut self, name: &Value) {
         let mut names = std::mem::take(&mut self.names);
         self.once(&mut names, name.text.clone(), "name", name.span.clone());
         self.names = names;
     }
 
-    /// The ScID of a context, or the first and the last one; each is declared once.
+    /// Reads the ScID of a context, or the bounds of its range. Each ScID may be declared only once.
     fn scids(
         &mut self,
         value: &Value,
@@ -181,7 +181,7 @@ impl Reader<'_> {
         (name, number)
     }
 
-    /// `None` for a name of zones that the language has given already.
+    /// Reports a reserved name, and returns `None` for it.
     pub(super) fn not_reserved(&mut self, id: Id, name: &Value) -> Option<()> {
         if id == Id::ScId && ["default", "outside"].contains(&name.text.as_str()) {
             let found = name.text.clone();
@@ -194,7 +194,7 @@ impl Reader<'_> {
         let opened = self.open_zones(written);
         let mut groups = Vec::new();
         for (group, members) in written.iter().zip(opened) {
-            // A faulty one is known all the same, so that rules that name it are not faulted too.
+            // An invalid group is still declared, so that the rules that name it cause no further errors.
             let members = members.unwrap_or_else(|| Zones::one(ScId::DEFAULT));
             let (name, span) = (group.name.text.clone(), group.name.span.clone());
             self.declared

@@ -16,15 +16,15 @@ use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// Reads and checks a document, or the files of one as [`files::pack`] makes one of them. `name` is what errors call it:
-/// usually the file's name. Included files are called by their place beside it.
+/// Parses and checks a document, or several files that [`files::pack`] has packed. `name` is the document's name in
+/// error messages, usually its file name. Included files are named relative to it.
 pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
     let (mut dsp, _) = checked(name, bytes)?;
     dsp.source_sha256 = Sha256::digest(bytes).into();
     Ok(dsp)
 }
 
-/// The model of a document without faults, but for its hash.
+/// Parses and checks a document. The model's hash is not set yet.
 pub(super) fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(
@@ -51,7 +51,7 @@ fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> D
     Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
 }
 
-/// A document of which each rule has been read, and none held against another.
+/// A document whose rules have been parsed, but not yet checked against each other.
 pub(super) struct Draft {
     pub(super) source: Source,
     pub(super) dsp: Option<Dsp>,
@@ -63,11 +63,11 @@ pub(super) struct Draft {
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) declared: Declared,
-    /// Of each file the namespaces that hold in its section of rules.
+    /// For each file, the namespaces that are in scope in its `<rules>`.
     pub(super) namespaces: Vec<Namespaces>,
 }
 
-/// Reads files. `Err` if one of them is no XML.
+/// Parses the files. `Err` if one of them is not XML.
 pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
     let mut texts = Vec::new();
     for (label, file) in files::labels(name, files).zip(files) {
@@ -83,7 +83,7 @@ pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
         let (base, text) = source.part(n);
         match xml::read(text, nodes_limit) {
             Ok(document) => {
-                // The bound holds over the sum.
+                // The limit of XML nodes applies to all files together.
                 let used = document.descendants().count() as u32;
                 nodes_limit = nodes_limit.saturating_sub(used).max(1);
                 documents.push(document);

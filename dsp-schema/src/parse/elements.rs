@@ -10,7 +10,7 @@ use std::ops::Range;
 
 const XSI: &str = "http://www.w3.org/2001/XMLSchema-instance";
 
-/// Text of an element or attribute, white space around it taken off, and where it stands.
+/// The trimmed text of an element or attribute, and its location.
 pub(crate) struct Value {
     pub(crate) text: String,
     pub(crate) span: Range<usize>,
@@ -23,7 +23,7 @@ impl Reader<'_> {
         self.list(node)
     }
 
-    /// The same of an element whose attributes are looked at elsewhere.
+    /// Like [`Self::value`], for an element whose attributes are checked elsewhere.
     pub(super) fn list(&mut self, node: Node<'_, '_>) -> Option<Value> {
         let mut text = String::new();
         let mut span: Option<Range<usize>> = None;
@@ -97,7 +97,7 @@ impl Reader<'_> {
         self.keyword(&value, name, known)
     }
 
-    /// Faults the attributes that are not known. Where the schema lies may be said on any element.
+    /// Reports unknown attributes. The schema's location may be given on any element.
     pub(super) fn attributes(&mut self, node: Node<'_, '_>, known: &'static [&'static str]) {
         for attribute in node.attributes() {
             let name = attribute.name();
@@ -118,7 +118,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The child elements of known names; others, and text, are faults.
+    /// The child elements with known names. Other elements, and text, are reported as errors.
     pub(super) fn elements<'a, 'i>(
         &mut self,
         parent: Node<'a, 'i>,
@@ -160,7 +160,7 @@ impl Reader<'_> {
         found
     }
 
-    /// Whether a text between elements is more than white space that is written as such.
+    /// Whether a text between elements is anything other than literal white space.
     fn says_something(&self, text: Node<'_, '_>) -> bool {
         let end = text
             .next_sibling()
@@ -234,9 +234,9 @@ impl Reader<'_> {
         slots
     }
 
-    // Places
+    // Locations
 
-    /// A range of the file that is read, as one of all files' text.
+    /// Converts a range of the current file to a range of the concatenated text.
     pub(super) fn place(&self, range: Range<usize>) -> Range<usize> {
         self.base + range.start..self.base + range.end
     }

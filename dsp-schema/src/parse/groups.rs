@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Groups: which zones or nodes they come to once the groups in them are opened. A group may be declared before what it
-//! holds, so all of them are read before the first is opened; nothing here recurses.
+//! Expands nested groups into sets of zones or nodes. A group may be declared before its members, so all groups are
+//! read before the first is expanded. Nothing here recurses.
 
 use super::elements::Value;
 use super::reader::Reader;
@@ -13,7 +13,8 @@ use roxmltree::Node;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-/// Most names that are told of a cycle: there may be as many cycles as words, each as long as there are groups.
+/// The most names that an error lists for a cycle. There may be as many cycles as words, each as long as the number of
+/// groups.
 const MAX_CYCLE: usize = 16;
 
 /// First and last number of each run.
@@ -22,7 +23,7 @@ type Runs = Vec<(u32, u32)>;
 /// A member as it was written, before names are looked up.
 pub(super) enum Member {
     Run(u32, u32),
-    /// Of zones `default`, and whatever is declared with a name.
+    /// Any declared name, or `default` among zones.
     Named,
 }
 
@@ -42,7 +43,7 @@ impl Reader<'_> {
         let value = self.list(node)?;
         let mut members = Vec::new();
         let mut whole = true;
-        // A word that is repeated says nothing more, and would be opened again.
+        // A repeated word adds nothing, and would be expanded again.
         let mut had = HashSet::new();
         for (word, span) in self.words(&value) {
             if !had.insert(word) {
@@ -108,13 +109,13 @@ impl Reader<'_> {
         Some((first, last))
     }
 
-    /// What zones each group comes to, in the order in which they are written; faults those that hold themselves.
+    /// The zones of each group, in document order. Reports groups that contain themselves.
     pub(super) fn open_zones(&mut self, groups: &[Written]) -> Vec<Option<Zones>> {
         let runs = self.open(Id::ScId, groups);
         runs.into_iter().map(|runs| runs.map(Zones::of)).collect()
     }
 
-    /// What nodes each group comes to.
+    /// The nodes of each group, in document order.
     pub(super) fn open_nodes(&mut self, groups: &[Written]) -> Vec<Option<Nodes>> {
         let runs = self.open(Id::SnId, groups);
         runs.into_iter().map(|runs| runs.map(Nodes::of)).collect()
@@ -132,10 +133,11 @@ impl Reader<'_> {
             Id::SnId => Zones::of(Vec::new()),
         };
         let mut opened: Vec<State> = groups.iter().map(|_| State::New).collect();
-        // Ranges that were copied: counted as they are, so that no document takes more room or time before it is refused.
+        // Ranges are counted as they are copied, so that an oversized document is refused before it uses more memory or
+        // time.
         let mut copied = 0_usize;
         for start in 0..groups.len() {
-            // The groups that are being opened, each with the place of the member that is next.
+            // The stack of groups that are being expanded, each with the index of its next member.
             let mut path: Vec<(usize, usize, Runs)> = Vec::new();
             if matches!(opened[start], State::New) {
                 opened[start] = State::Open(0);
@@ -143,7 +145,7 @@ impl Reader<'_> {
             }
             while let Some((n, next, mut runs)) = path.pop() {
                 let Some((member, value)) = groups[n].members.get(next) else {
-                    // Joined at once, so that what repeats takes no room.
+                    // Merges the ranges at once, so that repetitions take no memory.
                     opened[n] = State::Done(Zones::of(runs).runs().to_vec());
                     continue;
                 };
@@ -197,7 +199,7 @@ impl Reader<'_> {
             .collect()
     }
 
-    /// What a name that is no group's comes to; nothing if it is faulty.
+    /// The ranges that a name other than a group's stands for; empty if the name is invalid.
     fn named_runs(&mut self, id: Id, value: &Value) -> Vec<(u32, u32)> {
         match id {
             Id::ScId if value.text == "default" => vec![(ScId::DEFAULT.0, ScId::DEFAULT.0)],
@@ -220,7 +222,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Faults a ScID that is not declared.
+    /// Reports a ScID that is not declared.
     pub(super) fn declared(&mut self, found: u32, span: Range<usize>) {
         let context = self.declared.scids.range(..=found).next_back();
         let declared = context.is_some_and(|(_, (last, _))| *last >= found);
@@ -251,13 +253,12 @@ fn cycle(
 
 enum State {
     New,
-    /// Being opened, at this place of the path.
+    /// The group is being expanded, at this depth of the stack.
     Open(usize),
     Done(Runs),
 }
 
-/// Names of the groups that come to numbers, `default`, these names, and others of the groups that do, and to nothing
-/// else.
+/// The names of the groups that consist only of numbers, `default`, `names`, and other such groups.
 pub(super) fn of_themselves<'g, V>(
     groups: &'g [Written],
     names: &HashMap<&str, V>,
@@ -279,7 +280,7 @@ pub(super) fn of_themselves<'g, V>(
             }
         }
     }
-    // What is wrong with a group is wrong with those that it stands in.
+    // A group that fails the test makes the groups that contain it fail too.
     let mut wrong: Vec<usize> = (0..groups.len()).filter(|n| !ok[*n]).collect();
     while let Some(n) = wrong.pop() {
         for outer in std::mem::take(&mut within[n]) {
@@ -296,7 +297,7 @@ pub(super) fn of_themselves<'g, V>(
         .collect()
 }
 
-/// The two halves of what is meant as a range of numbers; a name does not begin with a digit.
+/// Splits a text that looks like a range of numbers into its bounds. A name never begins with a digit.
 pub(super) fn range_of(text: &str) -> Option<(&str, &str)> {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     text.split_once('-')

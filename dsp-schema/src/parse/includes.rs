@@ -21,7 +21,7 @@ pub(super) struct Include {
     pub(super) href: Value,
     contexts: Value,
     reach: Option<Value>,
-    /// What the main document calls all that it gives.
+    /// The main document's name for all zones that the include delegates.
     name: Option<Value>,
     workloads: Delegated,
 }
@@ -138,8 +138,9 @@ impl Reader<'_> {
         Some((first, last))
     }
 
-    /// What each part is given, and what the main document calls that. Names are those of the main document's contexts, and of its groups that no name of a
-    /// part stands in, however deep: no part can choose what it, or another, is given.
+    /// Resolves the zones that are delegated to each part, and their names. A delegation may name only the main
+    /// document's contexts, and its groups that contain no part's name at any depth. So no part can choose what it or
+    /// another part gets.
     pub(super) fn parts(
         &mut self,
         includes: Vec<Include>,
@@ -257,7 +258,7 @@ impl Reader<'_> {
         runs
     }
 
-    /// Faults what a part declares beyond its own zones.
+    /// Reports what a part declares beyond its own zones.
     pub(super) fn declared_within(
         &mut self,
         part: &Part,

@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// What stands in a place of the rules until one is moved there.
+/// The placeholder in a slot of the rule list until a rule is moved there.
 const VACANT: Rule = Rule {
     id: 0,
     part: 0,
@@ -54,7 +54,7 @@ const VACANT: Rule = Rule {
 pub struct IncrementalParser {
     dsp: Dsp,
     setting: Setting,
-    /// Of each file.
+    /// The counts toward the XML limits, for each file.
     tallies: Vec<Tally>,
     /// Bytes of the document.
     len: usize,
@@ -69,16 +69,16 @@ impl IncrementalParser {
         Ok(reading)
     }
 
-    /// The model.
+    /// The model of the current document.
     pub const fn dsp(&self) -> &Dsp {
         &self.dsp
     }
 
-    /// Reads the next document, `bytes`, and gives the model or the faults that [`parse`](crate::parse()) gives.
+    /// Parses the next document, `bytes`, and returns the same model or errors as [`parse`](crate::parse()).
     ///
-    /// `edits` say of each place how many bytes stay, go and come; behind the last all stay. They are hints: wrong ones cost
-    /// time and nothing else. Two things are believed: that `former` is the bytes that `self` was read from, and that `sha256`
-    /// is that of `bytes`.
+    /// Each of `edits` gives the numbers of bytes that are kept, removed and inserted; all bytes after the last edit
+    /// are kept. The edits are only hints, and wrong ones cost nothing but time. The caller must guarantee that
+    /// `former` is the bytes that `self` was parsed from, and that `sha256` is the hash of `bytes`.
     pub fn change(
         self,
         name: &str,
@@ -95,14 +95,14 @@ impl IncrementalParser {
         Ok(reading)
     }
 
-    /// Whether the last step read only what had changed: it took one rule at least from the former model.
+    /// Whether the last parse was incremental, that is, it reused at least one rule of the previous model.
     pub const fn was_partial(&self) -> bool {
         self.partial
     }
 
     fn whole(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
         let (dsp, setting) = checked(name, bytes)?;
-        // It has just been unpacked.
+        // This cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {
             dsp,
@@ -113,7 +113,7 @@ impl IncrementalParser {
         })
     }
 
-    /// `None` if the whole has to be read.
+    /// Parses incrementally; `None` if the whole document must be parsed.
     fn partly(self, name: &str, former: &[u8], bytes: &[u8], edits: &[[u32; 3]]) -> Option<Self> {
         if former.len() != self.len || bytes.len() > MAX_SOURCE_LEN {
             return None;
@@ -122,7 +122,7 @@ impl IncrementalParser {
         let mut cuts = cuts(&self.dsp.rules, &old, &new, edits)?;
         let mut rest = Rest::read(name, &new, &cuts)?;
         if rest.anchors.contains(&None) {
-            // As when rules are put in a comment. Once more, with these in the text.
+            // Some cuts have no anchor, as when rules are commented out. Parses again with their text included.
             let mut anchors = rest.anchors.iter();
             cuts.retain(|_| anchors.next().is_some_and(Option::is_some));
             rest = Rest::read(name, &new, &cuts)?;
@@ -171,7 +171,7 @@ impl IncrementalParser {
 struct Packed<'b> {
     bytes: &'b [u8],
     files: Vec<(&'b str, Range<usize>)>,
-    /// Where each file begins as spans count: in the [`Source`](crate::Source), which has one byte between two files.
+    /// The span offset of each file's start in the [`Source`](crate::Source), which has one byte between two files.
     bases: Vec<usize>,
 }
 
@@ -193,7 +193,7 @@ impl<'b> Packed<'b> {
         })
     }
 
-    /// A file without some ranges of the bytes, which are within it, rising and apart.
+    /// A file's bytes without some ranges, which must lie within it, ascending and disjoint.
     fn without<'r>(&self, file: usize, ranges: impl Iterator<Item = &'r Range<usize>>) -> Vec<u8> {
         let Range { mut start, end } = self.files[file].1;
         let mut rest = Vec::new();
@@ -209,17 +209,17 @@ impl<'b> Packed<'b> {
 /// Rules that both documents have byte for byte, in the file of the same number.
 struct Cut {
     file: usize,
-    /// Their places among the former rules; the anchor is the next one.
+    /// The indexes of the cut's rules in the previous model; the anchor is the next rule.
     rules: Range<usize>,
-    /// In the former bytes.
+    /// The cut's range in the previous document's bytes.
     old: Range<usize>,
-    /// In the new bytes.
+    /// The cut's range in the new document's bytes.
     new: Range<usize>,
-    /// Where it begins in the new document, as spans count.
+    /// The span offset of the cut's start in the new document.
     start: usize,
 }
 
-/// The cuts that edits hint at and that the bytes bear out, rising and apart in both documents.
+/// The cuts that the edits suggest and that the bytes confirm, ascending and disjoint in both documents.
 fn cuts(
     rules: &[Rule],
     old: &Packed<'_>,
@@ -239,7 +239,7 @@ fn cuts(
         for (file, (_, place)) in files.take_while(|(_, (_, place))| place.start < end) {
             let base = old.bases[file];
             let spanned = |at: usize| base + (at.clamp(place.start, place.end) - place.start);
-            // A span begins behind the `<`. Of the anchor the name has to stay, and the byte that ends it.
+            // A span begins after the `<`. The anchor's name, and the byte that ends it, must be unchanged.
             let first = rules.partition_point(|rule| rule.span.start <= spanned(from));
             let behind = rules.partition_point(|rule| rule.span.end < spanned(end));
             // A file has one `<rules>`, so its rules of the long form are adjacent.
@@ -273,24 +273,24 @@ fn cuts(
     Some(cuts)
 }
 
-/// Where each cut begins in the document without any of them, as spans count.
+/// The span offset of each cut in the document with all cuts removed.
 fn seams(cuts: &[Cut]) -> impl Iterator<Item = usize> {
     cuts.iter().scan(0, |taken, cut| {
         Some(cut.start - std::mem::replace(taken, *taken + cut.new.len()))
     })
 }
 
-/// What the reader makes of a document without its cuts.
+/// The result of parsing a document without its cuts.
 struct Rest {
     dsp: Dsp,
     setting: Setting,
     tallies: Vec<Tally>,
-    /// Of each cut the place among the rules of the one that begins where it was.
+    /// For each cut, the index of the rule that starts where the cut was.
     anchors: Vec<Option<usize>>,
 }
 
 impl Rest {
-    /// `None` if it has a fault, or is the whole.
+    /// Parses the document without its cuts. `None` if that has an error, or nothing was cut.
     fn read(name: &str, new: &Packed<'_>, cuts: &[Cut]) -> Option<Self> {
         if cuts.is_empty() {
             return None;
@@ -326,10 +326,10 @@ impl Rest {
     }
 }
 
-/// Where a rule stands.
+/// The position of a rule in the rule list and in the text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Spot {
-    /// Among the rules, from 0.
+    /// The index in the rule list, from 0.
     index: usize,
     offset: usize,
     position: Position,
@@ -355,7 +355,7 @@ impl Spot {
     }
 }
 
-/// Text that begins with a rule has gone from one spot to another.
+/// The displacement of a piece of text that begins with a rule.
 #[derive(Clone, Copy)]
 struct Shift {
     file: usize,
@@ -364,7 +364,7 @@ struct Shift {
 }
 
 impl Shift {
-    /// Where a rule of that text is now.
+    /// The new position of a rule in the displaced text.
     fn of(&self, rule: &Rule) -> Spot {
         let (from, to, was) = (self.from, self.to, Spot::of(rule));
         let mut position = was.position;
@@ -383,19 +383,19 @@ impl Shift {
     }
 }
 
-/// The places of a cut's rules among the former ones, and where they go.
+/// The indexes of a cut's rules in the previous model, and their displacement.
 type Move = (Range<usize>, Shift);
 
-/// Gives the rules that were read their spots in the whole document, and says where those of the cuts go.
+/// Gives the newly parsed rules their positions in the whole document, and returns where the cuts' rules move.
 fn place(former: &[Rule], read: &mut [Rule], cuts: &[Cut], anchors: &[usize]) -> Vec<Move> {
     let mut moves = Vec::new();
     let mut cuts = cuts.iter().zip(anchors).peekable();
-    // Of what follows the last cut.
+    // The displacement of the text after the last cut so far.
     let mut behind: Option<Shift> = None;
     for (n, rule) in read.iter_mut().enumerate() {
         let mut spot = behind.map_or(Spot::of(rule), |shift| shift.of(rule));
         while let Some((cut, _)) = cuts.next_if(|(_, anchor)| **anchor == n) {
-            // The cut begins where its anchor seemed to.
+            // The cut begins where its anchor was found in the shortened text.
             let shift = Shift {
                 file: cut.file,
                 from: Spot::of(&former[cut.rules.start]),
@@ -414,7 +414,7 @@ fn place(former: &[Rule], read: &mut [Rule], cuts: &[Cut], anchors: &[usize]) ->
     moves
 }
 
-/// Gives all but the rules their spans in the whole document. No cut is within one.
+/// Gives the declarations their spans in the whole document. No cut lies within a declaration.
 fn place_declarations(dsp: &mut Dsp, cuts: &[Cut]) {
     let seams: Vec<usize> = seams(cuts).collect();
     let contexts = dsp.contexts.iter_mut().map(|context| &mut context.span);
@@ -431,8 +431,8 @@ fn place_declarations(dsp: &mut Dsp, cuts: &[Cut]) {
     }
 }
 
-/// Adds the names in the rules of the cuts to those in the rules that were read. `None` if a name or a number in one of them may
-/// not mean what it meant.
+/// Adds the uses of names in the cuts' rules to those in the newly parsed rules. `None` if a name or number in a cut
+/// may have changed its meaning.
 fn take_uses(old: Declared, new: &mut Declared, read: &[Rule], moves: &[Move]) -> Option<()> {
     if !new.numbered().covers(&old.numbered()) {
         return None;
@@ -466,9 +466,10 @@ fn take_uses(old: Declared, new: &mut Declared, read: &[Rule], moves: &[Move]) -
     Some(())
 }
 
-/// Makes the new rules of the former ones, in their place: they are too many to be copied. Gives the places, rising, of those that
-/// may contradict another; two that stay do not, as they did not. `None` if an `id` is there twice, or the rules are too
-/// large. All in one pass: fetching them from memory is most of the time.
+/// Builds the new rule list in place, because the rules are too many to copy. Returns the ascending indexes of the
+/// rules that may contradict another; two unchanged rules cannot, as they did not before. `None` if an `id` is
+/// repeated, or the rules are too large. It makes one pass, because fetching the rules from memory takes most of the
+/// time.
 fn splice(rules: &mut Vec<Rule>, read: Vec<Rule>, moves: &[Move]) -> Option<Vec<usize>> {
     let len = read.len() + moves.iter().map(|(rules, _)| rules.len()).sum::<usize>();
     rules.resize(len.max(rules.len()), VACANT);
@@ -502,7 +503,7 @@ fn splice(rules: &mut Vec<Rule>, read: Vec<Rule>, moves: &[Move]) -> Option<Vec<
         }
         Some(())
     };
-    // In this order no rule is put where one is that has yet to move.
+    // In this order, no rule overwrites one that has yet to move.
     let goes_back = |(_, shift): &&Move| shift.to.index <= shift.from.index;
     for (places, shift) in moves.iter().filter(goes_back) {
         places.clone().try_for_each(|n| put(n, shift))?;

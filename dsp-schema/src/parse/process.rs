@@ -13,11 +13,11 @@ use roxmltree::Node;
 
 /// Most bytes of a unit's name.
 const MAX_UNIT: usize = 255;
-/// Kinds of units that have processes. Those of a slice are other units'.
+/// The types of units that have processes. A slice's processes belong to other units.
 const KINDS: [&str; 5] = ["service", "scope", "socket", "mount", "swap"];
 
 impl Reader<'_> {
-    /// Whose processes a rule's attributes name.
+    /// Reads the unit, cgroup and user attributes of a rule.
     pub(super) fn whose(&mut self, node: Node<'_, '_>) -> Option<Whose> {
         let [unit, cgroup, user] =
             ["unit", "cgroup", "user"].map(|name| self.attribute(node, name));
@@ -39,7 +39,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A unit, or all instances of a template.
+    /// Reads the name of a unit, or of all instances of a template.
     pub(crate) fn unit(&mut self, value: &Value) -> Option<String> {
         if !is_unit(&value.text) {
             return self.bad_instance("unit", value, unit_instead(&value.text));
@@ -47,7 +47,7 @@ impl Reader<'_> {
         Some(value.text.clone())
     }
 
-    /// A cgroup, and those below it.
+    /// Reads the path of a cgroup, which includes the cgroups below it.
     pub(crate) fn cgroup(&mut self, value: &Value) -> Option<String> {
         let text = &value.text;
         let levels = text.strip_prefix('/').map(|rest| rest.split('/'));
@@ -61,7 +61,8 @@ impl Reader<'_> {
         Some(value.text.clone())
     }
 
-    /// `None` for a path that no process is in: one that begins with the mount point, or with a slice that lies in another.
+    /// Rejects a path that no process can be in: one that begins with the mount point, or with a slice that is nested
+    /// in another.
     pub(super) fn possible_cgroup(&mut self, value: &Value) -> Option<()> {
         let path = value.text.strip_prefix("/sys/fs/cgroup");
         let path = path.filter(|rest| rest.starts_with('/'));
@@ -74,7 +75,7 @@ impl Reader<'_> {
         self.bad_instance("cgroup", value, Some(real))
     }
 
-    /// A user, by his number: names are each node's own.
+    /// Reads a numeric uid. User names are not accepted, because they differ between nodes.
     pub(crate) fn user(&mut self, value: &Value) -> Option<u32> {
         if let Numeral::Number(user) = numeral(&value.text)
             && let Some(user) = u32::try_from(user).ok().filter(|user| *user != ANY_USER)
@@ -85,7 +86,7 @@ impl Reader<'_> {
         self.bad_instance("user", value, instead)
     }
 
-    /// `None` for what the node's first process is in: it would be taken along when it executes itself anew.
+    /// Rejects the unit or cgroup of the node's init process, which would enter the zone when it re-executes itself.
     fn not_needed(&mut self, value: &Value) -> Option<String> {
         if is_of_init(&value.text) {
             let found = value.text.clone();
@@ -110,7 +111,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether it can be a level of a cgroup's path.
+/// Whether a text can be a component of a cgroup's path.
 fn is_level(level: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b":_.,=+%\\@-".contains(&b);
     !level.is_empty() && level.bytes().all(plain)
@@ -126,14 +127,14 @@ fn is_unit(text: &str) -> bool {
     };
     let named = match stem.split_once('@') {
         Some((name, "*")) => plain(name),
-        // A second @ is the instance's.
+        // A second @ belongs to the instance's name.
         Some((name, instance)) => plain(name) && plain(&instance.replace('@', "_")),
         None => plain(stem),
     };
     named && KINDS.contains(&kind) && text.len() <= MAX_UNIT
 }
 
-/// What somebody probably meant by a name that is no unit's.
+/// The unit name that the author probably meant by an invalid one.
 fn unit_instead(text: &str) -> Option<String> {
     if text.ends_with(".slice") {
         return cgroup_of_slice(text).map(|path| format!("cgroup=\"{path}\""));

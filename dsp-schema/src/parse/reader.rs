@@ -13,13 +13,13 @@ use std::sync::OnceLock;
 /// The names and numbers that the document declares.
 #[derive(Debug, Default)]
 pub(super) struct Declared {
-    /// What each name of zones comes to, groups included.
+    /// The zones that each name stands for, groups included.
     pub(super) zones_of: HashMap<String, Zones>,
-    /// By the first ScID of each context the last one, and its name.
+    /// The contexts by their first ScID, each with its last ScID and its name.
     pub(super) scids: BTreeMap<u32, (u32, String)>,
-    /// What each name of nodes comes to, groups included.
+    /// The nodes that each name stands for, groups included.
     pub(super) nodes_of: HashMap<String, Nodes>,
-    /// Names that something names, each with the ids of the rules that do; 0 is a group or an include.
+    /// The names that are in use, each with the ids of the rules that use it; 0 stands for a group or an include.
     pub(super) used: HashMap<(Id, String), Vec<u32>>,
     /// The id of the rule that is being read; 0 before the first.
     pub(super) user: u32,
@@ -30,7 +30,7 @@ pub(super) struct Declared {
 }
 
 impl Declared {
-    /// What a document declared.
+    /// The declarations of a parsed document.
     fn by(dsp: &Dsp) -> Self {
         let contexts = dsp.contexts.iter().map(|c| (c.name.clone(), c.zones()));
         let groups = dsp
@@ -57,7 +57,7 @@ impl Declared {
         }
     }
 
-    /// Notes that what is being read has a name in it.
+    /// Records that the current rule, group or include uses a name.
     pub(super) fn note_use(&mut self, id: Id, name: &str) {
         let users = self.used.entry((id, name.to_owned())).or_default();
         if users.last() != Some(&self.user) {
@@ -93,9 +93,9 @@ impl Declared {
 /// Reads elements and values, resolves names, and collects errors.
 pub(crate) struct Reader<'s> {
     pub(crate) source: &'s Source,
-    /// Where the file that is read begins in the source.
+    /// The offset of the current file in the source.
     pub(super) base: usize,
-    /// Its number: 0 is the main document.
+    /// The number of the current file; 0 is the main document.
     pub(super) part: usize,
     pub(crate) faults: Collector,
     pub(super) declared: Declared,
@@ -121,7 +121,7 @@ impl<'s> Reader<'s> {
         }
     }
 
-    /// Turns to the file of a part.
+    /// Switches to reading the file of a part.
     pub(super) fn turn_to(&mut self, part: usize, file: usize) {
         self.part = part;
         self.base = self.source.part(file).0;

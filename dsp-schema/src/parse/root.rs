@@ -16,10 +16,10 @@ use roxmltree::{Document, Node};
 const CHILDREN: &[&str] = &[
     "includes", "contexts", "nodes", "rules", "zone", "allow", "deny",
 ];
-/// The same of `<part>`.
+/// The children of `<part>`.
 const PART_CHILDREN: &[&str] = &["contexts", "rules", "zone", "allow", "deny"];
 
-/// Prefixes, and what they stand for.
+/// XML namespace prefixes, each with its namespace.
 pub(super) type Namespaces = Vec<(Option<String>, String)>;
 
 impl Reader<'_> {
@@ -41,7 +41,7 @@ impl Reader<'_> {
         let node_groups = self.node_groups(node_groups);
         let parts = self.part_files(&includes, documents, files);
 
-        // All names are known before the first is looked up: what they stand for may be declared in another file.
+        // Collects all names before the first lookup, because a name may be declared in another file.
         let mut read = vec![main];
         let mut rules_of = vec![(0, rules, children)];
         for (n, part) in parts.iter().enumerate() {
@@ -181,7 +181,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The number of each file that is included, and its outermost element if it is one of a part.
+    /// The number of each included file, and its root element if that is a `<part>`.
     fn part_files<'d, 'i>(
         &mut self,
         includes: &[Include],

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The rules: which values each kind has, and what they make of it. Knows nothing of how a value is spelt.
+//! Reads the rules: which values each kind of rule has, and the body that they form. The syntax of values is handled
+//! elsewhere.
 
 use super::reader::Reader;
 use super::values::Zone;
@@ -23,7 +24,7 @@ const RULES: &[&str] = &[
     "hosting",
 ];
 const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase"];
-/// The same of a transition.
+/// The attributes of a transition.
 const TRANSITION_ATTRIBUTES: &[&str] = &[
     "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
@@ -112,8 +113,8 @@ impl Reader<'_> {
 
     /// Reads the next rule. `zone` is that of a `<workload>` or a `<program>`.
     fn rule(&mut self, node: Node<'_, '_>, ids: &mut Ids, zone: Option<ScId>) -> Option<Rule> {
-        // Faulty rules count too; with a fault there will be no policy, so ids cannot differ.
-        // A document has fewer rules than bytes, and those are bounded far below 2^32.
+        // Invalid rules are counted too. An error means that there is no policy, so the ids cannot differ. A document
+        // has fewer rules than bytes, and those are bounded far below 2^32.
         self.declared.user += 1;
         let element = node.tag_name().name();
         self.attributes(
@@ -195,10 +196,10 @@ impl Reader<'_> {
         is_required
     }
 
-    /// When a rule holds, and whether it is enforced.
+    /// Reads when a rule applies, and whether it is enforced.
     fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
-        // Conditions are not among their attributes.
+        // These elements have no condition attributes.
         if ["zone", "workload", "program"].contains(&element) {
             return Some(Condition::NONE);
         }
@@ -317,7 +318,7 @@ impl Reader<'_> {
                 self.fault(DiagnosticKind::PlaceInside { element }, self.tag(node));
             }
         }
-        // Each is `Some(None)` if it is not there, `None` if it is faulty.
+        // Each value is `Some(None)` if it is absent, and `None` if it is invalid.
         let network = match address {
             Some(node) => self.value(node).and_then(|v| self.network(&v)).map(Some),
             None => Some(None),

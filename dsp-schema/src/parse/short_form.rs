@@ -37,7 +37,7 @@ impl Reader<'_> {
         Some(context)
     }
 
-    /// The zone that a `<zone>` has declared; `None` if its declaration was faulty.
+    /// The zone that a `<zone>` has declared; `None` if its declaration was invalid.
     fn declared_zone(&mut self, node: Node<'_, '_>) -> Option<ScId> {
         let name = self.attribute(node, "name")?;
         self.declared.zones_of.get(&name.text)?.only()
@@ -60,7 +60,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A `<program>` of a zone, which is `None` if it was faulty.
+    /// Reads a `<program>`. `zone` is `None` if the zone's declaration was invalid.
     pub(super) fn program(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
         self.children::<0>(node, &[], []);
         let value = self.required_attribute(node, "sha256")?;
@@ -77,7 +77,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A `<workload>` of a zone, which is `None` if it was faulty.
+    /// Reads a `<workload>`. `zone` is `None` if the zone's declaration was invalid.
     pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
         self.children::<0>(node, &[], []);
         let mut attributes = ContainerSelector::ATTRIBUTES.into_iter();
@@ -178,7 +178,7 @@ impl Reader<'_> {
     fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<(u16, u16)>> {
         let ranges = self.items(attribute, list, Self::ports)?.into_iter();
         let ranges = join(ranges.map(|(a, b)| (a.into(), b.into())).collect());
-        // Joining makes no new bounds, so they still are ports.
+        // Merging creates no new bounds, so the bounds are still valid ports.
         Some(ranges.iter().map(|(a, b)| (*a as u16, *b as u16)).collect())
     }
 

@@ -17,7 +17,7 @@ use std::ops::Range;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Most names among which the one is looked for that somebody probably meant.
+/// The most declared names that are searched for a suggestion.
 const MOST_SUGGESTED: usize = 100_000;
 /// The years 2000 to 9999, in seconds since 1970.
 const TIMES: Range<u64> = 946_684_800..253_402_300_800;
@@ -29,7 +29,7 @@ pub(crate) enum Zone {
     InsideOrOutside,
 }
 
-/// What a numeral says.
+/// The result of parsing a numeral.
 pub(super) enum Numeral {
     Not,
     Malformed,
@@ -83,7 +83,8 @@ impl Reader<'_> {
         bits
     }
 
-    /// The words of a value. Each has its own place, unless the source spells the value in some other way.
+    /// The words of a value. Each has its own location, unless the source spells the value differently, as with
+    /// character references.
     pub(super) fn words<'v>(
         &self,
         value: &'v Value,
@@ -116,7 +117,7 @@ impl Reader<'_> {
         self.zones_of(&value, zone, node.tag_name().name())
     }
 
-    /// The one ScID that a value gives by number or name; `what` has it.
+    /// The one ScID that a value gives by number or name. `what` names the value in error messages.
     pub(crate) fn scid_of(&mut self, value: &Value, zone: Zone, what: &str) -> Option<ScId> {
         let zones = self.zones_of(value, zone, what)?;
         match zones.only() {
@@ -168,7 +169,7 @@ impl Reader<'_> {
         Some(zones)
     }
 
-    /// `Some` of any if the element is not there, `None` if it is faulty.
+    /// Reads an optional element of nodes: any node if it is absent, and `None` if it is invalid.
     pub(super) fn optional_nodes(&mut self, node: Option<Node<'_, '_>>) -> Option<Nodes> {
         match node {
             Some(node) => self.nodes_named(node),
@@ -395,7 +396,7 @@ impl Reader<'_> {
         if let IpAddr::V6(v6) = address
             && let Some(v4) = v6.to_ipv4_mapped()
         {
-            // There is one spelling of each address.
+            // Each address has only one spelling, so an IPv4-mapped address is an error.
             let instead = match bits {
                 128 => Some(v4.to_string()),
                 96..128 => Some(format!("{v4}/{}", bits - 96)),
@@ -450,7 +451,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Notes a declaration, and faults it if the same was declared before.
+    /// Records a declaration, and reports it if the same key was declared before.
     pub(super) fn once<K: std::hash::Hash + Eq + ToString>(
         &mut self,
         seen: &mut HashMap<K, Range<usize>>,
@@ -475,7 +476,7 @@ fn phase_names() -> Vec<&'static str> {
     Phase::ALL.iter().map(|phase| phase.name()).collect()
 }
 
-/// Whether all of its ones come before its zeros.
+/// Whether all one bits of a mask come before its zero bits.
 pub(super) fn is_netmask(mask: Ipv4Addr) -> bool {
     mask.to_bits().leading_ones() == mask.to_bits().count_ones()
 }

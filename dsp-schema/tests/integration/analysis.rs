@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that foresight is exact: two policies differ as `difference` lists and in nothing else, held against every
-//! combination of a small whole world; an answer is the engine's in every case that it distinguishes; and the image
-//! decides as a naive reading of the rules does.
+//! Shows that policy analysis is exact. Two policies differ exactly as `difference` lists, checked against every
+//! combination in a small world. An answer equals the engine's in every case that it distinguishes. The image decides
+//! as a naive reading of the rules does.
 
 use crate::support::generate::{document, rule};
 use crate::support::{generate, naive};
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::IpAddr;
 
-/// The zones of the generator, both of its range, one that no rule names, and outside.
+/// The generator's zones, both zones of its range, a zone that no rule names, and outside.
 const ZONES: [ScId; 7] = [
     ScId(2),
     ScId(10),
@@ -28,9 +28,9 @@ const ZONES: [ScId; 7] = [
     ScId(50),
     ScId::OUTSIDE,
 ];
-/// Its nodes, and one that no rule names.
+/// The generator's nodes, and one that no rule names.
 const NODES: [u32; 5] = [1, 2, 9, 11, 77];
-/// One in each part of the world that its rules tell apart.
+/// One address from each class that the generator's rules distinguish.
 const ADDRESSES: [&str; 5] = [
     "192.0.2.7",
     "192.0.2.8",
@@ -38,7 +38,7 @@ const ADDRESSES: [&str; 5] = [
     "2001:db8::1",
     "2002::1",
 ];
-/// One in each of its ranges, and none.
+/// One port from each of the generator's ranges, and port 0 for packets without one.
 const PORTS: [u16; 7] = [0, 1, 53, 60, 100, 443, 444];
 
 fn compiled(text: &str) -> Compiled {
@@ -84,7 +84,7 @@ fn every_job() -> Vec<naive::Job> {
     paths.iter().flat_map(users).collect()
 }
 
-/// Two documents: strangers, or one with a few rules less and a few more than the other.
+/// Two documents: unrelated ones, or one that is the other with a few rules removed and added.
 fn pair() -> impl Strategy<Value = (Written, Written)> {
     let attributes = || (prop::bool::weighted(0.3), prop::bool::weighted(0.2));
     let rules = |odd: bool| proptest::collection::vec(rule(odd), 0..14);
@@ -113,7 +113,7 @@ fn pair() -> impl Strategy<Value = (Written, Written)> {
     prop_oneof![strangers, kin]
 }
 
-/// Every deed between any two zones.
+/// Every operation between any two zones.
 fn matters() -> Vec<AccessRequest> {
     let mut deeds = vec![
         Operation::Datagram,
@@ -159,7 +159,7 @@ fn matters() -> Vec<AccessRequest> {
     matters
 }
 
-/// One in each part of time, and each phase, that the generator's rules tell apart.
+/// One moment for each period and phase that the generator's rules distinguish.
 fn moments() -> impl Iterator<Item = Moment> {
     let phases = [Phase::Installation, Phase::Activation, Phase::Configuration].into_iter();
     phases.flat_map(|phase| {
@@ -242,7 +242,7 @@ fn one_by_one(list: &Difference) -> Difference {
     }
 }
 
-/// Every decision of the small world, held against the list. Each entry of the list has to be met at least once.
+/// Checks every decision of the small world against the list of changes. Each change must match at least one decision.
 fn held_against_the_world(
     a: &Compiled,
     b: &Compiled,
@@ -339,7 +339,7 @@ fn held_against_the_world(
             told.into_iter().for_each(|n| met[n] = true);
         }
     }
-    // Each label begins and ends at a bound of a rule: either side of all of them is all there is.
+    // Labels change only at the bounds of rules, so testing both sides of each bound covers all ports.
     let bounds: BTreeSet<u16> = a
         .document()
         .rules
@@ -661,7 +661,7 @@ fn each_part_of_a_rule_makes_a_difference() {
             }
         }
     }
-    // What is granted, and then denied in the same place; or beside another rule that grants it all.
+    // An access is granted and then denied in the same place, or granted beside another rule that covers all of it.
     for (ends, all) in [
         (leaving, "<port>53</port>"),
         (arriving, "<address>192.0.2.0/24</address>"),
@@ -704,7 +704,7 @@ fn the_remedy_is_a_rule_that_allows_what_was_denied() {
         let mended = compiled(&document(std::slice::from_ref(&remedy)));
         let verdict = mended.answer(&question(&mended)).verdict();
         assert_eq!(verdict, Verdict::Allowed, "{text}: {remedy}");
-        // And nothing but what the question is about.
+        // The remedy changes nothing but the decision that the question is about.
         assert!(
             difference(&empty, &mended).changes.len() <= 1,
             "{text}: {remedy}"
@@ -777,7 +777,7 @@ fn ten_thousand_rules_are_compared_one_by_one() {
     assert_eq!(found.changes.len(), 1, "{:?}", found.changes);
 }
 
-/// The question of a matter at a point, as a refusal asks it. Nothing of a datagram is left open.
+/// The question that a denial of a request at a point would raise. For a datagram it leaves nothing open.
 fn question_at(matter: &AccessRequest, at: &Point, receive: bool) -> Question {
     let whole = matter.domain();
     let address = match at.address {
@@ -804,7 +804,7 @@ fn question_at(matter: &AccessRequest, at: &Point, receive: bool) -> Question {
     }
 }
 
-/// Whether a rule about a question, which names its nodes, its address and the port of its target, is about a point.
+/// Whether the rule for a question, which names its nodes, its address and its target's port, covers a point.
 fn is_about(question: &Question, asked: &AccessRequest, at: &Point) -> bool {
     let Question::Permission {
         deed,
@@ -829,7 +829,7 @@ fn is_about(question: &Question, asked: &AccessRequest, at: &Point) -> bool {
         ScId::OUTSIDE => at.remote_port,
         _ => at.own_port,
     };
-    // Who may administer may set the clock, where no rule says who may.
+    // If no rule names `set_time`, `sys_admin` also allows setting the clock.
     let brings = *deed == Operation::System(SystemPermission::SysAdmin)
         && asked.deed == Operation::System(SystemPermission::SetTime);
     (*deed == asked.deed || brings)
@@ -838,11 +838,11 @@ fn is_about(question: &Question, asked: &AccessRequest, at: &Point) -> bool {
         && fits(target, at.target_node)
         && placed(source)
         && placed(target)
-        // A packet without a port is named by no port; its rule is about all.
+        // No port names a packet without ports, so its rule covers all ports.
         && to.ports.is_none_or(|(named, _)| named == 0 || named == port)
 }
 
-/// Refusals of a policy: some of the decisions of the small world.
+/// Some decisions of the small world that a policy denies.
 fn refusals(
     policy: &Compiled,
     picks: &[(u16, u32, bool)],
@@ -852,7 +852,7 @@ fn refusals(
         .iter()
         .filter_map(|(matter, point, receive)| {
             let matter = matters[usize::from(*matter) % matters.len()];
-            // Where there is no packet of a node's, nobody is refused anything.
+            // A zone's packet always has a node, so points without one cause no denial.
             let points: Vec<Point> = points(&matter)
                 .into_iter()
                 .filter(|at| {
@@ -891,7 +891,8 @@ proptest! {
                     prop_assert!(!rules.is_empty(), "{:?}", question);
                     wanted.push((question, matter, at));
                 }
-                // Only where the rules, read one by one, would deny it at some time, were everything else granted.
+                // This is correct only if a naive reading would deny the access at some time even with everything else
+                // granted.
                 Err(Obstacle::Denied { rule }) => {
                     let mut granted = before.document().clone();
                     granted.default_allow = true;
@@ -934,7 +935,7 @@ proptest! {
                 }
             }
         }
-        // The document is what it was but for the rules.
+        // The document is unchanged except for the new rules.
         let with = String::from_utf8(proposal.source.clone()).unwrap();
         let mut rest = with.clone();
         for rule in &proposal.rules {
@@ -991,10 +992,10 @@ fn rules_that_would_change_more_than_they_are_about_are_not_proposed() {
     };
     let tried = policy.try_out(text.as_bytes(), &[addition(on_one)], &[on_one]);
     assert!(matches!(tried, Err(ProposalError::Beyond(1))), "{tried:?}");
-    // Its twin, which says what it is about.
+    // For contrast, the rule is accepted if it declares all that it changes.
     let tried = policy.try_out(text.as_bytes(), &[addition(everywhere)], &[on_one]);
     assert!(tried.is_ok(), "{tried:?}");
-    // And a rule that is not enough.
+    // A rule that is too narrow is refused too.
     let narrow = Addition {
         grant: policy.grant(&on_one).unwrap(),
         comment: None,
@@ -1100,7 +1101,7 @@ fn a_transition_is_proposed_for_those_alone_who_were_asked_about() {
         refused,
         Err(ProposalError::Obstacle(Obstacle::OfSome))
     ));
-    // What is proposed is a rule of the language, and is enough; for the first process' there is none.
+    // The proposal is a valid rule and is sufficient. For the init process there is no proposal.
     for (whose, named) in [
         ("unit b.service", true),
         ("unit a@*.service user 7", true),
@@ -1120,8 +1121,8 @@ fn a_transition_is_proposed_for_those_alone_who_were_asked_about() {
     }
 }
 
-/// As many conditions as a policy has if each of many services has a unit, a slice and a user: combined, a thousand
-/// million kinds of processes.
+/// A policy in which each of many services has a unit, a slice and a user. Combined, they give a billion classes of
+/// processes.
 #[test]
 fn conditions_that_multiply_are_told_apart_in_bounds() {
     const MANY: u32 = 1000;

@@ -203,7 +203,7 @@ const SELECTORS: [&str; 8] = [
     "path=\"/opt/p\" user=\"7\"",
 ];
 
-/// A policy in which each selector is in none of two zones, or in one.
+/// A policy that puts each selector in one of two zones, or in neither.
 fn selecting(zones: &[u32]) -> Compiled {
     let zone = |n: u32| {
         let selectors = SELECTORS.iter().zip(zones).filter(|(_, zone)| **zone == n);
@@ -233,7 +233,7 @@ proptest! {
             let here = listed(&found.changes, &matter, &at);
             let general = here.iter().filter(|(_, paths)| paths.is_empty()).map(|(o, _)| *o);
             if path.is_empty() {
-                // What is listed is true, and is listed once.
+                // Each listed change is correct, and is listed once.
                 prop_assert!(general.clone().count() <= 1 && general.clone().all(|o| o == outcomes), "{:?} {:?}", matter, at);
             }
             if outcomes[0] == outcomes[1] {
@@ -320,7 +320,7 @@ fn a_rule_about_a_range_is_one_change() {
             (Pairing::All, 40_000),
         ),
         (&lists, (Pairing::All, 200)),
-        // A zone may signal itself without a rule, and stays what it is by its own binaries.
+        // A zone may signal itself without a rule, and its own binaries keep a process in the zone.
         (&process("<grant>signal</grant>"), (Pairing::Others, 39_800)),
         (&process("<deny>signal</deny>"), (Pairing::Own, 200)),
         (transition, (Pairing::Others, 39_800)),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that each fault of a document is told with its code, its line and column, the faulty text and a cure, that
-//! all faults come at once, and that the sound twin of each faulty document is accepted.
+//! Shows that each error in a document is reported with its code, line and column, the invalid text and a fix. All
+//! errors are reported at once, and the corrected version of each document is accepted.
 
 use dsp_schema::{Diagnostics, diagnostics, parse};
 
@@ -26,7 +26,7 @@ fn faults(text: &str) -> Diagnostics {
     }
 }
 
-/// Code, place and faulty text of each fault.
+/// The code, line, column and invalid text of each error.
 fn summary(faults: &Diagnostics) -> Vec<(&'static str, usize, usize, String)> {
     let source = faults.source();
     faults
@@ -43,7 +43,7 @@ fn summary(faults: &Diagnostics) -> Vec<(&'static str, usize, usize, String)> {
         .collect()
 }
 
-/// Asserts that a document with these rules has exactly this one fault, and returns it as people read it.
+/// Asserts that a document with these rules has exactly this one error, and returns the rendered error.
 #[track_caller]
 fn one(rules: &str, code: &str, line: usize, column: usize, text: &str) -> String {
     let faults = faults(&document(rules));
@@ -477,7 +477,7 @@ fn contradictory_permissions_are_told_with_both_places() {
         network("10", "20", "<deny>receive</deny>")
     ));
     sound(&format!("{grant}{grant}"));
-    // Nor is an exception for a part of the outside; for the same part it is.
+    // An exception for some outside addresses or ports is no contradiction either, but a deny of the same ones is.
     let there = |place: &str, list: &str| network("10", "outside", &format!("{place}{list}"));
     let (grant, deny) = ("<grant>send</grant>", "<deny>send</deny>");
     let (port, address) = ("<port>53</port>", "<address>192.0.2.0/24</address>");

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that the policies in the documentation are policies: each XML block of docs/policy/long-form.md and docs/policy/zones.md parses and compiles, a
-//! bare rule within a document that declares what the page declares. Its expectations are met by the example that they
-//! are about.
+//! Shows that the policies in the documentation are valid. Each XML block parses and compiles; a bare rule is placed in
+//! a document with the page's declarations. The documented expectations are met by their example.
 
 use dsi_engine::image::Image;
 use dsp_schema::analysis::{Compiled, Verdict};

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that the example policies compile to images that validate, and that these say what the 2004 article says:
-//! each thing that is refused beside its allowed twin.
+//! Shows that the example policies compile to valid images, which decide as the 2004 article describes. Each denied
+//! access is paired with an allowed one.
 
 use dsi_engine::image::Image;
 use dsi_engine::outside::Address;
@@ -136,7 +136,7 @@ fn operators_are_apart_and_each_is_whole() {
     let fraud = datagram(10, 20);
     assert_eq!((fraud.reason, fraud.audit), (Reason::NoPermission, true));
 
-    // No stranger speaks to an operator, and no operator to a stranger; the system does both.
+    // Outside peers and operators cannot reach each other. The default zone is not cut off from outside.
     let zone = |scid| peer(scid, 1);
     for scid in [10, 20, 30] {
         assert!(
@@ -339,7 +339,7 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
         let (questions, when) = policy.questions("question", question).unwrap();
         policy.answer_at(&questions[0], &when).verdict()
     };
-    // Of the slice's jobs two are let in, into two zones, and the others are not.
+    // Two of the slice's processes are allowed, into different zones, and the others are denied.
     for rest in ["", " cgroup /system.slice", " unit postgres@*.service"] {
         let question = format!("default execute postgres{rest}");
         assert_eq!(verdict(&question), Verdict::Depends, "{question}");
@@ -350,7 +350,7 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
     );
     let dumps = "default execute postgres becomes dumps cgroup /dumps.slice";
     assert_eq!(verdict(dumps), Verdict::Depends, "only of one user");
-    // A unit that is named comes before the slice that it is in.
+    // A named unit takes precedence over the slice that contains it.
     assert_eq!(verdict(&format!("{dumps} user 900")), Verdict::Depends);
     assert_eq!(
         verdict("default execute postgres becomes dumps cgroup /dumps.slice/dump.service user 900"),
@@ -362,7 +362,7 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
     );
 }
 
-/// Asserts that a policy is as expected.
+/// Asserts that a policy meets a file of expectations.
 #[track_caller]
 fn held(policy: &Compiled, expected: &[u8]) {
     for expectation in policy.expectations("expected", expected).unwrap() {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that a group stands for its members wherever a rule may name one: each combination is decided, by the rule of
-//! the document, deny before grant; that what cannot be a group is told; and that a rule that is about too much is
-//! refused before anything is expanded. Each refusal has its accepted twin.
+//! Shows that a group stands for its members wherever a rule may name one: the document's rule decides each
+//! combination, and a deny overrides a grant. Invalid groups are reported, and an oversized rule is refused before
+//! anything is expanded. Each refused case is paired with an accepted one.
 
 use dsi_engine::image::Image;
 use dsi_engine::outside::Address;
@@ -14,7 +14,7 @@ const INPUT: CompileInput = CompileInput {
     version: 1,
 };
 
-/// A document; the contexts stand in line 2, the nodes in line 3, the rules in line 4.
+/// A document with the contexts on line 2, the nodes on line 3, and the rules on line 4.
 fn document(contexts: &str, rules: &str) -> String {
     format!(
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\">\n<contexts>{contexts}</contexts>\n\
@@ -38,7 +38,7 @@ fn group(name: &str, members: &str) -> String {
     format!("<group name=\"{name}\">{members}</group>")
 }
 
-/// The one fault of a document, as people read it, after its code and the faulty text.
+/// Asserts that a document has exactly one error, with this code and text, and returns the rendered error.
 #[track_caller]
 fn one(contexts: &str, rules: &str, code: &str, text: &str) -> String {
     let document = document(contexts, rules);
@@ -187,7 +187,7 @@ fn a_deny_of_one_zone_is_an_exception_to_its_group_and_the_same_things_contradic
     };
     assert!(send(1499).permit && send(1501).permit);
     assert_eq!((send(1500).permit, send(1500).rule), (false, 2));
-    // A deny of the group beats a grant of one zone too: the order of rules and their width mean nothing.
+    // A deny of the group also overrides a grant of one zone. The order and breadth of rules do not matter.
     let deny = network("everyone", "ringbell", "<deny>send</deny>");
     let one_granted = self::image(&format!(
         "{}{deny}",
@@ -303,7 +303,7 @@ fn a_group_cannot_hold_itself_and_its_members_are_declared() {
         "ten",
     );
     one(&format!("{a}{}", group("x", "")), "", "empty", "group");
-    // A group that is held twice, and deep nesting, are no cycle.
+    // Neither a group that is included twice nor deep nesting is a cycle.
     let mut chain = format!(
         "{a}{}{}{}",
         group("x", "y z"),
@@ -331,13 +331,13 @@ fn groups_are_counted_as_they_are_copied() {
     };
     let all = "<context ScID=\"10000-90000\" name=\"all\"/>";
     let big = group("big", &ids(2, 20_000));
-    // What is named a second time in a group is there already.
+    // A member that a group names again is not copied again.
     let twice = group("x", &"big ".repeat(200_000));
     let text = document(&format!("{all}{big}{twice}"), "");
     let dsp = parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
     assert_eq!(dsp.groups[1].members.count(), 20_000);
-    // By other names it is copied, and copies that come to the same are counted all the same: all of 300 groups are
-    // put together in one.
+    // A group that is included under other names is copied, and identical copies still count. Here one group includes
+    // 300 others.
     let names = |count: usize| {
         let groups: String = (0..count).map(|n| group(&format!("g{n}"), "big")).collect();
         let names: Vec<_> = (0..count).map(|n| format!("g{n}")).collect();
@@ -496,7 +496,8 @@ fn a_rule_about_too_much_is_refused_before_it_is_expanded() {
         told.contains("the kernel accepts at most 67108864 bytes"),
         "{told}"
     );
-    // Each alone would do: the rule with which it becomes too much is named. What is too much is not compared either.
+    // Each rule alone would fit, so the error names the rule that exceeds the limit. An oversized policy is not checked
+    // for contradictions.
     let some = |permission: &str| {
         network(
             "some",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that a changed document is read as `parse` reads it, whatever the change is and whatever the edits say of it, and
-//! that of ordinary changes only a part is read. PROPTEST_CASES in the environment is the number of cases of each property.
+//! Shows that incremental parsing gives the same result as `parse`, for any change and any edit hints, and that it
+//! parses only a part of the document after ordinary changes. PROPTEST_CASES in the environment is the number of cases
+//! of each property.
 
 use crate::support::generate::{cases, document, jobs, rule};
 use crate::support::mutate;
@@ -44,7 +45,7 @@ const BETWEEN: [&str; 8] = [
     "<?note <a> ?>",
 ];
 
-/// What makes something else of the text behind it, each with what ends that.
+/// Opening markup that changes the meaning of the following text, each with its closing markup.
 const BRACKETS: [(&str, &str); 9] = [
     ("<!--", "-->"),
     ("<?hide ", "?>"),
@@ -64,7 +65,7 @@ enum Read {
     Refused,
 }
 
-/// A document and its reading, from one change to the next.
+/// A document and its parser state, from one change to the next.
 struct Chain {
     bytes: Vec<u8>,
     reading: Option<IncrementalParser>,
@@ -82,12 +83,12 @@ impl Chain {
         }
     }
 
-    /// Goes on to a document by edits that are true.
+    /// Advances to the next document with correct edits.
     fn to(&mut self, next: impl AsRef<[u8]>) -> Read {
         self.by(next.as_ref(), &edits(&self.bytes, next.as_ref()))
     }
 
-    /// Holds a change against `parse`. One that is refused leaves the document as it was.
+    /// Checks a change against `parse`. A refused change leaves the document as it was.
     fn by(&mut self, next: &[u8], edits: &[[u32; 3]]) -> Read {
         let reading = self.reading.take();
         let reading = reading.unwrap_or_else(|| IncrementalParser::new(NAME, &self.bytes).unwrap());
@@ -115,7 +116,7 @@ impl Chain {
     }
 }
 
-/// True edits: after a difference, the texts meet again where some tags of both are the same.
+/// Computes correct edits. After a difference, the texts are resynchronized where several tags match.
 fn edits(old: &[u8], new: &[u8]) -> Vec<[u32; 3]> {
     const SAME: usize = 100;
     let tags = |text: &[u8]| -> Vec<usize> {
@@ -153,7 +154,7 @@ fn packed(files: impl IntoIterator<Item = (&'static str, impl Into<Vec<u8>>)>) -
     files::pack(&files.collect::<Vec<_>>())
 }
 
-/// Rules that differ, and have numbers only.
+/// Distinct rules that use numbers and no names.
 fn hostings(count: usize) -> Vec<String> {
     let hosting = |n| format!("<hosting><SnID>{n}</SnID><ScID>10</ScID></hosting>");
     (1..=count).map(hosting).collect()
@@ -167,7 +168,7 @@ fn around(rule: &str, last: &str) -> String {
     document(&rules)
 }
 
-/// A document of pieces, each of which is a rule or stands between two, and where the first one begins.
+/// Builds a document from pieces, each a rule or the text between two rules. Also returns the offset of the first piece.
 fn of_pieces(head: &str, pieces: &[String]) -> (String, usize) {
     let text = document(&[pieces.concat()]).replacen(" mode=\"enforcing\"", head, 1);
     let first = text.find("<rules>\n").unwrap() + "<rules>\n".len();
@@ -175,7 +176,7 @@ fn of_pieces(head: &str, pieces: &[String]) -> (String, usize) {
 }
 
 fn pool() -> impl Strategy<Value = Vec<String>> {
-    // Those of anybody's processes would contradict the other rules.
+    // Transitions without a condition would contradict the other rules.
     let jobs = jobs().prop_map(|job| job.replace("<transition>", "<transition user='9'>"));
     vec(prop_oneof![6 => rule(false), 1 => jobs], 30)
 }
@@ -269,7 +270,7 @@ proptest! {
             let n = random.usize(..rules.len());
             rules[n] = match random.bool() {
                 true => random.choice(&pool).unwrap().clone(),
-                // Of the same length.
+                // The changed rule has the same length.
                 false => rules[n].replacen(">10<", ">20<", 1),
             };
             let next = document(&rules).into_bytes();
@@ -328,7 +329,7 @@ fn ordinary_changes_are_read_partly() {
         text.replace("enforcing", "permissive"),
         text.replace("<contexts>", "<contexts>\n<context ScID='7' name='seven'/>"),
         text.replace("</nodes>", "<group name='more'>rack 20</group></nodes>"),
-        // No rule names it.
+        // No rule names the changed group.
         text.replace("munster 9-12", "munster"),
         format!("\u{feff}<?xml version='1.0'?>\n{text}"),
     ] {
@@ -381,7 +382,7 @@ fn the_short_form_around_the_rules_is_read_again() {
             ),
             Read::Refused,
         ),
-        // A rule that stays counts toward the ranges of its pair.
+        // An unchanged rule counts toward the port ranges of its pair.
         (
             &text,
             text.replace("tcp='1'", &format!("tcp='{ports}'")),
@@ -424,7 +425,7 @@ fn each_file_of_several_is_read_partly() {
         files[n].1 = files[n].1.replace("<rules>", &format!("<rules>\n{rule}"));
         assert_eq!(chain.to(packed(files.clone())), Read::Partly);
     }
-    // Rules that stay are beyond what their part is given now.
+    // Unchanged rules now exceed their part's delegation.
     files[0].1 = files[0].1.replace(" reach=\"outside\"", "");
     assert_eq!(chain.to(packed(files)), Read::Refused);
 }
@@ -545,7 +546,7 @@ fn rules_that_stay_count_towards_the_bounds_of_a_file() {
     let comment = |word: &str, times| format!("<!--{}-->", word.repeat(times));
     let prefixes = comment("xmlns:", 30);
     let mut chain = Chain::new(around(&prefixes, ""));
-    // What is read again and again is counted once.
+    // Text that is parsed repeatedly is counted only once.
     for more in [1, 2, 1, 2, 2] {
         assert_eq!(
             chain.to(around(&prefixes, &comment("xmlns:", more))),

@@ -22,7 +22,7 @@ const CLEAN: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>
 </DSP>
 ";
 
-/// What a document says, without its places and its hash.
+/// A document's model, without its locations and its hash.
 fn meaning(bytes: &[u8]) -> Dsp {
     let mut dsp = parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(dsp.source_sha256, <[u8; 32]>::from(Sha256::digest(bytes)));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows which policies cut a port off that has to stay open, whom that is blamed on, and which do not.
+//! Shows which policies cut off a fail-safe port and which do not, and which rule is blamed.
 
 use dsp_schema::analysis::{Compiled, CutOff, cut_off};
 use dsp_schema::parse;
@@ -26,7 +26,7 @@ fn held(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
         &[22],
         NOW,
     );
-    // The images alone say where, and not in words.
+    // The images alone give the same ports, but without names.
     let unread = |policy: &Compiled| Compiled::of_image(policy.image().to_vec(), &[22]).unwrap();
     let (new, before) = (unread(&new), before.as_ref().map(unread));
     let before = before.as_ref().map(|before| (before, "policy 3"));
@@ -55,7 +55,7 @@ fn a_first_policy_has_to_leave_the_port_open() {
         cut.to_string(),
         "TCP port 22 on every node: denied: no rule grants it"
     );
-    // The cure is one.
+    // The proposed rule fixes the problem.
     let rule = cut.rule.as_ref().unwrap();
     assert_eq!(held(rule, None), []);
     let permissive = policy("permissive", "");
@@ -70,7 +70,7 @@ fn a_node_may_be_reached_by_way_of_another() {
     let found = held(&at_the_gate(), Some(&by_the_gate));
     assert_eq!(found.len(), 1);
     assert!(found[0].nodes == "node 2-65535", "{found:?}");
-    // Who is in nowhere gets nowhere.
+    // If no node is reachable from outside, none is reachable through another node.
     assert_eq!(held(AMONG_NODES, None)[0].nodes, "every node");
 }
 
@@ -130,7 +130,7 @@ fn a_grant_that_ends_or_holds_in_one_phase_only_cuts_off() {
         "phase=\"installation\"",
     ] {
         assert_eq!(held(&limited(by), Some(FROM_OUTSIDE)).len(), 1, "{by}");
-        // What is lost with time anyway is no fault of the new policy.
+        // An access that would expire anyway is not blamed on the new policy.
         assert_eq!(held(&limited(by), Some(&limited(by))), [], "{by}");
     }
     let staged = limited("stage=\"audit\"");

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows what the file of a part can and cannot do: it decides about its own zones, never alone about another's; faults
-//! name the file that they are in; and one file more or less, or in another order, is another policy. Each refusal has
-//! its accepted twin.
+//! Shows what a part can and cannot do. It decides about its own zones, but never alone about another part's. Errors
+//! name their file. Adding, removing or reordering files gives another policy. Each refused case is paired with an
+//! accepted one.
 
 use dsp_schema::analysis::{Compiled, Verdict};
 use dsp_schema::input::files::{File, pack};
@@ -57,7 +57,7 @@ fn asks(policy: &Compiled, question: &str, verdict: Verdict) {
     );
 }
 
-/// The one fault of B's rules: its code, and all that people read.
+/// Asserts that B's rules have exactly one error with this code, and returns the rendered error.
 #[track_caller]
 fn refused(b: &str, code: &str) -> String {
     let faults = policy("", "", b)
@@ -147,7 +147,7 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
         Verdict::Allowed,
     );
     asks(&accepted(&connect, "", ""), question, Verdict::Allowed);
-    // Both have to grant the same: another permission, direction or class is none of it.
+    // Both parts must grant the same access. Another permission, direction or class does not match.
     for other in [
         network("bee", "ay", "<grant>send</grant>"),
         network("ay", "bee", "<grant>connect</grant>"),
@@ -155,7 +155,7 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
     ] {
         asks(&accepted("", &other, &connect), question, Verdict::Denied);
     }
-    // That the one sends and that the other receives is the same.
+    // One part's `send` matches the other part's `receive`.
     let (send, receive) = (
         network("bee", "ay", "<grant>send</grant>"),
         network("ay", "bee", "<grant>receive</grant>"),
@@ -170,7 +170,7 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
         "ay network:send bee",
         Verdict::Denied,
     );
-    // On the nodes that both name.
+    // The grant applies only on the nodes that both parts name.
     let from = |node: u32, said: &str| {
         network(
             "bee",
@@ -187,7 +187,7 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
     asks(&policy, "bee@9 network:connect ay@2", Verdict::Allowed);
     asks(&policy, "bee@9 network:connect ay@4", Verdict::Denied);
     asks(&policy, "bee@8 network:connect ay@2", Verdict::Denied);
-    // A group that holds zones of both is about the own ones without anybody's consent.
+    // A rule about a group with zones of both parts applies to the part's own zones without consent.
     let all = network("bee", "5", "<deny>send</deny>");
     let main = MAIN
         .replace(
@@ -206,15 +206,15 @@ fn what_passes_between_parts_is_granted_by_both_or_by_the_main_document() {
 
 #[test]
 fn what_parts_agree_on_is_counted_once_for_each_rule() {
-    // 2,000 rules of each side say the same: each pair agrees, and that is 96 MB if each counted, but the image holds
-    // one entry for each rule.
+    // Each part has 2,000 identical rules. Counting each matching pair would give 96 MB, but the image holds one entry
+    // for each rule.
     let side = |count: usize| network("bee", "ay", "<grant>connect</grant>").repeat(count);
     let main = MAIN.replace("RULES", "");
     let same = packed(&main, &a(&side(2000)), &part(&side(2000)));
     parse("main.xml", &same).unwrap_or_else(|faults| panic!("{faults}"));
     let few = accepted("", &side(20), &side(20));
     asks(&few, "bee network:connect ay", Verdict::Allowed);
-    // Where the ends differ each agreement is entries of its own, and too many are refused before they are made.
+    // If the ends differ, each matching pair has its own entries, and too many are refused before they are created.
     let on = |end: &str, count: u32| -> String {
         let nodes = (1..=count).map(|first| {
             let node = format!("<{end}_SnID>{first}</{end}_SnID><grant>connect</grant>");
@@ -372,7 +372,7 @@ fn what_is_given_is_given_once_and_by_the_main_document() {
         ("15", "not-grantable"),
         ("default", "not-grantable"),
         ("outside", "not-grantable"),
-        // Declared by A, who would choose what B is given.
+        // Part A declares these names, so it could choose what is delegated to B.
         ("ay", "not-grantable"),
         ("ays", "not-grantable"),
         ("1", "reserved-ScID"),
@@ -423,7 +423,7 @@ fn no_part_chooses_what_a_group_of_the_main_document_gives() {
         );
         let refused = given(direct, own, b_reaches).unwrap_err();
         assert!(refused.contains("not-grantable"), "{refused}");
-        // The same groups, all of them the main document's.
+        // The same groups are accepted if the main document declares all of them.
         let all = format!("{direct}{own}");
         let dsp = given(&all, "", a_is_given).unwrap();
         assert!(dsp.parts[0].zones.contains(dsi_engine::ScId(200)));
@@ -509,11 +509,11 @@ fn the_files_are_those_that_the_document_includes() {
     );
 }
 
-/// Where a part's zones may run is said of all that it was given, not of what it calls its own.
+/// A hosting rule for an include's name covers all delegated zones, not only those that the part puts in its own group.
 #[test]
 fn the_name_of_an_include_is_of_all_that_it_gives() {
     let hosting = |zones: &str| format!("<hosting><SnID>1</SnID><ScID>{zones}</ScID></hosting>");
-    // One that the part has not put into its group.
+    // A zone that the part has not put into its group.
     let rogue = |text: &str| {
         text.replace(
             "<context ScID=\"10\" name=\"ay\"/>",

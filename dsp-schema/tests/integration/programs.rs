@@ -52,7 +52,7 @@ fn each_zone_has_its_own_restriction_and_pins() {
     assert_eq!(pinned_in(digest(1)), [false, true, true, false]);
     assert_eq!(pinned_in(digest(2)), [false, false, true, false]);
     assert_eq!(pinned_in(digest(3)), [false; 4]);
-    // A restriction has this digest.
+    // A restriction's entry has the zero digest, which must not count as a pin.
     assert_eq!(pinned_in([0; 32]), [false; 4]);
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that every document of the language gives an image that validates and decides as its rules say, that damaged
-//! text gives faults and never a panic, and that a large document is no special case. PROPTEST_CASES in the environment
-//! is the number of cases of each property.
+//! Shows that every valid document compiles to a valid image that decides as its rules say, that damaged text gives
+//! errors and never a panic, and that large documents behave like small ones. PROPTEST_CASES in the environment is the
+//! number of cases of each property.
 
 use crate::support::generate::{document, rule};
 use crate::support::{generate, naive};
@@ -88,13 +88,13 @@ proptest! {
 /// Random questions to each random policy.
 const QUESTIONS: usize = 100;
 
-/// Draws what to ask: mostly what the generator's rules name, else anything there is.
+/// Draws random query values: mostly those that the generator's rules name, and sometimes any value.
 struct Asker(fastrand::Rng);
 
 impl Asker {
     fn scid(&mut self, outside: bool) -> ScId {
         match self.0.u8(0..20) {
-            // 0 and 1 are beyond the reach of policies, which the engine knows without asking one.
+            // ScIDs 0 and 1 are left out, because the engine decides them without consulting a policy.
             0 => ScId(self.0.u32(2..u32::MAX)),
             1..=3 if outside => ScId::OUTSIDE,
             _ => ScId([2, 10, 20, 30][self.0.usize(..4)]),
@@ -116,7 +116,7 @@ impl Asker {
         }
     }
 
-    /// A number of a set.
+    /// Draws a number from a set.
     fn of(&mut self, set: &Set, likely: &[u128]) -> u128 {
         loop {
             let (first, last) = set.ranges()[self.0.usize(..set.ranges().len())];
@@ -145,7 +145,7 @@ impl Asker {
             let address = Address::of(text.parse::<IpAddr>().expect("an address"));
             u128::from(address.0) << 64 | u128::from(address.1)
         });
-        // Any one of IPv4, which in all there is would never be met.
+        // Adds a random IPv4 address, which a uniform draw from all addresses would never hit.
         likely[2] = 0xFFFF << 32 | u128::from(self.0.u32(..));
         let number = self.of(set, &likely);
         Address((number >> 64) as u64, number as u64)
@@ -212,7 +212,7 @@ proptest! {
         let (document, image) = (policy.document(), policy.policy());
         let mut asker = Asker(fastrand::Rng::with_seed(seed));
         for _ in 0..QUESTIONS {
-            // Most are about permissions, as most rules are.
+            // Most queries are about permissions, as most rules are.
             match asker.0.u8(0..16) {
                 0 => {
                     let (process, program) = (asker.scid(false), asker.scid(false));

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows what a sound document is warned of, and what not: each warning has a twin that is silent, and so are all
-//! examples.
+//! Shows which valid documents cause warnings. Each warning is paired with a similar document that causes none, and no
+//! example causes any.
 
 use dsp_schema::input::files::{File, pack};
 use dsp_schema::{diagnostics, parse, warnings};
 
-/// In the summer of 2026.
+/// A time in the summer of 2026.
 const NOW: u64 = 1_782_000_000;
 
 fn told(bytes: &[u8]) -> Vec<(&'static str, String)> {
@@ -109,7 +109,7 @@ fn rules_that_decide_nothing() {
     };
     warned("", &on(2, grant), "unhosted", "network_permission");
     silent("", &on(1, grant));
-    // What it receives, it may receive on a node that may not send as it.
+    // A zone may receive on a node that may not host it.
     silent("", &on(2, "<grant>receive</grant>"));
 }
 

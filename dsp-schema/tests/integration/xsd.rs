@@ -1,20 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Shows that the parser and the normative XML schema agree on the shape of documents, with a foreign validator
-//! (xmllint) as the judge, on thousands of them: sound ones, and what people and strangers make of these. What the schema
-//! refuses the parser refuses, unless it is another spelling of a document that the schema accepts; what the parser alone
-//! refuses, it refuses for a reason that no schema can see.
+//! Shows that the parser and the normative XML schema, as xmllint applies it, agree on thousands of valid and mutated
+//! documents. The parser refuses what the schema refuses, except for other spellings of an accepted document. Whatever
+//! only the parser refuses has an error that no schema can detect.
 
 use crate::support::{canonical, mutate, xmllint};
 use dsp_schema::input::files::File;
 use dsp_schema::{DiagnosticKind, Diagnostics, Dsp, parse};
 use std::collections::BTreeMap;
 
-/// Documents that are made of the sound ones; `DSP_MUTANTS` for another number.
+/// The number of mutated documents; `DSP_MUTANTS` overrides it.
 const MUTANTS: u32 = 3000;
 
-/// Faults that a schema cannot see, and why.
+/// The errors that a schema cannot detect, each with the reason.
 const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
-    // What is declared.
+    // Errors that depend on declarations.
     (
         "undeclared-ScID",
         "a schema compares no value with what other elements declare",
@@ -24,7 +23,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
     ("overlapping-ScIDs", "a schema knows no ranges of numbers"),
     ("group-cycle", "a schema follows no names"),
     ("groups-too-large", "the same"),
-    // What one value means beside another.
+    // Errors that depend on another value.
     (
         "outside-not-allowed",
         "outside is a name like others by its shape",
@@ -67,7 +66,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
     ("too-many-ports", "it is a sum over rules"),
     ("looks-like-utf8", "both readings are XML"),
     ("host-bits", "a pattern computes nothing"),
-    // Other files.
+    // Errors that depend on other files.
     ("no-file", "the included file is no part of the document"),
     (
         "not-grantable",
@@ -82,7 +81,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
         "out-of-reach",
         "what a part may reach stands in another file",
     ),
-    // Two rules, or all of them.
+    // Errors that involve two rules, or all rules.
     ("grant-and-deny", "it takes two rules"),
     ("two-transitions", "the same"),
     (
@@ -98,7 +97,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
         "too-many-entries",
         "it is a product of what names stand for",
     ),
-    // XML that a policy does without: all tools are to read the same bytes alike.
+    // XML features that policies exclude, so that all tools read the same bytes alike.
     (
         "dtd",
         "entities are expanded before a schema sees the document",
@@ -109,7 +108,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
     ("nul-byte", "the same: UTF-16 without a mark"),
 ];
 
-/// Of these the schema may see some: addresses that do not even look like one, encodings that nobody knows.
+/// Errors that the schema detects only sometimes, such as grossly malformed addresses and unknown encodings.
 const PARTLY: &[&str] = &[
     "bad-address",
     "bad-path",
@@ -125,7 +124,7 @@ const PARTLY: &[&str] = &[
     "repeated-element",
 ];
 
-/// Why a fault is one that the schema does not see, if it is.
+/// Why the schema cannot detect an error, if it cannot.
 fn beyond(kind: &DiagnosticKind) -> Option<&'static str> {
     if let DiagnosticKind::UnknownAttribute { found, .. } = kind
         && found == "type"
@@ -622,7 +621,7 @@ fn documents() -> Vec<String> {
     documents
 }
 
-/// What the parser says of a document: of an included one, within one that includes it.
+/// Parses a document. A part is parsed within a main document that includes it.
 fn judge(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
     let text = dsp_schema::input::encoding::decode("policy.xml", bytes)?;
     if !text.contains("<part") && !text.contains("<d:part") {
@@ -639,13 +638,13 @@ fn judge(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
     parse("policy.xml", &dsp_schema::input::files::pack(&files))
 }
 
-/// Documents without a fault, of which others are made.
+/// The valid documents from which mutants are made.
 fn sound() -> Vec<String> {
     let mut sound: Vec<String> = documents()
         .into_iter()
         .filter(|text| parse("policy.xml", text.as_bytes()).is_ok())
         .collect();
-    // Larger ones have more to be wrong, and stand for themselves.
+    // The larger examples are added repeatedly, because they offer more to mutate.
     for _ in 0..sound.len() / 8 {
         sound.extend(
             [
@@ -710,13 +709,13 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
                     .for_each(|fault| *explained.entry(fault.kind.code()).or_default() += 1);
                 faults.iter().all(|fault| beyond(&fault.kind).is_some())
             }
-            // Refused for what the schema sees, not for something else by chance.
+            // The parser must refuse the document for an error that the schema detects, and not for another by chance.
             (Err(faults), false) => {
                 neither += 1;
                 let is_seen = faults.iter().any(|fault| {
                     beyond(&fault.kind).is_none() || PARTLY.contains(&fault.kind.code())
                 });
-                // Then all that the schema objects to must be the spelling.
+                // Otherwise the schema may object only to the spelling.
                 if !is_seen {
                     respelled.push(canonical::spelling(bytes));
                 }
@@ -751,7 +750,7 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
         documents.len(),
         differences[..differences.len().min(20)].join("\n\n")
     );
-    // Neither judge says the same of everything.
+    // Both validators must have accepted some documents and refused others.
     assert!(
         both > mutants / 30 && neither > mutants / 3 && respelled.len() as u64 > mutants / 150,
         "{both} {neither}"

@@ -18,7 +18,7 @@ pub(super) struct Clauses {
     pub(super) becomes: Option<(Option<ScId>, Range<usize>)>,
     pub(super) path: Option<Value>,
     pub(super) when: When,
-    /// Where the first word about the process stands.
+    /// The location of the first clause about the process.
     pub(super) whose: Option<Range<usize>>,
 }
 

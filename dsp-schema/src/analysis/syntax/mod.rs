@@ -21,8 +21,8 @@ use tokens::words;
 use verb::classes_of;
 
 impl Compiled {
-    /// Reads a question, one of each class that has the permission, and when it is asked. `name` is what faults call the
-    /// text.
+    /// Parses a question into one for each class that has the permission, and its time. `name` is the text's name in
+    /// error messages.
     pub fn questions(&self, name: &str, text: &str) -> Result<(Vec<Question>, When), Diagnostics> {
         questions(name, text, self)
     }
@@ -95,7 +95,7 @@ fn expectations(
         offset += whole.len() + 1;
     }
     if found.is_empty() && reader.faults.is_empty() {
-        // What expects nothing is met by everything.
+        // A file without expectations is an error, because every policy would pass it.
         let kind = DiagnosticKind::MissingPart {
             what: "expectation",
         };

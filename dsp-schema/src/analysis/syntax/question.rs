@@ -15,7 +15,7 @@ use dsi_engine::{ScId, SnId};
 use std::ops::Range;
 
 impl Reader<'_> {
-    /// One question, or one of each class that has the permission. `end` is where a missing word is missed.
+    /// Parses one question, or one for each class that has the permission. `end` is where a missing word is reported.
     pub(super) fn question(
         &mut self,
         policy: &Compiled,
@@ -29,7 +29,7 @@ impl Reader<'_> {
             return self.none(DiagnosticKind::MissingPart { what: "permission" }, end);
         };
         let Some(verbs) = self.verbs(permission, subject, words.get(2)) else {
-            // The rest is looked at all the same, as far as it can be read without.
+            // Still checks the subject and object, as far as that is possible without the permission.
             if nearest(&permission.text, ["host"].into_iter()).is_none() {
                 let any = [Verb::Operation(Operation::Datagram)];
                 self.end(subject, "subject", &any);
@@ -56,7 +56,7 @@ impl Reader<'_> {
         let tail = self.tail(rest, end);
         let (subject_end, object_end) = (subject_end?, object_end?);
         let tail = tail?;
-        // Only who executes something is asked about by unit, cgroup or user.
+        // A unit, cgroup or user can be given only in a question about executing a program.
         let executes = matches!(verbs[..], [Verb::Execute | Verb::Start]);
         if let Some(span) = tail.whose.clone().filter(|_| !executes) {
             let found = self.source.text()[span.clone()].to_owned();
@@ -111,7 +111,7 @@ impl Reader<'_> {
         (subject_end, object_end)
     }
 
-    /// A zone, perhaps on a node, or outside, perhaps somewhere.
+    /// Reads a zone with an optional node, or `outside` with an optional address.
     fn end(&mut self, word: &Value, what: &str, verbs: &[Verb]) -> Option<End> {
         let network = verbs.iter().all(|verb| {
             *verb == Verb::Receive || matches!(verb, Verb::Operation(deed) if deed.is_network())
@@ -150,7 +150,7 @@ impl Reader<'_> {
         Some(End::of(scid?, snid?))
     }
 
-    /// The question that the parts make.
+    /// Builds the question from its parsed parts.
     fn put(
         &mut self,
         verb: Verb,

@@ -19,7 +19,7 @@ pub(super) fn words(text: &str, offset: usize) -> Vec<Value> {
         .collect()
 }
 
-/// The part of a word from a byte on.
+/// The part of a word in a byte range, with its location.
 pub(super) fn part(word: &Value, range: Range<usize>) -> Value {
     Value {
         text: word.text[range.clone()].to_owned(),

@@ -11,7 +11,7 @@ use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemP
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
     Operation(Operation),
-    /// The other way round: the object sends.
+    /// The subject receives, so the object is the sender.
     Receive,
     Execute,
     Host,
@@ -80,7 +80,7 @@ pub(super) fn classes_of(word: &str) -> Vec<&'static str> {
 }
 
 impl Reader<'_> {
-    /// What a permission can mean. Where an end is outside it can only be one of the network.
+    /// The possible meanings of a permission's name. If an end is outside, it can only be a network permission.
     pub(super) fn verbs(
         &mut self,
         word: &Value,

@@ -20,15 +20,15 @@ pub struct Contents {
     pub cluster: [u8; 16],
     /// SHA-256 of the XML.
     pub source_sha256: [u8; 32],
-    /// Refusals are carried out.
+    /// Whether denials are enforced.
     pub enforcing: bool,
-    /// What no rule names is allowed.
+    /// Whether an access that no rule covers is allowed.
     pub default_allow: bool,
-    /// Refused packets are answered.
+    /// Whether denied packets are answered with a rejection.
     pub reject: bool,
     /// The module may be unloaded while the policy is enforcing.
     pub unload: bool,
-    /// Each TCP segment carries a label; otherwise those of the handshake do.
+    /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
     pub every_packet: bool,
     /// Number of rules: the largest rule id.
     pub rules: u32,
@@ -40,7 +40,7 @@ pub struct Contents {
     pub networks: Vec<NetworkEntry>,
     /// Transitions, no key twice.
     pub transitions: Vec<TransitionEntry>,
-    /// Hostings, no key twice; for each ScID also the one of node 0.
+    /// Hosting entries, no key twice. Each ScID also has an entry for node 0.
     pub hostings: Vec<HostingEntry>,
     /// Process permissions, no key twice with the same rule.
     pub processes: Vec<ProcessEntry>,
@@ -48,7 +48,7 @@ pub struct Contents {
     pub systems: Vec<SystemEntry>,
     /// Network permissions for addresses outside.
     pub outsides: Vec<OutsideEntry>,
-    /// Conditions, one for each rule whose entries have the bit of conditions.
+    /// The conditions, one for each rule whose entries have the conditional bit.
     pub conditions: Vec<ConditionEntry>,
     /// Transitions with conditions, no two with the same parent, binary, name and user.
     pub instances: Vec<Named>,
@@ -57,17 +57,17 @@ pub struct Contents {
 /// A transition with a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// ScID of the process before.
+    /// The process's ScID before the transition.
     pub parent: ScId,
     /// ScID of the binary.
     pub binary: ScId,
-    /// ScID of the process after.
+    /// The process's ScID after the transition.
     pub new: ScId,
     /// Real uid of the process, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
     pub user: u32,
     /// Unit, template or cgroup; empty for any.
     pub name: String,
-    /// Rule id.
+    /// The number of the rule that the entry comes from.
     pub rule: u32,
 }
 
@@ -102,13 +102,13 @@ pub struct NetworkSettings {
 pub struct Workload {
     /// The zone of the processes that it selects.
     pub zone: ScId,
-    /// Their real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    /// The processes' real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
     pub user: u32,
-    /// Their unit, template or cgroup; empty for any.
+    /// The processes' unit, template or cgroup; empty for any.
     pub name: String,
-    /// The absolute path of their program, of at most 512 bytes; empty for any.
+    /// The absolute path of the processes' program, of at most 512 bytes; empty for any.
     pub path: String,
-    /// Rule id.
+    /// The number of the rule that the entry comes from.
     pub rule: u32,
 }
 
@@ -117,9 +117,9 @@ pub struct Workload {
 pub struct ContainerRule {
     /// The zone of the containers that it selects.
     pub zone: ScId,
-    /// Its conditions.
+    /// The conditions that a container must meet.
     pub selector: ContainerSelector,
-    /// Rule id.
+    /// The number of the rule that the entry comes from.
     pub rule: u32,
 }
 
@@ -136,6 +136,6 @@ pub struct UnixRule {
     pub allow: u16,
     /// Process permissions denied.
     pub deny: u16,
-    /// Rule id.
+    /// The number of the rule that the entry comes from.
     pub rule: u32,
 }

@@ -13,7 +13,7 @@ use dsi_engine::image::{
     SystemEntry, TransitionEntry,
 };
 
-/// What is left of the bytes of an entry in an image.
+/// The bytes of an image entry that have not been written yet.
 pub(super) struct Place<'i>(pub(super) &'i mut [u8]);
 
 impl Place<'_> {

@@ -17,7 +17,7 @@ use std::collections::{HashMap, HashSet};
 
 /// A bucket length that nearly every seed achieves; the search for a seed ends there.
 const GOOD_BUCKET_LEN: u32 = 16;
-/// Seeds that are tried.
+/// The most hash seeds that are tried.
 const SEEDS: u32 = 64;
 
 /// The entries of [`Extensions`] that refer to texts, and the section of texts, which holds each once.
@@ -34,7 +34,7 @@ impl Texts {
         let mut known: HashMap<&[u8], Text> = HashMap::from([(&[][..], Text::default())]);
         let mut text = |text: &'e [u8]| {
             *known.entry(text).or_insert_with(|| {
-                // Lengths that do not fit in 32 bits are refused once the whole is known.
+                // A length that does not fit in 32 bits is refused later, by the check of the image's total size.
                 let (offset, len) = (bytes.len() as u32, text.len() as u32);
                 bytes.extend(text);
                 Text { offset, len }
@@ -90,12 +90,12 @@ impl Texts {
 /// Why contents do not fit in an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// It would be larger than the kernel accepts.
+    /// The image would be larger than the kernel accepts.
     #[error(
         "the image would have {len} bytes, and the kernel accepts at most {MAX_LEN}; merge rules or split the cluster"
     )]
     TooLarge {
-        /// Bytes.
+        /// The size of the image in bytes.
         len: usize,
     },
     /// Some key has more entries than a look-up may visit.
@@ -109,7 +109,8 @@ pub enum WriteError {
     },
 }
 
-/// Buckets so that each holds one to two entries on average: with the index, four bytes at most for each entry.
+/// The number of hash bits that gives each bucket one to two entries on average. The index then takes at most four
+/// bytes for each entry.
 fn bucket_bits(entries: usize) -> u32 {
     entries.checked_ilog2().unwrap_or(0).min(MAX_BUCKET_BITS)
 }
@@ -125,7 +126,7 @@ fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
 }
 
 impl Contents {
-    /// The image. The same contents give the same bytes, in whatever order they come.
+    /// Writes the image. The same contents give the same bytes, in whatever order they come.
     pub fn write(&self) -> Result<Vec<u8>, WriteError> {
         self.write_with(&Extensions::default())
     }
@@ -136,7 +137,7 @@ impl Contents {
         self.write_all(extensions, NetworkSettings::default())
     }
 
-    /// The same, with the settings of version 7.
+    /// Like [`Self::write_with`], with the settings of version 7.
     pub fn write_all(
         &self,
         extensions: &Extensions,
@@ -306,7 +307,7 @@ impl Contents {
     }
 }
 
-/// The entry of a transition with a condition, without a place for its name, and the name.
+/// The entry of a conditional transition, with its name's offset not set yet, and the name.
 fn named(one: &Named) -> (InstanceEntry, &str) {
     let entry = InstanceEntry {
         parent: one.parent,
@@ -326,7 +327,7 @@ fn named(one: &Named) -> (InstanceEntry, &str) {
 struct Sections {
     seed: u32,
     descriptors: Vec<u8>,
-    /// Begins with room for the header and the descriptors.
+    /// The image's bytes, which begin with room for the header and the descriptors.
     image: Vec<u8>,
 }
 
@@ -341,7 +342,7 @@ impl Sections {
         });
         let mut names: Vec<u8> = Vec::new();
         for (entry, name) in &mut instances {
-            // Lengths that do not fit in 32 bits are refused once the whole is known.
+            // A length that does not fit in 32 bits is refused later, by the check of the image's total size.
             entry.name = names.len() as u32;
             names.extend(name.as_bytes());
         }
@@ -350,7 +351,7 @@ impl Sections {
         self.add_plain(NAMES, names);
     }
 
-    /// A section that is no table.
+    /// Adds a section that is not a hash table.
     fn add_plain(&mut self, kind: u32, bytes: Vec<u8>) {
         let start = self.image.len();
         for field in [kind, start as u32, bytes.len() as u32, 0] {
@@ -364,7 +365,7 @@ impl Sections {
     fn add<E: Write>(&mut self, entries: &[E]) {
         let bits = bucket_bits(entries.len());
         let kind: Kind = E::KIND;
-        // Lengths that do not fit in 32 bits are refused once the whole is known.
+        // A length that does not fit in 32 bits is refused later, by the check of the image's total size.
         for field in [
             kind as u32,
             self.image.len() as u32,

@@ -197,7 +197,7 @@ impl NaiveContainer {
         }
     }
 
-    /// Whether its namespace, or outside a pod its name, matches the pattern for that.
+    /// Whether the container's namespace, or outside a pod its name, matches the corresponding pattern.
     pub(super) fn is_in(&self, containers: &str, namespaces: &str) -> bool {
         match self.namespace {
             "" => glob(containers, self.name),

@@ -497,7 +497,7 @@ fn idle_rules_are_warned_of() {
     }
 }
 
-/// So many ports, none next to another.
+/// A list of `count` ports, no two of them adjacent.
 fn scattered(count: usize) -> String {
     (1..=count).map(|n| format!("{} ", 2 * n)).collect()
 }

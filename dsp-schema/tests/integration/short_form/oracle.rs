@@ -26,7 +26,7 @@ const REMOTES: [Word; 5] = [
     ("::/0", &[]),
 ];
 const PATHS: [&str; 4] = ["/a", "/a/b", "/a/*", "@a"];
-/// Few, so that ranges overlap and touch.
+/// There are few ports, so that ranges overlap and touch.
 const LAST_PORT: u16 = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -187,7 +187,7 @@ fn services() -> impl Iterator<Item = Service> {
     ports.chain(["/a", "/a/b", "/a/c", "/ab", "@a"].map(Service::Unix))
 }
 
-/// Whether a rule allows it, and whether one denies it.
+/// Whether a rule allows the traffic, and whether a rule denies it.
 fn says(rules: &[Rule], from: ScId, to: ScId, service: Service) -> [bool; 2] {
     [true, false].map(|allow| {
         rules
@@ -229,7 +229,7 @@ fn an_image_decides_as_a_naive_reading_of_lists_and_ports() {
                     "{from:?} {to:?} {service:?}\n{text}"
                 );
 
-                // The client's port is one that no rule lists, so only a rule without ports covers the way back.
+                // No rule lists the client's port, so only a rule without ports covers the reverse direction.
                 let Service::Udp(port) = service else {
                     continue;
                 };

@@ -38,7 +38,7 @@ pub fn spelling(bytes: &[u8]) -> String {
     }
 }
 
-/// The canonical text of an attribute or element, if it is another one.
+/// The canonical text of an attribute or element, if it differs from the given text.
 fn value(name: &str, text: &str) -> Option<String> {
     let spaced = text.replace(NO_BREAK_SPACES, " ");
     let new = match name {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Documents of the language, at random.
+//! Generates random policy documents.
 
 #[path = "../../../../lib/testing/src/effort.rs"]
 mod effort;
@@ -12,7 +12,7 @@ pub fn scaled(number: u32) -> u32 {
     effort::effort(number / 4, number)
 }
 
-/// So many cases, [`scaled`], or as many as PROPTEST_CASES says.
+/// A configuration with this number of cases, [`scaled`], unless PROPTEST_CASES overrides it.
 pub fn cases(number: u32) -> ProptestConfig {
     let asked = std::env::var_os("PROPTEST_CASES").is_some();
     let default = ProptestConfig::default();
@@ -37,7 +37,7 @@ fn list(element: &str, names: &[&str], bits: u16) -> String {
     }
 }
 
-/// One second in each part of time that the conditions tell apart: the last before an end, and the first after it.
+/// One second in each period that the conditions distinguish: the last before each expiry, and the first after it.
 pub const TIMES: [u128; 4] = [1_798_761_599, 1_798_761_600, 1_830_297_599, 1_830_297_600];
 
 /// Conditions, which permissions may have.
@@ -55,7 +55,7 @@ fn conditions() -> impl Strategy<Value = &'static str> + Clone {
 /// A rule as XML. Grants only even permissions and denies only odd ones, or the other way round, so that no two rules of
 /// the same kind of document contradict each other.
 pub fn rule(odd: bool) -> impl Strategy<Value = String> + Clone {
-    // The first one is the start tag's.
+    // The first match is in the start tag.
     (always(odd), conditions())
         .prop_map(|(rule, when)| rule.replacen("_permission>", &format!("_permission{when}>"), 1))
 }
@@ -101,7 +101,7 @@ fn always(odd: bool) -> impl Strategy<Value = String> + Clone {
     ];
     const ONE: [&str; 4] = ["2", "default", "10", "twenty"];
     let granted = move |bits: u16| bits & if odd { 0xAA } else { 0x155 };
-    // Never neither: that would deny all.
+    // A rule never has both lists empty, because that would deny everything.
     let denied = move |bits: u16| {
         let none = u16::from(granted(bits) == 0);
         if odd {
@@ -180,7 +180,7 @@ fn always(odd: bool) -> impl Strategy<Value = String> + Clone {
     ]
 }
 
-/// Names and users of conditions of transitions: nested, alike in their beginnings, and of each kind.
+/// Process conditions for transitions: nested ones, ones with common prefixes, and some of each kind.
 const WHOSE: [&str; 14] = [
     "",
     " user=\"7\"",
@@ -198,7 +198,7 @@ const WHOSE: [&str; 14] = [
     " cgroup=\"/db.service\" user=\"8\"",
 ];
 
-/// What cgroups are made of: slices, units, and what is neither.
+/// Components of cgroup paths: slices, units, and other names.
 pub const LEVELS: [&str; 9] = [
     "a.slice",
     "a-b.slice",

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Documents as people get them wrong and as strangers would send them, made of sound ones: elements doubled, moved and
-//! missing, names misspelt, numbers at their bounds, white space, entities, encodings, namespaces, and plain damage. The
-//! same number gives the same document.
+//! Mutates valid documents into what careless authors or attackers would write: repeated, moved and missing elements,
+//! misspelt names, numbers at their bounds, white space, entities, encodings, namespaces, and plain damage. The same
+//! seed gives the same document.
 
 use fastrand::Rng;
 use roxmltree::{Document, Node};
@@ -103,7 +103,7 @@ const VALUES: &[&str] = &[
     "NaN",
 ];
 
-/// White space of XML, as it is and as references, and what only looks like it.
+/// XML white space, literal and as references, and characters that only look like it.
 const SPACES: &[&str] = &[
     " ", "  ", "\t", "\n", "\r\n", "\r", "&#32;", "&#9;", "&#10;", "&#13;", "\u{a0}", "\u{2003}",
     "\u{85}", "\u{200b}", "\u{feff}",
@@ -207,17 +207,17 @@ const DECLARATIONS: &[&str] = &[
     "<DSP/>",
 ];
 
-/// What is in a sound document, by its place.
+/// The locations of the constructs in a valid document.
 struct Parts {
     elements: Vec<Range<usize>>,
     names: Vec<String>,
-    /// Each with the place of its name and that of its value.
+    /// The range of each attribute, of its name and of its value.
     attributes: Vec<(Range<usize>, Range<usize>, Range<usize>)>,
     texts: Vec<Range<usize>>,
 }
 
 impl Parts {
-    /// `None` of what is no XML any more.
+    /// Finds the constructs; `None` if the text is no longer XML.
     fn of(text: &str) -> Option<Self> {
         let document = Document::parse(text).ok()?;
         let elements: Vec<Node<'_, '_>> = document.descendants().filter(Node::is_element).collect();
@@ -240,12 +240,12 @@ impl Parts {
     }
 }
 
-/// The mutant of this number.
+/// The mutant for the seed `number`.
 pub fn mutant(sound: &[String], number: u64) -> Mutant {
     let mut random = Rng::with_seed(number);
     let mut text = sound[random.usize(..sound.len())].clone();
     let mut what = format!("mutant {number}:");
-    // Most are wrong in one place.
+    // Most mutants have a single mutation.
     for _ in 0..[1, 1, 1, 2, 3][random.usize(..5)] {
         let Some(parts) = Parts::of(&text) else { break };
         let (changed, how) = change(&text, &parts, &mut random);
@@ -268,7 +268,7 @@ fn any<'l, T>(list: &'l [T], random: &mut Rng) -> &'l T {
     &list[random.usize(..list.len())]
 }
 
-/// One thing that is otherwise, and what it is.
+/// Applies one mutation, and returns the new text with a description of it.
 fn change(text: &str, parts: &Parts, random: &mut Rng) -> (String, String) {
     let element = any(&parts.elements, random).clone();
     let other = any(&parts.elements, random).clone();
@@ -294,7 +294,7 @@ fn change(text: &str, parts: &Parts, random: &mut Rng) -> (String, String) {
                 }
             };
             let rest = replaced(text, element.clone(), "");
-            // Within itself there is no place left.
+            // An element cannot move into itself.
             let at = if element.contains(&at) {
                 element.start
             } else {
@@ -419,7 +419,7 @@ fn change(text: &str, parts: &Parts, random: &mut Rng) -> (String, String) {
             (text.replace('\n', with), format!("{with:?} for line feeds"))
         }
         _ => {
-            // All elements of a prefix, or of another one than is declared.
+            // Gives all elements a prefix, which may differ from the declared one.
             let declared = ["d", "e"][random.usize(..2)];
             let prefixed = text
                 .replace("</", "\u{0}")
@@ -433,7 +433,7 @@ fn change(text: &str, parts: &Parts, random: &mut Rng) -> (String, String) {
     }
 }
 
-/// The place of a value: of an attribute or of an element.
+/// The range of a random attribute value or element text.
 fn value(parts: &Parts, random: &mut Rng) -> Range<usize> {
     if parts.texts.is_empty() || (random.bool() && !parts.attributes.is_empty()) {
         match parts.attributes.as_slice() {
@@ -445,7 +445,7 @@ fn value(parts: &Parts, random: &mut Rng) -> Range<usize> {
     }
 }
 
-/// The number beside a number; otherwise a word more or less.
+/// For a number, a neighbouring number; otherwise the text doubled, or without its first word.
 fn beside(old: &str, random: &mut Rng) -> String {
     match old.trim().parse::<u64>() {
         Ok(number) if random.bool() => (number + 1).to_string(),
@@ -484,7 +484,7 @@ fn boundary(text: &str, mut at: usize) -> usize {
     at
 }
 
-/// Bytes that are otherwise, missing, or that no text has.
+/// Damages a text by changing bytes, removing them, or inserting invalid ones.
 fn damaged(text: &str, random: &mut Rng, what: &mut String) -> Vec<u8> {
     let mut bytes = text.as_bytes().to_vec();
     if bytes.is_empty() {
@@ -514,7 +514,7 @@ fn damaged(text: &str, random: &mut Rng, what: &mut String) -> Vec<u8> {
     bytes
 }
 
-/// The same in another encoding.
+/// Converts a text to another encoding.
 fn encoded(text: &str, random: &mut Rng, what: &mut String) -> Vec<u8> {
     let (name, bytes): (_, Vec<u8>) = match random.u32(..5) {
         0 => (
@@ -540,7 +540,7 @@ fn encoded(text: &str, random: &mut Rng, what: &mut String) -> Vec<u8> {
             )
         }
         _ => {
-            // Latin letters are one byte there, and the document says so.
+            // Latin-1 has one byte for each letter, and the document declares that encoding.
             let root = text.find("<DSP").unwrap_or(0);
             let text = format!(
                 "<?xml version=\"1.0\" encoding=\"ISO-8859-1\"?><!-- \u{e9} -->{}",

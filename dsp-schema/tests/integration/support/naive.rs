@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! A policy as a person reads it: rule by rule, with no table, no image and no short cut. What it says is what the
-//! engine has to say; so it must never use the engine.
+//! A naive evaluator, which reads a policy rule by rule, without tables, image or shortcuts. It is the oracle for the
+//! engine, so it must never use the engine.
 
 use dsi_engine::{NetworkPermission, ScId, SnId, SystemPermission};
 use dsp_schema::analysis::{AccessRequest, Operation, Outcome, Point};
@@ -8,8 +8,8 @@ use dsp_schema::model::{Permissions, Place};
 use dsp_schema::{Dsp, Nodes, RuleBody, Zones};
 use std::net::IpAddr;
 
-/// What becomes of something: told is what goes ahead now, and would not if staged denies were enforced and staged grants
-/// were not there.
+/// The outcome of a request. It is `Told` if the request is allowed now, but would be denied with staged denies
+/// enforced and staged grants removed.
 pub fn outcome(dsp: &Dsp, matter: &AccessRequest, at: &Point) -> Outcome {
     match (
         allows(dsp, matter, at, false),
@@ -21,8 +21,8 @@ pub fn outcome(dsp: &Dsp, matter: &AccessRequest, at: &Point) -> Outcome {
     }
 }
 
-/// The rules of a document, read one by one, with deny before grant before default. Knows nothing of images. `meant`: as
-/// staged rules are meant to come out.
+/// Evaluates the rules one by one: a deny overrides a grant, which overrides the default. With `meant`, staged denies
+/// are enforced and staged grants are ignored.
 fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
     let fits = |nodes: &Nodes, asked: SnId| nodes.is_any() || nodes.iter().any(|n| n == asked);
     let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
@@ -54,7 +54,7 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
         })
     };
     let (mut grant, mut deny) = (false, false);
-    // Of those who administer: they may set the clock where no rule says who may.
+    // Tracks `sys_admin`, which decides who may set the clock if no rule names `set_time`.
     let (mut administers, mut never) = (false, false);
     for rule in &dsp.rules {
         let condition = rule.condition;
@@ -160,7 +160,7 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
     !deny && (grant || own || dsp.default_allow)
 }
 
-/// Whose a process is: its cgroup, level by level, and its user.
+/// A process's cgroup, level by level, and its user.
 #[derive(Clone, Debug)]
 pub struct Job {
     pub levels: Vec<String>,
@@ -173,8 +173,8 @@ impl Job {
         user: u32::MAX,
     };
 
-    /// How well a name fits: the number of levels that it says something of, and whether it is a cgroup's, a unit's, or a
-    /// template's.
+    /// How specifically a name matches: the number of cgroup levels that it covers, and whether it names a cgroup, a
+    /// unit or a template.
     fn fits(&self, name: &str) -> Option<(usize, u8)> {
         if name.is_empty() {
             return Some((0, 0));
@@ -200,12 +200,12 @@ impl Job {
     }
 }
 
-/// What a process becomes by a binary; none if it may not execute it.
+/// The zone that a process enters by executing a binary; `None` if it may not execute it.
 pub fn becomes(dsp: &Dsp, process: ScId, program: ScId) -> Option<ScId> {
     becomes_of(dsp, &Job::NOBODYS, process, program)
 }
 
-/// The same of somebody's process: the rule counts that says most of it.
+/// Like [`becomes`], for a process with a cgroup and user. The most specific rule wins.
 pub fn becomes_of(dsp: &Dsp, job: &Job, process: ScId, program: ScId) -> Option<ScId> {
     if program == ScId::KERNEL || program == process {
         return Some(process);
@@ -253,7 +253,7 @@ pub fn socket(dsp: &Dsp, asked: u8, port: u16) -> Option<ScId> {
     })
 }
 
-/// Whether a node may speak for a zone.
+/// Whether a node may host a zone.
 pub fn hosts(dsp: &Dsp, asked: SnId, zone: ScId) -> bool {
     let mut hosts = dsp.rules.iter().filter_map(|rule| match &rule.body {
         RuleBody::Hosting { nodes, zones } if zones.iter().any(|one| one == zone) => Some(nodes),

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The foreign judge of the schema: xmllint, asked about many documents at once.
+//! Validates many documents at once against the schema with xmllint, an independent validator.
 
 use std::collections::HashSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Documents that one process is asked about.
+/// The number of documents that one xmllint process validates.
 const BATCH: usize = 500;
-/// Asked about last in each batch: without its answer the process has not come to its end.
+/// The last document of each batch. If its result is missing, xmllint has not run to completion.
 const LAST: &str = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\"><rules/></DSP>";
 
-/// A directory that goes with its owner.
+/// A temporary directory that is removed on drop.
 struct Directory(PathBuf);
 
 impl Drop for Directory {
@@ -20,7 +20,7 @@ impl Drop for Directory {
     }
 }
 
-/// Of each document whether the schema accepts it.
+/// For each document, whether the schema accepts it.
 pub fn verdicts(documents: &[&[u8]]) -> Vec<bool> {
     let schema = concat!(env!("CARGO_MANIFEST_DIR"), "/dsp.xsd");
     let name = format!("xmllint-{}", std::process::id());
@@ -43,7 +43,7 @@ pub fn verdicts(documents: &[&[u8]]) -> Vec<bool> {
             .current_dir(&directory.0)
             .output()
             .expect("xmllint judges the schema: `scripts/setup` installs it (libxml2-utils)");
-        // Documents are quoted in it, and need not be text.
+        // The output quotes the documents, which need not be valid UTF-8.
         let said = String::from_utf8_lossy(&answer.stderr);
         let valid: HashSet<&str> = said
             .lines()
