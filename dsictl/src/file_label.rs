@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_is_set_changed_and_taken_off() {
+    fn a_label_is_set_changed_and_removed() {
         let Some((_directory, path)) = labelled() else {
             return;
         };
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_label_is_named_and_can_be_mended() {
+    fn a_damaged_label_is_reported_and_can_be_replaced() {
         let Some((_directory, path)) = labelled() else {
             return;
         };

@@ -225,11 +225,11 @@ impl Session {
         let renewed = answer.map_err(Failure::server("renewing the certificate"))?;
         let renewed = renewed.into_inner().certificate_der;
         let own = self.profile.credentials.own.as_ref();
-        let is_his = own.is_some_and(|own| {
+        let has_own_key = own.is_some_and(|own| {
             let key = |der: &[u8]| dsi_pki::key_sha256(der).ok();
             key(&renewed).is_some_and(|new| key(&own.certificate_der) == Some(new))
         });
-        if !is_his {
+        if !has_own_key {
             return Err(Failure::Protocol {
                 detail: "the renewed certificate is for a different key".to_owned(),
             });

@@ -227,12 +227,12 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         action: "starting the event loop",
         source,
     })?;
-    let stranger = ClientCredentials {
+    let anonymous = ClientCredentials {
         ca_der: token.ca_der.clone(),
         own: None,
     };
     let joined = runtime.block_on(async {
-        let leader = servers::connect(&token.servers, &stranger).await;
+        let leader = servers::connect(&token.servers, &anonymous).await;
         let leader = leader.map_err(|source| Failure::Unreachable {
             source,
             management: None,

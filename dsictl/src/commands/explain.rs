@@ -135,24 +135,24 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
         }
     });
     let mut refusals = lines.peekable();
-    let mut told = 0;
+    let mut printed = 0;
     while let Some(refusal) = refusals.next() {
         let refusal = refusal?;
         policies.prepare(refusal.policy_version)?;
         let explained = explain_denial(refusal, &policies.known);
         // Prints each explanation at once, because the input may be a log that is being followed.
-        if output.is_json() && (told > 0 || refusals.peek().is_some()) {
+        if output.is_json() && (printed > 0 || refusals.peek().is_some()) {
             output.line(&explained)?;
         } else {
-            if told > 0 {
+            if printed > 0 {
                 output.raw(b"\n")?;
             }
             output.report(&explained)?;
         }
-        told += 1;
+        printed += 1;
     }
     drop(refusals);
-    match told {
+    match printed {
         0 => Err(Failure::NotARefusal(last)),
         _ => Ok(()),
     }

@@ -177,7 +177,7 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
                 lines.push(line);
                 Ok(())
             })?;
-            known.extend(recall(&remembered)?);
+            known.extend(read_head(&remembered)?);
         }
     }
     let chain = journal::verify(&lines).map_err(Failure::Journal)?;
@@ -206,7 +206,7 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
 }
 
 /// The last entry that this profile has verified.
-fn recall(file: &Path) -> Result<Option<Head>, Failure> {
+fn read_head(file: &Path) -> Result<Option<Head>, Failure> {
     let text = match files::read(file, MAX_HEAD) {
         Ok(text) => text,
         Err(error) if error.is_not_found() => return Ok(None),

@@ -121,7 +121,7 @@ impl Report for Change {
 fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
     let scid = arguments.scid.resolve(arguments.policy.as_deref())?;
     each(&arguments.files, output, |file| {
-        let from = mendable(file.get())?;
+        let from = ignore_damage(file.get())?;
         file.set(scid)?;
         Ok((from, scid))
     })?;
@@ -148,14 +148,14 @@ fn set(arguments: &LabelSet, output: &Output) -> Result<(), Failure> {
 /// `dsictl label rm`
 fn rm(arguments: &LabelFiles, output: &Output) -> Result<(), Failure> {
     each(arguments, output, |file| {
-        let from = mendable(file.get())?;
+        let from = ignore_damage(file.get())?;
         file.remove()?;
         Ok((from, ScId::KERNEL))
     })
 }
 
 /// Treats a damaged label as absent, so that it can be replaced.
-fn mendable(label: Result<ScId, LabelError>) -> Result<Option<ScId>, LabelError> {
+fn ignore_damage(label: Result<ScId, LabelError>) -> Result<Option<ScId>, LabelError> {
     match label {
         Ok(scid) => Ok(Some(scid)),
         Err(LabelError::Damaged { .. }) => Ok(None),
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_listing_has_the_form_of_old() {
+    fn the_listing_keeps_the_format_of_ls_dsi() {
         let file = |name: &str, scid| Entry {
             mode: "-rwxr-xr-x".to_owned(),
             owner: "lmcaxpr".to_owned(),

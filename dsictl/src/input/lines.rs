@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_whatever_they_hold_and_the_endless_one_is_passed() {
+    fn lines_with_any_bytes_are_read_and_an_overlong_one_is_skipped() {
         let mut text = b"first\n\xff\n".to_vec();
         text.resize(text.len() + 5 * MAX_LINE as usize, b'x');
         text.extend(b"\n\nlast");

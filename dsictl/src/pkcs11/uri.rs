@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn a_uri_that_names_no_key_is_refused() {
         for (text, word) in [
             ("pkcs11:object", "no value"),
             ("pkcs11:type=cert", "private"),

@@ -110,7 +110,7 @@ fn what_a_role_allows_is_refused_to_the_others() {
 }
 
 #[test]
-fn a_change_of_roles_holds_at_once() {
+fn a_change_of_roles_applies_at_once() {
     let world = World::start();
     let bert = Administrator::join(&world, "bert", "read");
     bert.dsictl(&["node", "join-token", "a"]).ends(5);
@@ -184,7 +184,7 @@ fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
 }
 
 #[test]
-fn the_last_who_can_administer_the_others_stays() {
+fn the_last_security_officer_stays() {
     let world = World::start();
     let alone = world.dsictl(&["admin", "remove", "admin"]).ends(1);
     assert!(
@@ -203,7 +203,7 @@ fn the_last_who_can_administer_the_others_stays() {
 }
 
 #[test]
-fn a_token_of_a_node_makes_no_administrator() {
+fn a_node_token_cannot_enrol_an_administrator() {
     let world = World::start();
     let bert = Administrator {
         directory: tempfile::tempdir().unwrap(),

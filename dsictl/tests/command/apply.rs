@@ -355,7 +355,7 @@ fn a_change_of_a_long_policy_is_sent_and_stored_as_a_delta() {
 }
 
 #[test]
-fn the_policy_in_force_is_asked_and_compared() {
+fn the_active_policy_is_queried_and_compared() {
     let world = World::start();
     let question = ["policy", "can", "maintenance", "network:send", "ringbell"];
     // Without a policy there is no answer, which differs from a negative answer.

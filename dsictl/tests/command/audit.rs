@@ -9,7 +9,7 @@ use crate::common::{
 };
 
 #[test]
-fn refusals_of_the_kernels_are_followed_with_their_names() {
+fn denials_are_followed_with_their_names() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
@@ -53,7 +53,7 @@ fn refusals_of_the_kernels_are_followed_with_their_names() {
 }
 
 #[test]
-fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
+fn a_denial_is_explained_by_its_own_policy_and_checked_against_the_newest() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
@@ -61,10 +61,10 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     let mut closed = refusal(1);
     (closed.reason, closed.policy_version) = ("no-policy".to_owned(), 0);
     munster.refused(&world, closed);
-    let told = world.poll(&["explain", "2-0badcafe-1"], |run| run.code == 0);
+    let explained = world.poll(&["explain", "2-0badcafe-1"], |run| run.code == 0);
     assert!(
-        told.stdout.contains("has no policy yet") && !told.stdout.contains("  now "),
-        "{told:?}"
+        explained.stdout.contains("has no policy yet") && !explained.stdout.contains("  now "),
+        "{explained:?}"
     );
     let example = example("two-operators.xml");
     world.dsictl(&["policy", "apply", &example]).ends(0);
@@ -78,8 +78,8 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     );
 
     munster.refused(&world, refusal(7));
-    let told = world.poll(&["explain", "2-0badcafe-7"], |run| run.code == 0);
-    let lines: Vec<&str> = told.stdout.lines().map(str::trim_start).collect();
+    let explained = world.poll(&["explain", "2-0badcafe-7"], |run| run.code == 0);
+    let lines: Vec<&str> = explained.stdout.lines().map(str::trim_start).collect();
     let rule = "<network_permission><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID>\
                 <target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
     assert_eq!(
@@ -97,7 +97,7 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
             "allow  policy 1 would allow it with this rule (verified to change only what it names):",
             rule,
         ],
-        "{told:?}"
+        "{explained:?}"
     );
 
     // With the added rule, the newest policy allows the access. The policy that denied it is still named.
@@ -112,41 +112,45 @@ fn a_refusal_is_explained_by_the_policy_of_then_and_asked_of_the_newest() {
     world
         .dsictl(&["policy", "apply", &write("allowed.xml", rule)])
         .ends(0);
-    let told = world.dsictl(&["explain", "2-0badcafe-7"]).ends(0);
+    let explained = world.dsictl(&["explain", "2-0badcafe-7"]).ends(0);
     assert!(
-        told.stdout
+        explained
+            .stdout
             .contains("rule   policy 1: denied: no rule grants it\n")
-            && told.stdout.contains(
+            && explained.stdout.contains(
                 "now    policy 2 would allow it: allowed by network_permission (policy 2:"
             )
-            && !told.stdout.contains("  allow "),
-        "{told:?}"
+            && !explained.stdout.contains("  allow "),
+        "{explained:?}"
     );
 
     // If a deny rule applies, it is named and no rule is proposed.
     let deny = "<network_permission id=\"rivals\" comment=\"ticket 4711\"><source_ScID>10</source_ScID>\
                 <target_ScID>20</target_ScID><deny>send</deny></network_permission>";
     let denying = write("denied.xml", deny);
-    let told = world
+    let explained = world
         .dsictl(&["--json", "explain", "2-0badcafe-7", "--policy", &denying])
         .ends(0)
         .json();
-    let why = told["no_rule"].as_str().unwrap();
+    let why = explained["no_rule"].as_str().unwrap();
     assert!(
         why.contains("network_permission \"rivals\" (") && why.contains("ticket 4711"),
-        "{told:#}"
+        "{explained:#}"
     );
     assert_eq!(
-        (&told["now"]["allowed"], &told["now"]["rule"]["id"]),
+        (
+            &explained["now"]["allowed"],
+            &explained["now"]["rule"]["id"]
+        ),
         (&false.into(), &"rivals".into())
     );
-    assert_eq!(told["decided_by"]["policy"], "policy 1");
-    assert!(told.get("allow").is_none(), "{told:#}");
-    assert_eq!(told["event"]["hook"], "socket_sock_rcv_skb");
+    assert_eq!(explained["decided_by"]["policy"], "policy 1");
+    assert!(explained.get("allow").is_none(), "{explained:#}");
+    assert_eq!(explained["event"]["hook"], "socket_sock_rcv_skb");
 }
 
 #[test]
-fn rules_are_learned_of_the_servers_events_and_of_files() {
+fn rules_are_learned_from_the_servers_events_and_from_files() {
     let world = World::start();
     let munster = world.join("munster", 2, Temper::Willing);
     let example = example("two-operators.xml");
@@ -168,13 +172,13 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
          arrival)\"><source_ScID>phonemania</source_ScID><source_SnID>1</source_SnID><target_ScID>ringbell</target_ScID><target_SnID>2</target_SnID><grant>send</grant></network_permission>";
     let run = world.dsictl(&["policy", "learn"]).ends(0);
     assert_eq!(run.stdout, format!("{rule}\n"));
-    for told in [
+    for expected in [
         "rules proposed: 1, events read: 4 from 2023-11-14T22:13:20.000Z to ",
         "denials without an event: 9",
         "enforced denials skipped: 1;",
         "not proposed, seen once: phonemania network:send ringbell: bad-mac",
     ] {
-        assert!(run.stderr.contains(told), "{told}: {run:?}");
+        assert!(run.stderr.contains(expected), "{expected}: {run:?}");
     }
     let none = world
         .dsictl(&["policy", "learn", "--node", "2", "--json"])
@@ -199,12 +203,12 @@ fn rules_are_learned_of_the_servers_events_and_of_files() {
     fs::write(file("learned.xml"), &run.stdout).unwrap();
     let differ = dsictl(&["policy", "diff", &example, &file("learned.xml")]).ends(1);
     assert!(differ.stdout.contains("phonemania@1"), "{differ:?}");
-    let told = world
+    let explained = world
         .dsictl(&["explain", "2-0badcafe-1", "--policy", &file("learned.xml")])
         .ends(0);
     assert!(
-        told.stdout.contains("would allow it: allowed by"),
-        "{told:?}"
+        explained.stdout.contains("would allow it: allowed by"),
+        "{explained:?}"
     );
 
     fs::write(file("broken"), format!("{}nonsense\n", tail.stdout)).unwrap();

@@ -60,7 +60,7 @@ fn every_command_has_help_with_examples() {
 }
 
 #[test]
-fn a_wrong_command_line_ends_with_2() {
+fn a_wrong_command_line_exits_with_2() {
     for wrong in [
         &["frobnicate"][..],
         &[],
@@ -117,7 +117,7 @@ fn without_a_profile_the_error_says_how_to_get_one() {
 }
 
 #[test]
-fn without_the_module_its_commands_end_with_3() {
+fn without_the_module_its_commands_exit_with_3() {
     if std::path::Path::new("/sys/module/dsm").exists() {
         return;
     }
@@ -132,7 +132,7 @@ fn without_the_module_its_commands_end_with_3() {
 }
 
 #[test]
-fn a_profile_whose_server_is_down_ends_with_3() {
+fn a_profile_whose_server_is_down_exits_with_3() {
     let (_port, server) = reserve();
     let server = server.to_string();
     let cluster = Cluster::init(&server);
@@ -270,7 +270,7 @@ fn a_policy_of_several_files_is_read_from_beside_its_main_document() {
 }
 
 #[test]
-fn a_policy_is_warned_of_and_valid_all_the_same() {
+fn a_policy_with_warnings_is_still_valid() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("idle.xml");
     let text = fs::read_to_string(example("two-operators.xml")).unwrap();
@@ -325,7 +325,7 @@ fn a_policy_is_warned_of_and_valid_all_the_same() {
 }
 
 #[test]
-fn every_fault_of_a_policy_is_shown_in_its_place_and_ends_with_4() {
+fn every_error_of_a_policy_is_shown_with_its_location_and_exits_with_4() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("broken.xml");
     let text = fs::read_to_string(example("two-operators.xml")).unwrap();
@@ -496,7 +496,7 @@ fn a_signer_that_others_can_read_is_not_used() {
 }
 
 #[test]
-fn labels_are_set_shown_and_taken_off() {
+fn labels_are_set_shown_and_removed() {
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("PhoneManiaEP");
     fs::write(&program, "#!/bin/true\n").unwrap();

@@ -6,7 +6,7 @@ use dsi_enrolment::token::{JoinToken, Joining};
 use crate::common::world::{Temper, World};
 
 #[test]
-fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
+fn keys_are_rotated_in_steps_and_a_blocking_node_is_named() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let _munster = world.join("munster", 2, Temper::Willing);
@@ -76,7 +76,7 @@ fn keys_are_changed_step_by_step_and_who_holds_it_up_is_named() {
 }
 
 #[test]
-fn an_arbiter_is_added_with_no_key_of_the_clusters_listed_and_taken_out() {
+fn an_arbiter_is_added_without_cluster_keys_listed_and_removed() {
     let world = World::start();
     let made = world.dsictl(&["server", "add", "w", "--arbiter"]).ends(0);
     assert!(

@@ -158,9 +158,9 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
         dsi_testing::effort("--rc4", "--vulnerable"),
         &address,
     ];
-    let told = run("testssl", &world.cluster.profile_directory, &arguments);
+    let scan = run("testssl", &world.cluster.profile_directory, &arguments);
     let found = std::fs::read(world.cluster.file("found.json"));
-    let found = found.unwrap_or_else(|error| panic!("{error}: {told:?}"));
+    let found = found.unwrap_or_else(|error| panic!("{error}: {scan:?}"));
     let found: Vec<Value> = serde_json::from_slice(&found).unwrap();
     let is = |id: &str| {
         found
@@ -222,7 +222,7 @@ fn a_client_made_by_protoc_administers_with_a_certificate_and_not_without() {
         String::from_utf8_lossy(&known.stdout),
         "telecom ['munster']\n"
     );
-    let stranger = ask(&[]);
-    let said = String::from_utf8_lossy(&stranger.stderr);
-    assert!(said.ends_with("UNAUTHENTICATED\n"), "{stranger:?}");
+    let anonymous = ask(&[]);
+    let said = String::from_utf8_lossy(&anonymous.stderr);
+    assert!(said.ends_with("UNAUTHENTICATED\n"), "{anonymous:?}");
 }

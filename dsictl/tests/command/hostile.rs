@@ -74,7 +74,7 @@ fn a_gigabyte_of_nesting_is_not_read_to_its_end() {
 }
 
 #[test]
-fn what_nests_repeats_or_declares_without_end_is_refused() {
+fn unbounded_nesting_repetition_and_declarations_are_refused() {
     refused(validate(text("<a>".repeat(10_500_000))), "[too-many]");
     refused(validate(text("<".repeat(60 << 20))), "[too-many]");
     refused(
@@ -90,7 +90,7 @@ fn what_nests_repeats_or_declares_without_end_is_refused() {
 }
 
 #[test]
-fn entities_and_what_is_no_text_are_refused() {
+fn entities_and_binary_input_are_refused() {
     let mut bomb = "<!DOCTYPE DSP [<!ENTITY a0 \"aaaaaaaaaa\">".to_owned();
     for n in 1..30 {
         let inner = format!("&a{};", n - 1).repeat(10);
@@ -106,7 +106,7 @@ fn entities_and_what_is_no_text_are_refused() {
 }
 
 #[test]
-fn a_million_faults_on_one_line_are_the_first_hundred_and_a_number() {
+fn a_million_errors_on_one_line_give_the_first_hundred_and_a_count() {
     let count = effort(50_000, 1_000_000);
     let faults = "<rule/>".repeat(count);
     let run = validate(text(format!("{HEAD}<rules>{faults}</rules></DSP>")));
@@ -124,7 +124,7 @@ fn a_million_faults_on_one_line_are_the_first_hundred_and_a_number() {
 }
 
 #[test]
-fn a_sound_policy_on_one_enormous_line_is_read() {
+fn a_valid_policy_on_one_enormous_line_is_read() {
     let count = effort(40_000, 200_000);
     let rules: String = (0..count)
         .map(|n| {
@@ -143,7 +143,7 @@ fn a_sound_policy_on_one_enormous_line_is_read() {
 }
 
 #[test]
-fn a_refusal_after_any_number_of_other_lines_is_explained() {
+fn a_denial_after_any_number_of_other_lines_is_explained() {
     let policy = example("outside.xml");
     let run = read_by(&["explain", "--policy", &policy, "-"], |to| {
         let noise = "somebody wrote this into the log\n".repeat(1 << 15);

@@ -429,7 +429,7 @@ fn an_existing_policy_keeps_its_encoding() {
 }
 
 #[test]
-fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
+fn ports_are_never_read_through_links_that_leave_the_image() {
     let outside = System::new();
     outside.process(321, "webd.service", &[11]);
     outside.sockets("tcp", &[(ANY, 80, "0A", 11)]);
@@ -455,7 +455,7 @@ fn running_ports_are_never_those_of_what_an_images_links_lead_out_to() {
 }
 
 #[test]
-fn what_stays_in_the_default_zone_is_told_with_its_reason() {
+fn a_service_that_stays_in_the_default_zone_is_reported_with_its_reason() {
     let system = System::new();
     let unit = "[Service]\nExecStart=/usr/sbin/plain\n";
     system.service("plain", "");
@@ -536,7 +536,7 @@ fn what_stays_in_the_default_zone_is_told_with_its_reason() {
 }
 
 #[test]
-fn what_happens_from_day_to_day_changes_nothing() {
+fn restarts_and_connections_do_not_change_the_proposal() {
     let system = System::new();
     system.service("webd", "");
     system.service("otherd", "");
@@ -564,7 +564,7 @@ fn what_happens_from_day_to_day_changes_nothing() {
 }
 
 #[test]
-fn an_existing_policy_is_added_to_and_nothing_of_it_changes() {
+fn an_existing_policy_is_extended_and_keeps_its_text() {
     let system = System::new();
     system.service("webd", "");
     system.process(321, "webd.service", &[11, 12]);
@@ -687,7 +687,7 @@ fn install_with_rpm(system: &System, name: &str, files: &[&str]) {
 }
 
 #[test]
-fn services_of_rpms_packages_get_zones_but_for_those_that_nobody_may_remove() {
+fn services_of_rpm_packages_get_zones_unless_the_package_is_protected() {
     let system = System::new();
     fs::remove_file(system.path("var/lib/dpkg/status")).unwrap();
     for name in ["webd", "based"] {

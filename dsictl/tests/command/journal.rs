@@ -28,7 +28,7 @@ fn head(world: &World) -> String {
 }
 
 #[test]
-fn every_act_is_in_the_journal_with_who_did_it_and_what_he_was_refused() {
+fn the_journal_records_every_action_with_its_administrator_and_refusals() {
     let world = World::start();
     world.dsictl(&["journal", "verify"]).ends(0);
     let made = world.dsictl(&["node", "join-token", "colby"]).ends(0);

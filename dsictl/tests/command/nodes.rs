@@ -25,8 +25,8 @@ fn node_that_waits_is_listed_with_its_key_and_approved_by_it() {
     assert!(joined().waits);
     let print = key.fingerprint().unwrap();
     let listed = world.dsictl(&["node", "list"]).ends(0);
-    let cure = format!("dsictl node approve munster --key {print}");
-    assert!(listed.stdout.contains(&cure), "{listed:?}");
+    let fix = format!("dsictl node approve munster --key {print}");
+    assert!(listed.stdout.contains(&fix), "{listed:?}");
     let other = world.dsictl(&[
         "node",
         "approve",
@@ -106,7 +106,7 @@ fn a_node_is_numbered_before_it_joins_and_its_token_stays_private() {
 }
 
 #[test]
-fn an_expelled_node_is_refused_by_all_that_say_so() {
+fn a_removed_node_is_rejected_by_all_nodes_that_confirm() {
     let world = World::start();
     let run = world.dsictl(&["node", "remove", "nowhere"]).ends(1);
     assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
@@ -155,7 +155,7 @@ fn an_expelled_node_is_refused_by_all_that_say_so() {
 }
 
 #[test]
-fn a_node_is_held_off_with_its_reason_and_restored() {
+fn a_node_is_quarantined_with_its_reason_and_restored() {
     let world = World::start();
     let run = world.dsictl(&["node", "quarantine", "nowhere"]).ends(1);
     assert!(run.stderr.contains("node `nowhere` not found"), "{run:?}");
@@ -197,8 +197,8 @@ fn a_node_is_held_off_with_its_reason_and_restored() {
         "name": "munster", "snid": 2, "known_to": [], "waiting": ["cork"], "away": ["colby"],
     });
     assert_eq!(run.json(), expected);
-    let told = "`munster` is restored, but still rejected by cork";
-    assert!(run.stderr.contains(told), "{run:?}");
+    let message = "`munster` is restored, but still rejected by cork";
+    assert!(run.stderr.contains(message), "{run:?}");
 }
 
 #[test]

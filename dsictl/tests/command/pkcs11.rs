@@ -142,7 +142,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
 }
 
 #[test]
-fn what_is_wrong_with_a_token_is_said_with_its_place_and_the_cure() {
+fn a_token_error_is_reported_with_its_uri_and_a_fix() {
     let token = Token::new();
     let key = token.key("one", "01", "EC:prime256v1");
     let curve = token.key("curve", "02", "EC:secp384r1");

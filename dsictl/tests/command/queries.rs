@@ -35,7 +35,7 @@ fn test(policy: &str, expectations: &str, json: bool) -> (Run, String) {
 }
 
 #[test]
-fn what_is_allowed_ends_with_0_and_names_its_rule() {
+fn an_allowed_access_exits_with_0_and_names_its_rule() {
     let file = example(OPERATORS);
     let line = line_of(OPERATORS, "maintenance-ringbell");
     let rule = format!("network_permission \"maintenance-ringbell\" ({file}:{line})");
@@ -60,7 +60,7 @@ fn what_is_allowed_ends_with_0_and_names_its_rule() {
 }
 
 #[test]
-fn what_is_denied_ends_with_1_and_says_why() {
+fn a_denied_access_exits_with_1_and_says_why() {
     let run = can(OPERATORS, &["phonemania@1", "network:send", "ringbell@2"]).ends(1);
     assert!(
         run.stdout
@@ -99,7 +99,7 @@ fn what_is_denied_ends_with_1_and_says_why() {
 const INSTANCES: &str = "two-instances.xml";
 
 #[test]
-fn a_transition_is_answered_for_each_job_that_it_tells_apart() {
+fn a_transition_is_answered_for_each_class_of_processes() {
     let execute = ["default", "execute", "postgres"];
     let run = can(INSTANCES, &execute).ends(1);
     for case in [
@@ -131,7 +131,7 @@ fn a_transition_is_answered_for_each_job_that_it_tells_apart() {
 }
 
 #[test]
-fn a_difference_says_whose_processes_become_something_else() {
+fn a_difference_names_the_processes_that_change_zone() {
     let before = example(INSTANCES);
     let text = fs::read_to_string(&before).unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -166,7 +166,7 @@ fn a_permission_of_two_classes_is_answered_for_each() {
 }
 
 #[test]
-fn what_is_left_open_is_asked_throughout() {
+fn omitted_values_are_evaluated_over_their_whole_range() {
     let run = can(SHOP, &["outside", "connect", "shop"]).ends(1);
     for case in [
         "depends: outside connect shop\n",
@@ -222,7 +222,7 @@ fn what_is_left_open_is_asked_throughout() {
 }
 
 #[test]
-fn hosting_is_asked_before_the_permission() {
+fn hosting_is_checked_before_the_permission() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("hosted.xml").display().to_string();
     let rules = "<rules>\n<hosting id=\"home\"><SnID>munster</SnID><ScID>20</ScID></hosting>";
@@ -255,7 +255,7 @@ fn hosting_is_asked_before_the_permission() {
 }
 
 #[test]
-fn a_question_that_is_none_ends_with_2_and_says_where() {
+fn an_invalid_question_exits_with_2_and_says_where() {
     let run = can(
         SHOP,
         &["shopp", "conect", "outside:1.2.3", "--port", "70000"],
@@ -325,7 +325,7 @@ fn a_question_that_is_none_ends_with_2_and_says_where() {
 }
 
 #[test]
-fn expectations_that_are_met_end_with_0() {
+fn expectations_that_are_met_exit_with_0() {
     let expectations = "\
 # Who comes to the door.
 allow outside:192.0.2.7 connect shop port 443
@@ -348,7 +348,7 @@ allow 4 host shop
 }
 
 #[test]
-fn expectations_that_are_not_met_end_with_1_and_name_the_rule() {
+fn expectations_that_are_not_met_exit_with_1_and_name_the_rule() {
     let expectations = "deny outside:192.0.2.7 connect shop port 443\nallow shop socket:send shop\nallow outside connect shop port 443\nallow shop net_admin\n";
     let (run, file) = test(&example(SHOP), expectations, false);
     let run = run.ends(1);
@@ -382,7 +382,7 @@ fn expectations_that_are_not_met_end_with_1_and_name_the_rule() {
 }
 
 #[test]
-fn all_faults_of_expectations_are_told_and_nothing_is_tested() {
+fn all_errors_in_expectations_are_reported_and_nothing_is_tested() {
     let expectations = "alow shop socket:send shop\nallow shop send shop\ndeny shop network:sned\n# fine\nallow nobody signal shop\n";
     let (run, file) = test(&example(SHOP), expectations, false);
     let run = run.ends(2);
@@ -415,7 +415,7 @@ fn all_faults_of_expectations_are_told_and_nothing_is_tested() {
 }
 
 #[test]
-fn permissive_mode_is_told_beside_the_answer() {
+fn permissive_mode_is_noted_beside_the_answer() {
     let run = can(
         "two-operators-permissive.xml",
         &["phonemania", "bind", "ringbell"],
@@ -479,7 +479,7 @@ fn policies_that_decide_alike_have_no_difference() {
 }
 
 #[test]
-fn every_decision_that_changes_is_told_with_the_rules_of_both_sides() {
+fn every_changed_decision_is_listed_with_the_rules_of_both_policies() {
     let (old, new) = (example(OPERATORS), example("two-operators-changed.xml"));
     let run = dsictl(&["policy", "diff", &old, &new]).ends(1);
     let rule = format!(
@@ -520,7 +520,7 @@ fn every_decision_that_changes_is_told_with_the_rules_of_both_sides() {
 }
 
 #[test]
-fn a_change_is_told_where_it_is_and_nowhere_else() {
+fn a_change_is_listed_only_where_it_applies() {
     let (_directory, new) = changed(
         SHOP,
         &[
@@ -584,7 +584,7 @@ fn the_settings_of_a_policy_are_decisions_too() {
 }
 
 #[test]
-fn a_name_that_moved_is_told_with_its_number() {
+fn a_name_that_moved_is_shown_with_its_number() {
     let (_directory, new) = changed(
         OPERATORS,
         &[
@@ -612,7 +612,7 @@ fn a_name_that_moved_is_told_with_its_number() {
 }
 
 #[test]
-fn what_cannot_be_compared_ends_above_1() {
+fn a_failed_comparison_exits_above_1() {
     let file = example(SHOP);
     assert!(
         dsictl(&["policy", "diff", &file, "/nonexistent.xml"])
@@ -632,7 +632,7 @@ const ENDS: &[(&str, &str)] = &[(
 )];
 
 #[test]
-fn conditions_are_told_by_can_held_by_test_and_listed_by_diff() {
+fn conditions_are_shown_by_can_checked_by_test_and_listed_by_diff() {
     let (_directory, limited) = changed(SHOP, ENDS);
     let customer = ["outside:192.0.2.7", "connect", "shop", "--port", "443"];
     let ask = |more: &[&str]| {
@@ -671,7 +671,7 @@ fn conditions_are_told_by_can_held_by_test_and_listed_by_diff() {
 }
 
 #[test]
-fn a_difference_is_held_against_recorded_traffic() {
+fn a_difference_is_checked_against_recorded_traffic() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     let text = fs::read_to_string(example(SHOP)).unwrap();

@@ -19,7 +19,7 @@ use crate::common::{
 };
 
 #[test]
-fn an_earlier_policy_comes_back_under_the_next_version() {
+fn an_earlier_policy_is_restored_under_the_next_version() {
     let world = World::start();
     let none = world.dsictl(&["policy", "rollback"]).ends(1);
     assert!(
@@ -206,7 +206,7 @@ fn outdated_policy(cluster: &Cluster) {
 }
 
 #[test]
-fn a_policy_that_compiles_no_longer_is_not_brought_back() {
+fn a_policy_that_no_longer_compiles_is_not_restored() {
     let world = World::start_with(outdated_policy);
     world
         .dsictl(&["policy", "apply", &example("two-operators.xml")])
@@ -392,7 +392,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
 }
 
 #[test]
-fn a_policy_that_is_not_confirmed_is_taken_back() {
+fn an_unconfirmed_policy_is_rolled_back() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let (old, new) = (
@@ -483,7 +483,7 @@ fn a_policy_that_is_not_confirmed_is_taken_back() {
 }
 
 #[test]
-fn a_canary_is_shown_with_its_refusals_and_abandoned_or_promoted() {
+fn a_canary_is_shown_with_its_denials_and_abandoned_or_promoted() {
     let world = World::start();
     let munster = world.join("munster", 1, Temper::Willing);
     let _colby = world.join("colby", 2, Temper::Willing);

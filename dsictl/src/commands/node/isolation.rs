@@ -40,7 +40,7 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     })?;
     let removed = Removed::from(removed);
     output.report(&removed)?;
-    told(
+    require_confirmed(
         removed.name,
         "is removed, but not yet rejected",
         removed.waiting,
@@ -81,7 +81,7 @@ impl Report for Removed {
             self.snid,
             refusing + waiting
         )?;
-        absent(out, "will reject it", &self.away)
+        write_offline(out, "will reject it", &self.away)
     }
 }
 
@@ -115,7 +115,7 @@ pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Re
         away: progress.away,
     };
     output.report(&held)?;
-    told(
+    require_confirmed(
         held.name,
         "is quarantined, but not yet rejected",
         held.waiting,
@@ -148,7 +148,7 @@ pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(
         away: progress.away,
     };
     output.report(&restored)?;
-    told(
+    require_confirmed(
         restored.name,
         "is restored, but still rejected",
         restored.waiting,
@@ -174,7 +174,11 @@ fn set_quarantine(
 }
 
 /// Fails if some connected nodes have not yet confirmed the change.
-fn told(name: String, standing: &'static str, nodes: Vec<String>) -> Result<(), Failure> {
+fn require_confirmed(
+    name: String,
+    standing: &'static str,
+    nodes: Vec<String>,
+) -> Result<(), Failure> {
     if nodes.is_empty() {
         return Ok(());
     }
@@ -204,7 +208,7 @@ impl Report for Held {
             out,
             "{name}: SnID {snid} is quarantined, and rejected by {refusing} of {connected} connected nodes"
         )?;
-        absent(out, "will reject it", &self.away)
+        write_offline(out, "will reject it", &self.away)
     }
 }
 
@@ -227,12 +231,12 @@ impl Report for Restored {
             out,
             "{name}: SnID {snid} is restored, and accepted by {knowing} of {connected} connected nodes"
         )?;
-        absent(out, "will accept it", &self.away)
+        write_offline(out, "will accept it", &self.away)
     }
 }
 
 /// Lists the offline nodes, and what they will do when they reconnect.
-fn absent(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
+fn write_offline(out: &mut dyn Write, will: &str, away: &[String]) -> io::Result<()> {
     match away {
         [] => Ok(()),
         away => writeln!(

@@ -160,7 +160,7 @@ impl AnswerReport {
     pub fn text(&self, out: &mut dyn Write, indent: &str) -> io::Result<()> {
         for case in self.cases.iter().take(SHOWN_CASES) {
             // Beside a permission, a hosting check is shown only if a rule decided it.
-            let told: Vec<&str> = case
+            let shown_findings: Vec<&str> = case
                 .findings
                 .iter()
                 .filter(|f| {
@@ -172,11 +172,16 @@ impl AnswerReport {
                 .collect();
             match &case.ends {
                 None => {
-                    for text in told {
+                    for text in shown_findings {
                         writeln!(out, "{indent}{text}")?;
                     }
                 }
-                Some(ends) => writeln!(out, "{indent}{}: {}", printable(ends), told.join("; "))?,
+                Some(ends) => writeln!(
+                    out,
+                    "{indent}{}: {}",
+                    printable(ends),
+                    shown_findings.join("; ")
+                )?,
             }
         }
         if let more @ 1.. = self.cases.len().saturating_sub(SHOWN_CASES) {

@@ -76,8 +76,8 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
     session.talk(async |mut client| {
         let status = status(&mut client).await?;
         // A canary without a deadline gets the longest one, so that it is rolled back even if it is forgotten.
-        let forgotten = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
-        let within = arguments.trial.confirm_within.or(forgotten);
+        let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
+        let within = arguments.trial.confirm_within.or(canary_deadline);
         let asked = NamedPolicy::unsigned(
             &content.name,
             content.source.clone(),

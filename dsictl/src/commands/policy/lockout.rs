@@ -72,9 +72,9 @@ pub async fn check(
     let ports: Vec<u16> = ports.filter_map(|port| port.try_into().ok()).collect();
     let nodes = crate::client::nodes::list(client).await?.nodes;
     let (connection, place) = (Connection::found(), session.place());
-    let lifeline = connection.and_then(|it| SshSession::of(it, &nodes, place.scid, place.snid));
-    let lifeline = lifeline.map(|it| it.with_fail_safe_ports(&ports));
-    let lifeline = lifeline.filter(|it| it.is_denied_by(asked));
+    let ssh_session = connection.and_then(|it| SshSession::of(it, &nodes, place.scid, place.snid));
+    let ssh_session = ssh_session.map(|it| it.with_fail_safe_ports(&ports));
+    let ssh_session = ssh_session.filter(|it| it.is_denied_by(asked));
     for warning in addresses::warnings(asked, &nodes) {
         output.warn(warning);
     }
@@ -82,7 +82,7 @@ pub async fn check(
         output.warn(warning);
     }
     // The active policy is fetched only if the new one denies something that these checks cover.
-    if lifeline.is_none()
+    if ssh_session.is_none()
         && cut_off(named(asked), None, &ports, now).is_empty()
         && dhcp_ntp::warnings(asked, None, &nodes).is_empty()
     {
@@ -111,11 +111,11 @@ pub async fn check(
             output,
         )?;
     }
-    match lifeline {
-        Some(lifeline) => {
+    match ssh_session {
+        Some(ssh_session) => {
             let is_overridden = force || has_to_be_confirmed;
             check_ssh(
-                &lifeline,
+                &ssh_session,
                 asked,
                 in_force.as_ref(),
                 &nodes,
@@ -129,19 +129,22 @@ pub async fn check(
 
 /// Refuses a policy that denies the SSH session an access that the active policy allows.
 fn check_ssh(
-    lifeline: &SshSession,
+    ssh_session: &SshSession,
     asked: &NamedPolicy,
     in_force: Option<&NamedPolicy>,
     nodes: &[v1::Node],
     is_overridden: bool,
     output: &Output,
 ) -> Result<(), Failure> {
-    let connection = lifeline.connection;
-    let (taken, never) = lifeline.lacks(asked, in_force);
+    let connection = ssh_session.connection;
+    let (taken, never) = ssh_session.lacks(asked, in_force);
     let node = nodes
         .iter()
-        .find(|node| node.snid == lifeline.node.get())
-        .map_or_else(|| lifeline.node.get().to_string(), |node| node.name.clone());
+        .find(|node| node.snid == ssh_session.node.get())
+        .map_or_else(
+            || ssh_session.node.get().to_string(),
+            |node| node.name.clone(),
+        );
     let server = format!("port {} of {node}", connection.port);
     if !never.is_empty() {
         let reasons: Vec<_> = never.into_iter().map(|(reason, _)| reason).collect();

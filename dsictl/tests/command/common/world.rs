@@ -161,11 +161,11 @@ async fn join_with(
     key: &PrivateKey,
     addresses: Vec<String>,
 ) -> v1::JoinResponse {
-    let stranger = ClientCredentials {
+    let anonymous = ClientCredentials {
         ca_der: token.ca_der.clone(),
         own: None,
     };
-    let channel = tls::connect(&token.servers, &stranger).await.unwrap();
+    let channel = tls::connect(&token.servers, &anonymous).await.unwrap();
     let request = v1::JoinRequest {
         evidence: None,
         resumes: false,
@@ -302,8 +302,8 @@ impl Manager {
             policy_version,
             ..v1::State::default()
         });
-        let told = self.out.send(FromManager { body: Some(state) });
-        world.runtime.block_on(told).unwrap();
+        let sending = self.out.send(FromManager { body: Some(state) });
+        world.runtime.block_on(sending).unwrap();
         let version = serde_json::Value::from(policy_version);
         world.poll(&["--json", "status"], |run| {
             run.json()["nodes"]
@@ -384,8 +384,8 @@ impl Temper {
                 state.refused_policy_version = policy.version;
             }
             (Self::Refusing, to_manager::Body::Trial(_)) => return false,
-            (Self::Willing, to_manager::Body::Signers(told)) => {
-                state.signers_version += told.changes.len() as u64;
+            (Self::Willing, to_manager::Body::Signers(signers)) => {
+                state.signers_version += signers.changes.len() as u64;
             }
             (Self::Refusing, to_manager::Body::Signers(_)) => return false,
             (_, to_manager::Body::Nodes(map)) => {

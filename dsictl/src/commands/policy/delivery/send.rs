@@ -124,7 +124,7 @@ impl Sending<'_> {
         let cosigned = (signers.needed() > 1).then(|| self.request.encode_to_vec());
         if !self.request.canary.is_empty() {
             let answer = client.get_signers(v1::GetSignersRequest {}).await;
-            answer.map_err(knows_no_canaries)?;
+            answer.map_err(canary_check_failure)?;
         }
         self.request.wait = !self.waiting.no_wait;
         let within = Duration::from_millis(self.request.confirm_within_ms);
@@ -192,7 +192,7 @@ impl Sending<'_> {
 
 /// Converts an error of the request for the signers. A server of an earlier release lacks that call. It would also
 /// ignore a request's canary, and apply the policy everywhere.
-fn knows_no_canaries(status: Status) -> Failure {
+fn canary_check_failure(status: Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::NoCanaries,
         _ => Failure::server("checking whether the server supports canaries")(status),
@@ -256,10 +256,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_does_not_know_canaries_is_told_from_one_that_is_away() {
-        let failure = knows_no_canaries(Status::unimplemented(""));
+    fn a_server_without_canaries_is_distinguished_from_an_offline_one() {
+        let failure = canary_check_failure(Status::unimplemented(""));
         assert!(matches!(failure, Failure::NoCanaries), "{failure}");
-        let failure = knows_no_canaries(Status::unavailable("gone"));
+        let failure = canary_check_failure(Status::unavailable("gone"));
         assert!(failure.to_string().contains("gone"), "{failure}");
     }
 }

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_that_are_used_up_are_said_to_be() {
+    fn exhausted_versions_are_reported() {
         let status = |highest_policy_version, policy_version| v1::GetStatusResponse {
             highest_policy_version,
             policy_version,

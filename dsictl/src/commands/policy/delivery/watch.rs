@@ -31,7 +31,7 @@ pub async fn watch(
         highest: version.saturating_add(1),
         canary,
         output,
-        told: BTreeMap::new(),
+        reported: BTreeMap::new(),
         needed: None,
         all_answered: false,
     };
@@ -57,7 +57,7 @@ struct Watch<'a> {
     canary: &'a [String],
     output: &'a Output,
     /// By SnID, the state that was last printed for a node: whether the policy is active, and the error.
-    told: BTreeMap<u32, (bool, Option<String>)>,
+    reported: BTreeMap<u32, (bool, Option<String>)>,
     /// The number of nodes that the quorum needs; `None` for all connected nodes.
     needed: Option<usize>,
     /// Whether every connected node has activated or rejected the policy.
@@ -78,7 +78,7 @@ impl Watch<'_> {
                 break;
             };
             if let Some(node) = message.node.as_ref().filter(|node| self.is_for(&node.name)) {
-                self.tell(node, message.enforcing, message.expected)?;
+                self.report_node(node, message.enforcing, message.expected)?;
             }
             self.all_answered = message.done;
             if message.done
@@ -102,14 +102,19 @@ impl Watch<'_> {
     }
 
     /// Prints a node's result for the policy, if it is new. Nodes also report other changes, and the same state twice.
-    fn tell(&mut self, node: &v1::Node, enforcing: u32, expected: u32) -> Result<(), Failure> {
+    fn report_node(
+        &mut self,
+        node: &v1::Node,
+        enforcing: u32,
+        expected: u32,
+    ) -> Result<(), Failure> {
         let in_force = self.is_in_force(node);
         let error = Some(node.last_error.clone()).filter(|error| !in_force && !error.is_empty());
         let state = (in_force, error.clone());
-        if state == (false, None) || self.told.get(&node.snid) == Some(&state) {
+        if state == (false, None) || self.reported.get(&node.snid) == Some(&state) {
             return Ok(());
         }
-        self.told.insert(node.snid, state);
+        self.reported.insert(node.snid, state);
         self.output.line(&Step::Node {
             node: node.name.clone(),
             snid: node.snid,
@@ -137,13 +142,13 @@ impl Watch<'_> {
         for node in &here {
             // A node can have a lasting error that is no rejection of this policy.
             if self.is_in_force(node) || self.all_answered {
-                self.tell(
+                self.report_node(
                     node,
                     count(&in_force),
                     count(&in_force).saturating_add(count(&lagging)),
                 )?;
             }
-            let has_rejected = matches!(self.told.get(&node.snid), Some((_, Some(_))));
+            let has_rejected = matches!(self.reported.get(&node.snid), Some((_, Some(_))));
             if !has_rejected && !node.last_error.is_empty() {
                 self.output.line(&Step::NodeError {
                     node: node.name.clone(),

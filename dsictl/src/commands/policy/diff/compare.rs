@@ -251,7 +251,7 @@ impl Pair<'_> {
                 }
             }
         }
-        let told = |asked: &NamedPolicy, rules: BTreeSet<u32>| {
+        let rule_reports = |asked: &NamedPolicy, rules: BTreeSet<u32>| {
             rules
                 .into_iter()
                 .map(|id| asked.policy.rule_in_words(id, &asked.name))
@@ -261,8 +261,8 @@ impl Pair<'_> {
             .into_iter()
             .map(|(sentence, (before, after, flows))| Line {
                 text: sentence.text(),
-                before: told(self.before, before),
-                after: told(self.after, after),
+                before: rule_reports(self.before, before),
+                after: rule_reports(self.after, after),
                 flows,
             })
             .collect()
