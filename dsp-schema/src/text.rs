@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_steers_or_hides_is_unprintable_and_letters_are_not() {
+    fn control_and_invisible_characters_are_unprintable_and_letters_are_not() {
         for c in "\0\n\u{1b}\u{7f}\u{9b}\u{61c}\u{2028}\u{2029}\u{200b}\u{200f}\u{202a}\u{202e}\u{2060}\u{2066}\u{206f}\u{feff}\u{fffe}\u{ffff}"
             .chars()
         {

@@ -99,7 +99,7 @@ pub fn stages(
         Some(_) => None,
         None => Some(Pairs(rules).model(parse("one.xml", &bytes)?)),
     };
-    tell(Stage::Read, 0.0)?;
+    print_stage(Stage::Read, 0.0)?;
     if until >= Stage::Parse && document.is_some() {
         model = Some(timed(Stage::Parse, || parse("policy.xml", &bytes))??);
     }
@@ -135,11 +135,11 @@ fn compiled(dsp: &Dsp) -> Result<Vec<u8>, dsp_schema::CompileError> {
 fn timed<T>(stage: Stage, work: impl FnOnce() -> T) -> Result<T, Failure> {
     let begin = Instant::now();
     let made = black_box(work());
-    tell(stage, begin.elapsed().as_secs_f64())?;
+    print_stage(stage, begin.elapsed().as_secs_f64())?;
     Ok(made)
 }
 
-fn tell(stage: Stage, seconds: f64) -> Result<(), Failure> {
+fn print_stage(stage: Stage, seconds: f64) -> Result<(), Failure> {
     let path = Path::new("/proc/self/status");
     let status = fs::read_to_string(path).map_err(Failure::file(path))?;
     let peak = status

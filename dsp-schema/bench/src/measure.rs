@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_the_middle_and_the_spread_the_ends() {
+    fn median_and_spread_are_computed() {
         let mut runs = Runs::default();
         for figure in [3.0, 1.0, 9.0] {
             runs.add(figure);

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_pairs_have_fewer_permissions() {
+    fn the_requested_pairs_lose_permissions() {
         let mut text = Vec::new();
         Pairs(100).dsp(&mut text).unwrap();
         let changed = String::from_utf8(Pairs(100).with_changes(&text, 10)).unwrap();

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_those_that_one_counts() {
+    fn positions_match_a_naive_count() {
         let mut random = fastrand::Rng::with_seed(5);
         for lines in [0, 1, 3, 400] {
             // Lines of all lengths, some longer than several blocks, with characters of all lengths.

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_on_an_enormous_line_is_told_exactly_and_shown_in_part() {
+    fn a_position_on_an_enormous_line_is_exact_and_the_line_is_shortened() {
         let lead = "<a/>".repeat(10_000);
         let text = format!(
             "\n<DSP xmlns=\"{}\" mode=\"on\">{lead}<b/></DSP>",

@@ -155,7 +155,7 @@ fn excess(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
 
 /// Checks the XML declaration. The XML parser checks only its syntax, and only if a blank follows `<?xml`.
 fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
-    let start = text.len() - unmarked(text).len();
+    let start = text.len() - without_bom(text).len();
     let inner = text[start..].strip_prefix("<?xml")?.split_once("?>")?.0;
     let malformed = || {
         let message = "invalid XML declaration".to_owned();
@@ -217,7 +217,7 @@ fn declaration(text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
 
 /// Finds a processing instruction with the reserved name `xml`, other than the declaration.
 fn instruction(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind, Range<usize>)> {
-    let begin = unmarked(text);
+    let begin = without_bom(text);
     let start = text.len() - begin.len();
     // Most documents have no processing instruction, and need not be searched.
     begin.strip_prefix("<?xml").unwrap_or(begin).find("<?")?;
@@ -247,7 +247,7 @@ fn two_namespaces(document: &Document<'_>, text: &str) -> Option<(DiagnosticKind
 }
 
 /// A text without its byte order mark.
-fn unmarked(text: &str) -> &str {
+fn without_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 

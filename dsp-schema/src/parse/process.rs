@@ -25,8 +25,8 @@ impl Reader<'_> {
             return self.none(DiagnosticKind::UnitAndCgroup, cgroup.span.clone());
         }
         let name = match (unit, cgroup) {
-            (Some(unit), _) => self.unit(&unit).and_then(|_| self.not_needed(&unit)),
-            (None, Some(cgroup)) => self.cgroup(&cgroup).and_then(|_| self.not_needed(&cgroup)),
+            (Some(unit), _) => self.unit(&unit).and_then(|_| self.reject_init(&unit)),
+            (None, Some(cgroup)) => self.cgroup(&cgroup).and_then(|_| self.reject_init(&cgroup)),
             (None, None) => Some(String::new()),
         };
         let user = match user {
@@ -87,7 +87,7 @@ impl Reader<'_> {
     }
 
     /// Rejects the unit or cgroup of the node's init process, which would enter the zone when it re-executes itself.
-    fn not_needed(&mut self, value: &Value) -> Option<String> {
+    fn reject_init(&mut self, value: &Value) -> Option<String> {
         if is_of_init(&value.text) {
             let found = value.text.clone();
             return self.none(DiagnosticKind::OfInit { found }, value.span.clone());

@@ -243,11 +243,7 @@ fn one_by_one(list: &Difference) -> Difference {
 }
 
 /// Checks every decision of the small world against the list of changes. Each change must match at least one decision.
-fn held_against_the_world(
-    a: &Compiled,
-    b: &Compiled,
-    list: &Difference,
-) -> Result<(), TestCaseError> {
+fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(), TestCaseError> {
     let default = a.document().default_allow != b.document().default_allow;
     prop_assert_eq!(
         list.settings
@@ -280,7 +276,7 @@ fn held_against_the_world(
                 asked,
                 at
             );
-            let mut told = 0;
+            let mut matching = 0;
             for (n, change) in &listed {
                 if let ChangeKind::Permission {
                     space,
@@ -290,7 +286,7 @@ fn held_against_the_world(
                 } = &change.what
                     && space.contains(&at)
                 {
-                    told += 1;
+                    matching += 1;
                     met[*n] = true;
                     prop_assert_eq!((*before, *after), outcomes);
                     prop_assert!(was.rule == 0 || change.before.contains(&was.rule));
@@ -300,7 +296,13 @@ fn held_against_the_world(
             let differ = outcomes.0 != outcomes.1;
             differs |= differ;
             let by_rule = was.rule != 0 || is.rule != 0;
-            prop_assert_eq!(told, usize::from(differ && by_rule), "{:?} {:?}", asked, at);
+            prop_assert_eq!(
+                matching,
+                usize::from(differ && by_rule),
+                "{:?} {:?}",
+                asked,
+                at
+            );
             prop_assert!(!differ || by_rule || default);
         }
     }
@@ -315,13 +317,13 @@ fn held_against_the_world(
             let differ = became(was) != became(is);
             differs |= differ;
             let by_rule = was.decision.rule != 0 || is.decision.rule != 0;
-            let told: Vec<usize> = (0..list.changes.len())
+            let matching: Vec<usize> = (0..list.changes.len())
                 .filter(|n| matches!(&list.changes[*n].what, ChangeKind::Transition { parent: p, binary: q, before, after, .. }
                     if (*p, *q, *before, *after) == (parent, binary, became(was), became(is))))
                 .collect();
-            prop_assert_eq!(told.len(), usize::from(differ && by_rule));
+            prop_assert_eq!(matching.len(), usize::from(differ && by_rule));
             prop_assert!(!differ || by_rule || default);
-            told.into_iter().for_each(|n| met[n] = true);
+            matching.into_iter().for_each(|n| met[n] = true);
         }
     }
     for zone in ZONES {
@@ -331,12 +333,12 @@ fn held_against_the_world(
             prop_assert_eq!(!was.is_refusal(), naive::hosts(a.document(), id, zone));
             let differ = was.is_refusal() != is.is_refusal();
             differs |= differ;
-            let told: Vec<usize> = (0..list.changes.len())
+            let matching: Vec<usize> = (0..list.changes.len())
                 .filter(|n| matches!(&list.changes[*n].what, ChangeKind::Hosting { scid, nodes, allowed }
                     if *scid == zone && nodes.contains(u128::from(node)) && *allowed != is.is_refusal()))
                 .collect();
-            prop_assert_eq!(told.len(), usize::from(differ));
-            told.into_iter().for_each(|n| met[n] = true);
+            prop_assert_eq!(matching.len(), usize::from(differ));
+            matching.into_iter().for_each(|n| met[n] = true);
         }
     }
     // Labels change only at the bounds of rules, so testing both sides of each bound covers all ports.
@@ -363,7 +365,7 @@ fn held_against_the_world(
             };
             let (was, is) = (scid(a), scid(b));
             prop_assert_eq!(was, naive::socket(a.document(), protocol, port));
-            let mut told = 0;
+            let mut matching = 0;
             for (n, change) in list.changes.iter().enumerate() {
                 if let ChangeKind::SocketLabel {
                     protocol: p,
@@ -374,13 +376,13 @@ fn held_against_the_world(
                     && *p == protocol
                     && ports.contains(u128::from(port))
                 {
-                    told += 1;
+                    matching += 1;
                     met[n] = true;
                     prop_assert_eq!((*before, *after), (was, is));
                 }
             }
             differs |= was != is;
-            prop_assert_eq!(told, usize::from(was != is));
+            prop_assert_eq!(matching, usize::from(was != is));
         }
     }
     prop_assert!(
@@ -399,12 +401,12 @@ proptest! {
     #[test]
     fn a_difference_lists_exactly_what_differs((a, b) in pair()) {
         let (a, b) = (written(&a), written(&b));
-        held_against_the_world(&a, &b, &difference(&a, &b))?;
+        check_exhaustively(&a, &b, &difference(&a, &b))?;
         prop_assert!(difference(&a, &a).is_empty());
     }
 
     #[test]
-    fn answers_and_differences_tell_jobs_apart_as_the_rules_do(
+    fn answers_and_differences_distinguish_processes_as_the_rules_do(
         a in proptest::collection::vec(generate::jobs(), 0..12),
         b in proptest::collection::vec(generate::jobs(), 0..12),
         related: bool,
@@ -423,12 +425,12 @@ proptest! {
                         differ.insert((was, is));
                     }
                 }
-                let told: BTreeSet<_> = list.changes.iter().filter_map(|change| match &change.what {
+                let matching: BTreeSet<_> = list.changes.iter().filter_map(|change| match &change.what {
                     ChangeKind::Transition { parent: p, binary: q, before, after, .. } if (*p, *q) == (parent, binary) =>
                         Some((*before, *after)),
                     _ => None,
                 }).collect();
-                prop_assert_eq!(told, differ, "{:?} executes {:?}", parent, binary);
+                prop_assert_eq!(matching, differ, "{:?} executes {:?}", parent, binary);
                 let answer = a.answer(&Question::Execute { parent, binary, becomes: None });
                 let answered: BTreeSet<_> = answer.cases.iter().map(|case| case.findings[0].becomes).collect();
                 prop_assert_eq!(answered, outcomes, "{:?} executes {:?}", parent, binary);
@@ -437,7 +439,7 @@ proptest! {
     }
 
     #[test]
-    fn the_way_back_is_the_same_turned_round((a, b) in pair()) {
+    fn the_reverse_difference_mirrors_the_forward_one((a, b) in pair()) {
         let (a, b) = (written(&a), written(&b));
         let (forth, back) = (one_by_one(&difference(&a, &b)), one_by_one(&difference(&b, &a)));
         prop_assert_eq!(forth.changes.len(), back.changes.len());
@@ -473,7 +475,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_rules_is_no_difference(rules in proptest::collection::vec(rule(false), 0..20)) {
+    fn the_order_of_rules_makes_no_difference(rules in proptest::collection::vec(rule(false), 0..20)) {
         let mut turned = rules.clone();
         turned.reverse();
         let (a, b) = (written(&(rules, false, false)), written(&(turned, false, false)));
@@ -481,7 +483,7 @@ proptest! {
     }
 
     #[test]
-    fn any_expectations_give_faults_or_answers(
+    fn any_expectations_give_errors_or_answers(
         lines in proptest::collection::vec(
             proptest::collection::vec(
                 prop_oneof![
@@ -671,7 +673,7 @@ fn each_part_of_a_rule_makes_a_difference() {
         let denied = [network(ends, all, deny)];
         let (a, b) = (compiled(&document(&granted)), compiled(&document(&denied)));
         assert!(!difference(&a, &b).is_empty(), "{ends}");
-        held_against_the_world(&a, &b, &difference(&a, &b)).unwrap();
+        check_exhaustively(&a, &b, &difference(&a, &b)).unwrap();
     }
 }
 
@@ -701,12 +703,12 @@ fn the_remedy_is_a_rule_that_allows_what_was_denied() {
             "{text}"
         );
         let remedy = empty.remedy(&question(&empty)).unwrap();
-        let mended = compiled(&document(std::slice::from_ref(&remedy)));
-        let verdict = mended.answer(&question(&mended)).verdict();
+        let fixed = compiled(&document(std::slice::from_ref(&remedy)));
+        let verdict = fixed.answer(&question(&fixed)).verdict();
         assert_eq!(verdict, Verdict::Allowed, "{text}: {remedy}");
         // The remedy changes nothing but the decision that the question is about.
         assert!(
-            difference(&empty, &mended).changes.len() <= 1,
+            difference(&empty, &fixed).changes.len() <= 1,
             "{text}: {remedy}"
         );
     }
@@ -875,7 +877,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_proposal_allows_what_was_refused_and_nothing_that_its_rules_do_not_say(
+    fn a_proposal_allows_the_denied_access_and_nothing_beyond_its_rules(
         (of, _) in pair(),
         picks in proptest::collection::vec((any::<u16>(), any::<u32>(), any::<bool>()), 1..8),
     ) {
@@ -947,7 +949,7 @@ proptest! {
 }
 
 #[test]
-fn transitions_are_proposed_and_never_against_one_that_is_there() {
+fn a_proposed_transition_never_contradicts_an_existing_one() {
     let text = document(&[
         "<transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID><new_ScID>20</new_ScID></transition>"
             .to_owned(),
@@ -1006,7 +1008,7 @@ fn rules_that_would_change_more_than_they_are_about_are_not_proposed() {
 }
 
 #[test]
-fn rules_are_put_in_and_all_else_stays_byte_for_byte() {
+fn rules_are_inserted_and_all_other_bytes_stay() {
     let policy = compiled(&document(&[]));
     let bpf = Question::Permission {
         deed: Operation::System(dsi_engine::SystemPermission::Bpf),
@@ -1091,7 +1093,7 @@ const EXECUTE: Question = Question::Execute {
 };
 
 #[test]
-fn a_transition_is_proposed_for_those_alone_who_were_asked_about() {
+fn a_transition_is_proposed_only_for_the_requested_processes() {
     let rule = transition("unit=\"a.service\"", 10);
     let text = document(std::slice::from_ref(&rule));
     let policy = compiled(&text);
@@ -1116,15 +1118,15 @@ fn a_transition_is_proposed_for_those_alone_who_were_asked_about() {
             continue;
         };
         assert!(named, "{whose}: {remedy}");
-        let mended = compiled(&document(&[rule.clone(), remedy]));
-        assert!(mended.answer_at(&EXECUTE, &when).goes_ahead(), "{whose}");
+        let fixed = compiled(&document(&[rule.clone(), remedy]));
+        assert!(fixed.answer_at(&EXECUTE, &when).goes_ahead(), "{whose}");
     }
 }
 
 /// A policy in which each of many services has a unit, a slice and a user. Combined, they give a billion classes of
 /// processes.
 #[test]
-fn conditions_that_multiply_are_told_apart_in_bounds() {
+fn conditions_that_multiply_are_analysed_within_bounds() {
     const MANY: u32 = 1000;
     let mut rules = Vec::new();
     for n in 0..MANY {
@@ -1169,7 +1171,7 @@ fn conditions_that_multiply_are_told_apart_in_bounds() {
 }
 
 #[test]
-fn who_denies_everything_denies_the_clock_and_names_it_only_where_it_is_granted() {
+fn denying_everything_denies_the_clock_and_sets_its_bit_only_if_a_rule_grants_it() {
     let deny = "<system_permission><source_ScID>10</source_ScID></system_permission>".to_owned();
     let grant = |zone: u32| {
         format!(

@@ -111,7 +111,7 @@ fn numbers_names_and_white_space_are_accepted() {
 }
 
 #[test]
-fn a_syntax_error_is_told_where_it_is() {
+fn a_syntax_error_is_reported_with_its_location() {
     let faults =
         faults("<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\">\n  <rules>\n  </rule>\n</DSP>\n");
     assert_eq!(summary(&faults)[0].0, "syntax");
@@ -131,7 +131,7 @@ fn entities_and_dtds_are_refused() {
 }
 
 #[test]
-fn what_is_no_text_is_refused() {
+fn binary_input_is_refused() {
     assert_eq!(faults("").iter().next().unwrap().kind.code(), "syntax");
     let faults = parse("policy.xml", b"<DSP>\n \xff</DSP>").unwrap_err();
     assert_eq!(faults.iter().next().unwrap().kind.code(), "not-utf8");
@@ -164,7 +164,7 @@ fn another_document_is_refused() {
 }
 
 #[test]
-fn an_unknown_element_is_told_with_the_one_that_was_meant() {
+fn an_unknown_element_is_reported_with_a_suggestion() {
     let text = one("<transiton/>", "unknown-element", 7, 2, "transiton");
     assert!(
         text.contains("unknown element <transiton> in <rules>"),
@@ -203,7 +203,7 @@ fn an_unknown_element_is_told_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn an_unknown_attribute_is_told_with_the_one_that_was_meant() {
+fn an_unknown_attribute_is_reported_with_a_suggestion() {
     let rule = transition("2", "10", "10");
     let text = one(
         &rule.replace("<transition>", "<transition coment=\"x\">"),
@@ -224,7 +224,7 @@ fn an_unknown_attribute_is_told_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn a_scid_out_of_range_is_told() {
+fn a_scid_out_of_range_is_reported() {
     let at = transition("2", "", "").find("binary").unwrap() + 13;
     let text = one(
         &transition("2", "4294967296", "10"),
@@ -267,7 +267,7 @@ fn a_scid_out_of_range_is_told() {
 }
 
 #[test]
-fn a_snid_out_of_range_is_told() {
+fn a_snid_out_of_range_is_reported() {
     let hosting = |snid| format!("<hosting><SnID>{snid}</SnID><ScID>10</ScID></hosting>");
     for (snid, code) in [
         ("0", "out-of-range"),
@@ -283,7 +283,7 @@ fn a_snid_out_of_range_is_told() {
 }
 
 #[test]
-fn a_transition_to_an_undeclared_scid_is_told() {
+fn a_transition_to_an_undeclared_scid_is_reported() {
     let rule = transition("2", "10", "11");
     let at = rule.find("<new_ScID>").unwrap() + 11;
     let text = one(&rule, "undeclared-ScID", 7, at, "11");
@@ -303,7 +303,7 @@ fn a_transition_to_an_undeclared_scid_is_told() {
 }
 
 #[test]
-fn a_missing_or_doubled_value_is_told() {
+fn a_missing_or_repeated_value_is_reported() {
     let text = one(
         "<transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID></transition>",
         "missing-element",
@@ -332,7 +332,7 @@ fn a_missing_or_doubled_value_is_told() {
 }
 
 #[test]
-fn a_wrong_word_is_told_with_the_one_that_was_meant() {
+fn a_wrong_word_is_reported_with_a_suggestion() {
     let rule = socket("10", "10", "<grant>create bnd</grant>");
     let text = one(&rule, "bad-word", 7, rule.find("bnd").unwrap() + 1, "bnd");
     assert!(text.contains("did you mean bind?"), "{text}");
@@ -349,7 +349,7 @@ fn a_wrong_word_is_told_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn a_wrong_port_is_told() {
+fn a_wrong_port_is_reported() {
     let at = label("udp", "", "").find("<port>").unwrap() + 7;
     for port in ["0", "65536", "80-", "-80", "80-0", "http", "1-2-3", "08"] {
         one(&label("udp", port, "10"), "bad-port", 7, at, port);
@@ -397,8 +397,8 @@ fn outside_is_for_the_network_only() {
         ("10.0.0.0/0", "host-bits", "write 0.0.0.0/0 for"),
     ] {
         let rule = place("10", "outside", &format!("<address>{address}</address>"));
-        let told = one(&rule, code, 7, rule.find(address).unwrap() + 1, address);
-        assert!(told.contains(cure), "{told}");
+        let rendered = one(&rule, code, 7, rule.find(address).unwrap() + 1, address);
+        assert!(rendered.contains(cure), "{rendered}");
     }
     for (port, code, cure) in [
         ("0", "bad-port", "from 1 to 65535"),
@@ -408,8 +408,8 @@ fn outside_is_for_the_network_only() {
         ("8899-8800", "ports-reversed", "write 8800-8899"),
     ] {
         let rule = place("outside", "10", &format!("<port>{port}</port>"));
-        let told = one(&rule, code, 7, rule.find("<port>").unwrap() + 7, port);
-        assert!(told.contains(cure), "{told}");
+        let rendered = one(&rule, code, 7, rule.find("<port>").unwrap() + 7, port);
+        assert!(rendered.contains(cure), "{rendered}");
     }
     for (source, target) in [("10", "10"), ("outside", "outside")] {
         for (element, value) in [("port", "53"), ("address", "192.0.2.7")] {
@@ -448,7 +448,7 @@ fn outside_is_for_the_network_only() {
 }
 
 #[test]
-fn contradictory_permissions_are_told_with_both_places() {
+fn contradictory_permissions_are_reported_with_both_locations() {
     let grant = network("10", "20", "<grant>send connect</grant>");
     let deny = network("phonemania", "ringbell", "<deny>receive send</deny>");
     let text = one(
@@ -509,7 +509,7 @@ fn contradictory_permissions_are_told_with_both_places() {
 }
 
 #[test]
-fn contradictory_process_and_system_permissions_are_told_with_both_places() {
+fn contradictory_process_and_system_permissions_are_reported_with_both_locations() {
     let process = |target: &str, rest: &str| {
         format!(
             "<process_permission><source_ScID>10</source_ScID><target_ScID>{target}</target_ScID>{rest}\
@@ -568,7 +568,7 @@ fn contradictory_process_and_system_permissions_are_told_with_both_places() {
 }
 
 #[test]
-fn contradictory_transitions_are_told_with_both_places() {
+fn contradictory_transitions_are_reported_with_both_locations() {
     let rules = format!(
         "{}\n{}",
         transition("2", "10", "10"),
@@ -590,7 +590,7 @@ fn contradictory_transitions_are_told_with_both_places() {
 }
 
 #[test]
-fn contradictory_labels_are_told_with_both_places() {
+fn contradictory_labels_are_reported_with_both_locations() {
     let rules = format!(
         "{}\n{}",
         label("udp", "8800", "10"),
@@ -697,7 +697,7 @@ fn mode_and_sections_are_checked() {
 }
 
 #[test]
-fn all_faults_come_at_once_in_the_order_of_their_places() {
+fn all_errors_are_reported_at_once_in_source_order() {
     let rules = format!(
         "{}\n<transiton/>\n{}\n{}",
         transition("2", "0", "11"),
@@ -723,7 +723,7 @@ fn all_faults_come_at_once_in_the_order_of_their_places() {
 }
 
 #[test]
-fn many_faults_are_counted_beyond_a_hundred() {
+fn errors_beyond_a_hundred_are_only_counted() {
     let faults = faults(&document(&"<x/>\n".repeat(1000)));
     assert_eq!((faults.iter().count(), faults.omitted()), (100, 900));
     assert!(
@@ -749,27 +749,30 @@ fn conditions_are_words_times_and_phases_of_permissions() {
     sound(&limited(
         "stage=\"audit\" until=\"2027-01-01T00:00:00Z\" phase=\"installation configuration\"",
     ));
-    let told = one(&limited("stage=\"adit\""), "bad-word", 7, 28, "adit");
-    assert!(told.contains("did you mean audit?"), "{told}");
-    let told = one(
+    let rendered = one(&limited("stage=\"adit\""), "bad-word", 7, 28, "adit");
+    assert!(rendered.contains("did you mean audit?"), "{rendered}");
+    let rendered = one(
         &limited("until=\"2027-01-01\""),
         "bad-time",
         7,
         28,
         "2027-01-01",
     );
-    assert!(told.contains("like 2027-01-01T00:00:00Z"), "{told}");
-    let told = one(
+    assert!(rendered.contains("like 2027-01-01T00:00:00Z"), "{rendered}");
+    let rendered = one(
         &limited("phase=\"execution instalation\""),
         "bad-word",
         7,
         38,
         "instalation",
     );
-    assert!(told.contains("did you mean installation?"), "{told}");
+    assert!(
+        rendered.contains("did you mean installation?"),
+        "{rendered}"
+    );
     let label = transition("2", "10", "10").replacen('>', " phase=\"execution\">", 1);
-    let told = one(&label, "condition-not-allowed", 7, 13, "phase");
-    assert!(told.contains("only permission rules"), "{told}");
+    let rendered = one(&label, "condition-not-allowed", 7, 13, "phase");
+    assert!(rendered.contains("only permission rules"), "{rendered}");
 }
 
 #[test]
@@ -813,8 +816,8 @@ fn transitions_name_units_cgroups_and_users() {
         ("user=\"root\"", 19, "root", "write 0"),
         ("user=\"postgres\"", 19, "postgres", "`id -u NAME`"),
     ] {
-        let told = one(&of(whose), "bad-instance", 7, column, text);
-        assert!(told.contains(help), "{told}");
+        let rendered = one(&of(whose), "bad-instance", 7, column, text);
+        assert!(rendered.contains(help), "{rendered}");
     }
     let both = of("unit=\"a.service\" cgroup=\"/a.service\"");
     one(&both, "unit-and-cgroup", 7, 38, "/a.service");
@@ -823,7 +826,7 @@ fn transitions_name_units_cgroups_and_users() {
 }
 
 #[test]
-fn no_transition_takes_the_nodes_first_process_along() {
+fn no_transition_may_select_the_init_process() {
     let of = |whose: &str| transition("2", "10", "10").replacen('>', &format!(" {whose}>"), 1);
     for (whose, column, text) in [
         ("unit=\"init.scope\"", 19, "init.scope"),
@@ -831,8 +834,8 @@ fn no_transition_takes_the_nodes_first_process_along() {
         ("cgroup=\"/init.scope/a\"", 21, "/init.scope/a"),
         ("cgroup=\"/init.scope\" user=\"0\"", 21, "/init.scope"),
     ] {
-        let told = one(&of(whose), "unit-of-init", 7, column, text);
-        assert!(told.contains("init process"), "{told}");
+        let rendered = one(&of(whose), "unit-of-init", 7, column, text);
+        assert!(rendered.contains("init process"), "{rendered}");
     }
     sound(&of("unit=\"init.service\""));
     sound(&of("cgroup=\"/init.scopes\""));
@@ -896,7 +899,7 @@ policy.xml: 1 error
 }
 
 #[test]
-fn faults_serialize_for_scripts() {
+fn errors_serialize_for_scripts() {
     let grant = network("10", "20", "<grant>send</grant>");
     let deny = network("10", "20", "<deny>send</deny>");
     let json = serde_json::to_value(faults(&document(&format!("{grant}\n{deny}")))).unwrap();

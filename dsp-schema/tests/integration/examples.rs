@@ -107,7 +107,7 @@ fn ports_get_the_operators_scids() {
 }
 
 #[test]
-fn operators_are_apart_and_each_is_whole() {
+fn operators_are_isolated_and_keep_their_own_traffic() {
     let bytes = compile(&read(ENFORCING), &INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
@@ -220,7 +220,7 @@ fn a_shell_starts_operators_and_operators_start_nobody_else() {
 }
 
 #[test]
-fn the_permissive_twin_lets_the_fraud_pass_and_tells_of_it() {
+fn the_permissive_variant_allows_the_fraud_and_audits_it() {
     let bytes = compile(&read(PERMISSIVE), &INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let fraud = image
@@ -297,7 +297,7 @@ fn names_explain_decisions() {
 }
 
 #[test]
-fn rules_with_conditions_hold_when_these_say() {
+fn conditional_rules_apply_only_under_their_conditions() {
     let policy = Compiled::new(read(CONDITIONS)).unwrap();
     let expected = b"allow default connect outside port 443 phase installation
         deny  default connect outside port 443 phase execution
@@ -307,13 +307,13 @@ fn rules_with_conditions_hold_when_these_say() {
         allow shop net_admin phase configuration at 2027-06-01T00:00:00Z
         deny  shop net_admin phase configuration at 2028-01-01T00:00:00Z
         deny  shop net_admin phase execution";
-    held(&policy, expected);
+    assert_meets(&policy, expected);
 }
 
 #[test]
-fn two_operators_run_the_same_program_and_each_job_is_its_operators() {
+fn two_operators_run_the_same_program_each_in_their_own_zone() {
     let policy = Compiled::new(read(INSTANCES)).unwrap();
-    held(
+    assert_meets(
         &policy,
         b"allow default execute postgres becomes phonemania unit postgres@phonemania.service
         allow default execute postgres becomes ringbell unit postgres@ringbell.service
@@ -321,7 +321,7 @@ fn two_operators_run_the_same_program_and_each_job_is_its_operators() {
         deny  default execute postgres unit postgres@other.service user 26
         deny  default execute postgres unit postgres.service user 26",
     );
-    held(
+    assert_meets(
         &policy,
         b"allow phonemania execute postgres becomes phonemania
         deny  phonemania execute postgres becomes ringbell
@@ -364,7 +364,7 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
 
 /// Asserts that a policy meets a file of expectations.
 #[track_caller]
-fn held(policy: &Compiled, expected: &[u8]) {
+fn assert_meets(policy: &Compiled, expected: &[u8]) {
     for expectation in policy.expectations("expected", expected).unwrap() {
         let answer = policy.answer_at(&expectation.question, &expectation.when);
         let verdict = match expectation.allowed {

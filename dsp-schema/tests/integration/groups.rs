@@ -201,8 +201,8 @@ fn a_deny_of_one_zone_is_an_exception_to_its_group_and_the_same_things_contradic
 
     // The same zones by another name are the same zones.
     let rules = format!("{all}{}", network("everyone", "alone", "<deny>send</deny>"));
-    let told = one(CONTEXTS, &rules, "grant-and-deny", "network_permission");
-    assert!(told.contains("send is granted and denied"), "{told}");
+    let message = one(CONTEXTS, &rules, "grant-and-deny", "network_permission");
+    assert!(message.contains("send is granted and denied"), "{message}");
     let node = |name: &str, said: &str| {
         format!(
             "<system_permission><source_ScID>10</source_ScID><source_SnID>{name}</source_SnID>{said}</system_permission>"
@@ -225,8 +225,8 @@ fn a_deny_of_one_zone_is_an_exception_to_its_group_and_the_same_things_contradic
 fn transitions_of_groups_contradict_wherever_they_overlap() {
     let everyone = transition("everyone", "ringbell", "ringbell");
     let rules = format!("{everyone}{}", transition("1500", "20", "phonemania"));
-    let told = one(CONTEXTS, &rules, "two-transitions", "transition");
-    assert!(told.contains("a process of ScID 1500"), "{told}");
+    let message = one(CONTEXTS, &rules, "two-transitions", "transition");
+    assert!(message.contains("a process of ScID 1500"), "{message}");
     image(&format!(
         "{everyone}{}",
         transition("1500", "20", "ringbell")
@@ -238,9 +238,9 @@ fn transitions_of_groups_contradict_wherever_they_overlap() {
 }
 
 #[test]
-fn a_group_cannot_hold_itself_and_its_members_are_declared() {
+fn a_group_cannot_contain_itself_and_its_members_must_be_declared() {
     let a = "<context ScID=\"10\" name=\"ten\"/><context ScID=\"20-29\" name=\"twenties\"/><context ScID=\"30\" name=\"thirty\"/>";
-    let told = one(
+    let message = one(
         &format!(
             "{a}{}{}{}",
             group("x", "10 y"),
@@ -252,24 +252,24 @@ fn a_group_cannot_hold_itself_and_its_members_are_declared() {
         "x",
     );
     assert!(
-        told.contains("a group contains itself: x > y > z > x"),
-        "{told}"
+        message.contains("a group contains itself: x > y > z > x"),
+        "{message}"
     );
     one(&group("x", "x default"), "", "group-cycle", "x");
-    let told = one(
+    let message = one(
         &format!("{a}{}", group("x", "ten twentys")),
         "",
         "unknown-name",
         "twentys",
     );
-    assert!(told.contains("did you mean twenties?"), "{told}");
-    let told = one(
+    assert!(message.contains("did you mean twenties?"), "{message}");
+    let message = one(
         &format!("{a}{}", group("x", "ten 15-25")),
         "",
         "undeclared-ScID",
         "15-25",
     );
-    assert!(told.contains("15"), "{told}");
+    assert!(message.contains("15"), "{message}");
     one(
         &format!("{a}{}", group("x", "20-30 31")),
         "",
@@ -283,13 +283,13 @@ fn a_group_cannot_hold_itself_and_its_members_are_declared() {
         "outside",
     );
     one(&format!("{a}{}", group("x", "1")), "", "reserved-ScID", "1");
-    let told = one(
+    let message = one(
         &format!("{a}{}", group("x", "29-20")),
         "",
         "range-reversed",
         "29-20",
     );
-    assert!(told.contains("write 20-29"), "{told}");
+    assert!(message.contains("write 20-29"), "{message}");
     one(
         &format!("{a}{}", group("outside", "10")),
         "",
@@ -351,7 +351,7 @@ fn groups_are_counted_as_they_are_copied() {
 }
 
 #[test]
-fn of_a_long_cycle_only_a_part_is_told() {
+fn a_long_cycle_is_reported_only_in_part() {
     let mut chain = String::new();
     for n in 0..3000 {
         chain += &group(&format!("g{n}"), &format!("g0 g{} g0", n + 1));
@@ -373,9 +373,9 @@ fn of_a_long_cycle_only_a_part_is_told() {
         assert!(group > before, "one for each group that holds g0");
         before = group;
     }
-    let told = diagnostics::render(&faults, false);
-    assert!(told.contains("itself: g0 > g1 > g0\n"), "{told}");
-    assert!(told.contains("g12 > ... > g50 > g0\n"), "{told}");
+    let message = diagnostics::render(&faults, false);
+    assert!(message.contains("itself: g0 > g1 > g0\n"), "{message}");
+    assert!(message.contains("g12 > ... > g50 > g0\n"), "{message}");
 }
 
 #[test]
@@ -388,15 +388,15 @@ fn a_range_declares_zones_and_names_all_of_them() {
         (None, "1500".to_owned())
     );
     assert_eq!(names.explain_context(2000), "2000");
-    let told = one(
+    let message = one(
         &format!("{CONTEXTS}<context ScID=\"1500-2500\" name=\"guests\"/>"),
         "",
         "overlapping-ScIDs",
         "1500-2500",
     );
     assert!(
-        told.contains("ScID 1500 is already declared as tenants"),
-        "{told}"
+        message.contains("ScID 1500 is already declared as tenants"),
+        "{message}"
     );
     one(
         &format!("{CONTEXTS}<context ScID=\"1999\" name=\"guest\"/>"),
@@ -434,15 +434,15 @@ fn a_range_declares_zones_and_names_all_of_them() {
 
 #[test]
 fn what_has_to_be_one_zone_cannot_be_a_group() {
-    let told = one(
+    let message = one(
         CONTEXTS,
         &transition("default", "tenants", "tenants"),
         "several-zones",
         "tenants",
     );
     assert!(
-        told.contains("expected one zone, but tenants has 1000"),
-        "{told}"
+        message.contains("expected one zone, but tenants has 1000"),
+        "{message}"
     );
     image(&transition("default", "tenants", "1000"));
     image(&transition("default", "tenants", "alone"));
@@ -451,16 +451,19 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
         &network("operators", "tenants", "<grant>connect</grant>"),
     );
     let policy = Compiled::new(parse("policy.xml", text.as_bytes()).unwrap()).unwrap();
-    let told = policy
+    let message = policy
         .questions("question", "operators connect 1500")
         .unwrap_err()
         .to_string();
-    assert!(told.contains("one zone, but operators has 2"), "{told}");
-    let told = policy
+    assert!(
+        message.contains("one zone, but operators has 2"),
+        "{message}"
+    );
+    let message = policy
         .questions("question", "edge host ringbell")
         .unwrap_err()
         .to_string();
-    assert!(told.contains("one node, but edge has 3"), "{told}");
+    assert!(message.contains("one node, but edge has 3"), "{message}");
     let asked = policy
         .questions("question", "phonemania network:connect 1500")
         .unwrap()
@@ -479,9 +482,9 @@ fn what_has_to_be_one_zone_cannot_be_a_group() {
 }
 
 #[test]
-fn a_rule_about_too_much_is_refused_before_it_is_expanded() {
+fn an_oversized_rule_is_refused_before_it_is_expanded() {
     let contexts = "<context ScID=\"10-2009\" name=\"some\"/><context ScID=\"5000-4294967294\" name=\"rest\"/>";
-    let told = one(
+    let message = one(
         contexts,
         &network(
             "rest",
@@ -491,10 +494,13 @@ fn a_rule_about_too_much_is_refused_before_it_is_expanded() {
         "too-many-entries",
         "network_permission",
     );
-    assert!(told.contains("4294962295 x 3 x 4294962295 = "), "{told}");
     assert!(
-        told.contains("the kernel accepts at most 67108864 bytes"),
-        "{told}"
+        message.contains("4294962295 x 3 x 4294962295 = "),
+        "{message}"
+    );
+    assert!(
+        message.contains("the kernel accepts at most 67108864 bytes"),
+        "{message}"
     );
     // Each rule alone would fit, so the error names the rule that exceeds the limit. An oversized policy is not checked
     // for contradictions.

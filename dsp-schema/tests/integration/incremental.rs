@@ -198,7 +198,7 @@ proptest! {
     #![proptest_config(cases(100))]
 
     #[test]
-    fn rules_that_come_and_go_are_read_alone(pool in pool(), seed: u64) {
+    fn added_and_removed_rules_are_parsed_incrementally(pool in pool(), seed: u64) {
         let random = &mut Rng::with_seed(seed);
         let heads = [" mode='enforcing'", "\nmode='permissive' version_label='\u{e9}'", " mode='enforcing' default='allow'"];
         let mut old = pieces(&pool, 20, random);
@@ -224,7 +224,7 @@ proptest! {
     }
 
     #[test]
-    fn rules_that_may_contradict_are_held_against_all(pool in pool(), others in vec(rule(true), 8), seed: u64) {
+    fn rules_that_may_contradict_are_checked_against_all(pool in pool(), others in vec(rule(true), 8), seed: u64) {
         let random = &mut Rng::with_seed(seed);
         let mut chain = Chain::new(document(&pool));
         for other in others {
@@ -262,7 +262,7 @@ proptest! {
     }
 
     #[test]
-    fn edits_that_lie_change_nothing(pool in pool(), seed: u64) {
+    fn wrong_edits_do_not_change_the_result(pool in pool(), seed: u64) {
         let random = &mut Rng::with_seed(seed);
         let mut rules = pool[..12].to_vec();
         let mut chain = Chain::new(document(&rules));
@@ -286,7 +286,7 @@ proptest! {
 }
 
 #[test]
-fn mutants_of_one_file_and_of_several_are_read_as_ever() {
+fn mutants_of_one_file_and_of_several_match_a_full_parse() {
     let alone = include_str!("../../examples/two-operators.xml");
     let mut chains = [Chain::new(alone), Chain::new(packed(OPERATORS))];
     let mut partly = [0, 0];
@@ -505,7 +505,7 @@ fn rules_that_stay_follow_their_prefixes() {
 }
 
 #[test]
-fn a_new_rule_is_held_against_those_that_stay() {
+fn a_new_rule_is_checked_against_unchanged_rules() {
     let permission = |kind: &str, ends: &str, word: &str| {
         ["grant", "deny"].map(|says| {
             format!("<{kind}_permission><source_ScID>10</source_ScID>{ends}<{says}>{word}</{says}></{kind}_permission>")
@@ -583,7 +583,7 @@ fn rules_that_stay_count_towards_the_namespaces_of_the_parser() {
 }
 
 #[test]
-fn a_reading_may_go_to_another_thread() {
+fn the_parser_can_be_sent_to_another_thread() {
     fn shared<T: Send + Sync + std::fmt::Debug>() {}
     shared::<IncrementalParser>();
 }

@@ -15,7 +15,7 @@ fn policy(mode: &str, rules: &str) -> Compiled {
     Compiled::new(parse("policy", text.as_bytes()).unwrap()).unwrap()
 }
 
-fn held(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
+fn cut_off_ports(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
     let (new, before) = (
         policy("enforcing", new),
         in_force.map(|rules| policy("enforcing", rules)),
@@ -46,8 +46,8 @@ fn at_the_gate() -> String {
 
 #[test]
 fn a_first_policy_has_to_leave_the_port_open() {
-    assert_eq!(held(FROM_OUTSIDE, None), []);
-    let found = held("", None);
+    assert_eq!(cut_off_ports(FROM_OUTSIDE, None), []);
+    let found = cut_off_ports("", None);
     let [cut] = found.as_slice() else {
         panic!("{found:?}")
     };
@@ -57,37 +57,40 @@ fn a_first_policy_has_to_leave_the_port_open() {
     );
     // The proposed rule fixes the problem.
     let rule = cut.rule.as_ref().unwrap();
-    assert_eq!(held(rule, None), []);
+    assert_eq!(cut_off_ports(rule, None), []);
     let permissive = policy("permissive", "");
     assert_eq!(cut_off((&permissive, "new.xml"), None, &[22], NOW), []);
-    assert_eq!(held(&FROM_OUTSIDE.replace("22", "23"), None).len(), 1);
+    assert_eq!(
+        cut_off_ports(&FROM_OUTSIDE.replace("22", "23"), None).len(),
+        1
+    );
 }
 
 #[test]
 fn a_node_may_be_reached_by_way_of_another() {
     let by_the_gate = at_the_gate() + AMONG_NODES;
-    assert_eq!(held(&by_the_gate, None), []);
-    let found = held(&at_the_gate(), Some(&by_the_gate));
+    assert_eq!(cut_off_ports(&by_the_gate, None), []);
+    let found = cut_off_ports(&at_the_gate(), Some(&by_the_gate));
     assert_eq!(found.len(), 1);
     assert!(found[0].nodes == "node 2-65535", "{found:?}");
     // If no node is reachable from outside, none is reachable through another node.
-    assert_eq!(held(AMONG_NODES, None)[0].nodes, "every node");
+    assert_eq!(cut_off_ports(AMONG_NODES, None)[0].nodes, "every node");
 }
 
 #[test]
-fn what_the_policy_in_force_does_not_let_in_is_not_cut_off() {
-    assert_eq!(held("", Some("")), []);
-    assert_eq!(held("", Some(AMONG_NODES)), []);
-    let found = held("", Some(FROM_OUTSIDE));
+fn a_port_that_the_active_policy_denies_is_not_cut_off() {
+    assert_eq!(cut_off_ports("", Some("")), []);
+    assert_eq!(cut_off_ports("", Some(AMONG_NODES)), []);
+    let found = cut_off_ports("", Some(FROM_OUTSIDE));
     let was = "policy 3 allows it by network_permission \"ssh\" (policy 3:1)";
     assert_eq!(found[0].was.as_deref(), Some(was));
 }
 
 #[test]
-fn a_rule_that_denies_is_to_blame_and_a_narrower_grant_is_none() {
+fn a_deny_is_blamed_and_a_narrower_grant_is_not() {
     let banned = "<network_permission id=\"shut\"><source_ScID>outside</source_ScID><target_ScID>default</target_ScID>\
                   <deny>connect</deny></network_permission>";
-    let found = held(&format!("{FROM_OUTSIDE}{banned}"), Some(FROM_OUTSIDE));
+    let found = cut_off_ports(&format!("{FROM_OUTSIDE}{banned}"), Some(FROM_OUTSIDE));
     assert!(
         found[0]
             .why
@@ -96,31 +99,31 @@ fn a_rule_that_denies_is_to_blame_and_a_narrower_grant_is_none() {
     );
     assert_eq!(found[0].rule, None);
     let narrow = FROM_OUTSIDE.replace("<port>", "<address>192.0.2.0/24</address><port>");
-    assert_eq!(held(&narrow, Some(FROM_OUTSIDE)), []);
+    assert_eq!(cut_off_ports(&narrow, Some(FROM_OUTSIDE)), []);
 }
 
 #[test]
 fn a_label_of_the_port_takes_it_from_its_program() {
     let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
     let labelled = format!("{FROM_OUTSIDE}{label}");
-    assert_eq!(held(&labelled, Some(FROM_OUTSIDE)).len(), 1);
+    assert_eq!(cut_off_ports(&labelled, Some(FROM_OUTSIDE)).len(), 1);
     let reached = FROM_OUTSIDE
         .replace("default", "shop")
         .replace("\"ssh\"", "\"shop-ssh\"");
     let used = "<socket_permission><source_ScID>default</source_ScID><target_ScID>shop</target_ScID>\
                 <grant>send receive</grant></socket_permission>";
     assert_eq!(
-        held(&format!("{labelled}{reached}"), Some(FROM_OUTSIDE)).len(),
+        cut_off_ports(&format!("{labelled}{reached}"), Some(FROM_OUTSIDE)).len(),
         1
     );
     assert_eq!(
-        held(&format!("{labelled}{reached}{used}"), Some(FROM_OUTSIDE)),
+        cut_off_ports(&format!("{labelled}{reached}{used}"), Some(FROM_OUTSIDE)),
         []
     );
 }
 
 #[test]
-fn a_grant_that_ends_or_holds_in_one_phase_only_cuts_off() {
+fn a_grant_that_expires_or_applies_in_one_phase_only_cuts_off() {
     let limited = |by: &str| {
         FROM_OUTSIDE.replace("<network_permission", &format!("<network_permission {by}"))
     };
@@ -129,12 +132,16 @@ fn a_grant_that_ends_or_holds_in_one_phase_only_cuts_off() {
         "until=\"2027-01-01T00:00:00Z\"",
         "phase=\"installation\"",
     ] {
-        assert_eq!(held(&limited(by), Some(FROM_OUTSIDE)).len(), 1, "{by}");
+        assert_eq!(
+            cut_off_ports(&limited(by), Some(FROM_OUTSIDE)).len(),
+            1,
+            "{by}"
+        );
         // An access that would expire anyway is not blamed on the new policy.
-        assert_eq!(held(&limited(by), Some(&limited(by))), [], "{by}");
+        assert_eq!(cut_off_ports(&limited(by), Some(&limited(by))), [], "{by}");
     }
     let staged = limited("stage=\"audit\"");
-    assert_eq!(held(&staged, Some(FROM_OUTSIDE)), []);
+    assert_eq!(cut_off_ports(&staged, Some(FROM_OUTSIDE)), []);
 }
 
 #[test]
@@ -144,7 +151,7 @@ fn a_hop_between_nodes_needs_the_port() {
         at_the_gate() + &rule
     };
     let before = at_the_gate() + AMONG_NODES;
-    assert_eq!(held(&hop(22), Some(&before)), []);
-    let found = held(&hop(80), Some(&before));
+    assert_eq!(cut_off_ports(&hop(22), Some(&before)), []);
+    let found = cut_off_ports(&hop(80), Some(&before));
     assert_eq!(found.len(), 1, "{found:?}");
 }

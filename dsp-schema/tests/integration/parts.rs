@@ -65,9 +65,9 @@ fn refused(b: &str, code: &str) -> String {
         .unwrap_or_else(|| panic!("accepted: {b}"));
     let codes: Vec<_> = faults.iter().map(|fault| fault.kind.code()).collect();
     assert_eq!(codes, [code], "{faults}");
-    let told = diagnostics::render(&faults, false);
-    assert!(told.contains("dir/parts/b.xml:2:"), "{told}");
-    told
+    let rendered = diagnostics::render(&faults, false);
+    assert!(rendered.contains("dir/parts/b.xml:2:"), "{rendered}");
+    rendered
 }
 
 fn rule(kind: &str, source: &str, target: &str, said: &str) -> String {
@@ -109,7 +109,7 @@ fn a_part_decides_about_its_own_zones() {
 }
 
 #[test]
-fn grants_with_conditions_are_answered_by_the_same_ones_or_by_none() {
+fn conditional_grants_match_equal_conditions_or_unconditional_grants() {
     let connect = |conditions: &str| {
         network("bee", "ay", "<grant>connect</grant>").replacen('>', &format!(" {conditions}>"), 1)
     };
@@ -261,23 +261,23 @@ fn a_deny_of_either_holds_without_consent_and_is_no_contradiction_between_files(
 
 #[test]
 fn a_part_reaches_no_further_than_it_was_given() {
-    let told = refused(&network("ay", "5", "<grant>send</grant>"), "not-own");
+    let rendered = refused(&network("ay", "5", "<grant>send</grant>"), "not-own");
     assert!(
-        told.contains("ScID 10 is not delegated to parts/b.xml"),
-        "{told}"
+        rendered.contains("ScID 10 is not delegated to parts/b.xml"),
+        "{rendered}"
     );
     assert!(
-        told.contains("dir/main.xml:2:"),
-        "what it was given is shown: {told}"
+        rendered.contains("dir/main.xml:2:"),
+        "what it was given is shown: {rendered}"
     );
     refused(&network("ay", "ay", "<deny>send</deny>"), "not-own");
-    let told = refused(
+    let rendered = refused(
         &network("bee", "default", "<grant>connect</grant>"),
         "out-of-reach",
     );
     assert!(
-        told.contains("default belongs to the main document"),
-        "{told}"
+        rendered.contains("default belongs to the main document"),
+        "{rendered}"
     );
     refused(
         &network("5", "bee", "<grant>connect</grant>"),
@@ -360,7 +360,7 @@ fn a_part_declares_its_own_zones_only() {
 }
 
 #[test]
-fn what_is_given_is_given_once_and_by_the_main_document() {
+fn a_zone_is_delegated_once_and_only_by_the_main_document() {
     let given = |contexts: &str| {
         let main = MAIN.replace("bee 21", contexts).replace("RULES", "");
         parse("main.xml", &packed(&main, &a(""), &part("")))
@@ -453,11 +453,11 @@ fn the_files_are_those_that_the_document_includes() {
     };
     let [one, two, three] = all.clone();
     assert_eq!(code(std::slice::from_ref(&one)).0, "no-file no-file");
-    let (codes, told) = code(&[one.clone(), three.clone()]);
+    let (codes, rendered) = code(&[one.clone(), three.clone()]);
     assert_eq!(codes, "no-file");
     assert!(
-        told.starts_with("main.xml:2:26: included file a.xml not found"),
-        "{told}"
+        rendered.starts_with("main.xml:2:26: included file a.xml not found"),
+        "{rendered}"
     );
     assert_eq!(
         code(&[one.clone(), three.clone(), two.clone()]).0,
@@ -478,15 +478,15 @@ fn the_files_are_those_that_the_document_includes() {
         "wrong-part"
     );
     assert_eq!(code(&[file("main.xml", &part(""))]).0, "part-alone");
-    let (codes, told) = code(&[
+    let (codes, rendered) = code(&[
         one.clone(),
         file("a.xml", "<part"),
         file("parts/b.xml", "\n</x>"),
     ]);
     assert_eq!(codes, "syntax syntax");
     assert!(
-        told.contains("a.xml:1:") && told.contains("parts/b.xml:2:"),
-        "{told}"
+        rendered.contains("a.xml:1:") && rendered.contains("parts/b.xml:2:"),
+        "{rendered}"
     );
     let nested = part("").replace("<rules>", "<includes/><rules>");
     assert_eq!(
@@ -511,7 +511,7 @@ fn the_files_are_those_that_the_document_includes() {
 
 /// A hosting rule for an include's name covers all delegated zones, not only those that the part puts in its own group.
 #[test]
-fn the_name_of_an_include_is_of_all_that_it_gives() {
+fn the_name_of_an_include_covers_all_its_delegated_zones() {
     let hosting = |zones: &str| format!("<hosting><SnID>1</SnID><ScID>{zones}</ScID></hosting>");
     // A zone that the part has not put into its group.
     let rogue = |text: &str| {

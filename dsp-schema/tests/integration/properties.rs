@@ -57,7 +57,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_text_gives_faults_that_can_be_shown(
+    fn damaged_text_gives_errors_that_can_be_shown(
         at in any::<prop::sample::Index>(),
         len in 0_usize..40,
         put in "[<>/&\"'a-zA-Z0-9 _=\u{e9}\u{20ac}\n-]{0,12}",
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_give_faults(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn any_bytes_give_errors(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let faults = parse("policy.xml", &bytes).unwrap_err();
         prop_assert!(diagnostics::render(&faults, false).contains("policy.xml"));
     }
@@ -256,7 +256,7 @@ proptest! {
     #![proptest_config(generate::cases(500))]
 
     #[test]
-    fn jobs_become_what_a_naive_reading_of_the_rules_says(
+    fn processes_enter_the_zones_that_a_naive_reading_gives(
         rules in proptest::collection::vec(generate::jobs(), 0..30),
         allow: bool,
         seed: u64,

@@ -8,7 +8,7 @@ use dsp_schema::{diagnostics, parse, warnings};
 /// A time in the summer of 2026.
 const NOW: u64 = 1_782_000_000;
 
-fn told(bytes: &[u8]) -> Vec<(&'static str, String)> {
+fn warnings_of(bytes: &[u8]) -> Vec<(&'static str, String)> {
     let dsp = parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
     let Some(found) = warnings("policy.xml", bytes, &dsp, NOW) else {
         return Vec::new();
@@ -40,13 +40,13 @@ fn document(contexts: &str, rules: &str) -> String {
 
 #[track_caller]
 fn warned(contexts: &str, rules: &str, code: &str, text: &str) {
-    let found = told(document(contexts, rules).as_bytes());
+    let found = warnings_of(document(contexts, rules).as_bytes());
     assert_eq!(found, [(code, text.to_owned())]);
 }
 
 #[track_caller]
 fn silent(contexts: &str, rules: &str) {
-    assert_eq!(told(document(contexts, rules).as_bytes()), []);
+    assert_eq!(warnings_of(document(contexts, rules).as_bytes()), []);
 }
 
 fn network(source: &str, target: &str, said: &str) -> String {
@@ -56,7 +56,7 @@ fn network(source: &str, target: &str, said: &str) -> String {
 }
 
 #[test]
-fn names_that_nothing_names() {
+fn unused_names_cause_warnings() {
     warned(
         "<context ScID=\"30\" name=\"idle\"/>",
         "",
@@ -114,7 +114,7 @@ fn rules_that_decide_nothing() {
 }
 
 #[test]
-fn a_rule_that_has_ended() {
+fn an_expired_rule_causes_a_warning() {
     let until = |time: &str| {
         let rule = network("10", "20", "<grant>send</grant>");
         rule.replacen('>', &format!(" until=\"{time}\">"), 1)
@@ -138,7 +138,7 @@ fn what_passes_between_operators() {
             "<includes><include href=\"a.xml\" contexts=\"10\"/><include href=\"b.xml\" contexts=\"20\"/></includes><contexts>",
             1,
         );
-        told(&pack(&[
+        warnings_of(&pack(&[
             file("policy.xml", &text),
             file("a.xml", &part(a)),
             file("b.xml", &part(b)),
@@ -175,7 +175,7 @@ fn what_passes_between_operators() {
 }
 
 #[test]
-fn the_examples_are_silent() {
+fn the_examples_cause_no_warnings() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/");
     let read = |name: &str| std::fs::read(format!("{directory}{name}")).unwrap();
     for name in [
@@ -184,13 +184,13 @@ fn the_examples_are_silent() {
         "two-operators-changed",
         "two-operators-permissive",
     ] {
-        assert_eq!(told(&read(&format!("{name}.xml"))), [], "{name}");
+        assert_eq!(warnings_of(&read(&format!("{name}.xml"))), [], "{name}");
     }
     let files = ["main.xml", "phonemania.xml", "ringbell.xml", "tenderly.xml"].map(|name| File {
         name: name.to_owned(),
         bytes: read(&format!("three-operators/{name}")),
     });
-    assert_eq!(told(&pack(&files)), []);
+    assert_eq!(warnings_of(&pack(&files)), []);
 }
 
 #[test]

@@ -622,7 +622,7 @@ fn documents() -> Vec<String> {
 }
 
 /// Parses a document. A part is parsed within a main document that includes it.
-fn judge(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
+fn parse_any(bytes: &[u8]) -> Result<Dsp, Diagnostics> {
     let text = dsp_schema::input::encoding::decode("policy.xml", bytes)?;
     if !text.contains("<part") && !text.contains("<d:part") {
         return parse("policy.xml", bytes);
@@ -690,7 +690,7 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
     let (mut both, mut neither) = (0, 0);
     let mut explained: BTreeMap<&str, usize> = BTreeMap::new();
     for ((what, bytes), valid) in documents.iter().zip(verdicts) {
-        let parsed = judge(bytes);
+        let parsed = parse_any(bytes);
         let agree = match (&parsed, valid) {
             (Ok(_), true) => {
                 both += 1;
@@ -698,7 +698,7 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
             }
             (Ok(dsp), false) => {
                 let canonical = canonical::spelling(bytes);
-                let same = judge(canonical.as_bytes())
+                let same = parse_any(canonical.as_bytes())
                     .is_ok_and(|other| canonical::same_meaning(dsp, &other));
                 respelled.push(canonical);
                 same

@@ -455,7 +455,7 @@ fn ties_and_contradictions_name_both_places() {
 }
 
 #[test]
-fn idle_rules_are_warned_of() {
+fn ineffective_rules_cause_warnings() {
     let long = "<rules><network_permission><source_ScID>web</source_ScID><target_ScID>db</target_ScID>\
                 <deny>connect</deny></network_permission></rules>";
     for (rules, expected) in [
