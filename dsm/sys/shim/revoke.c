@@ -68,13 +68,11 @@ static bool end_if_unaccepted(struct sock *sk)
 
 	local_bh_disable();
 	bh_lock_sock(sk);
-	unaccepted = !sk->sk_socket && !sock_flag(sk, SOCK_DEAD) && !sock_owned_by_user(sk) && !sk_is_mptcp(sk);
+	/* A subflow and a Fast Open connection hold more than a disconnect releases. */
+	unaccepted = !sk->sk_socket && !sock_flag(sk, SOCK_DEAD) && !sock_owned_by_user(sk) && !sk_is_mptcp(sk) &&
+		     !rcu_access_pointer(tcp_sk(sk)->fastopen_rsk);
 	if (unaccepted && sk->sk_state != TCP_CLOSE) {
-		/* Only tcp_done() releases the request of a Fast Open connection. */
-		if (rcu_access_pointer(tcp_sk(sk)->fastopen_rsk))
-			tcp_done(sk);
-		else
-			sk->sk_prot->disconnect(sk, O_NONBLOCK);
+		sk->sk_prot->disconnect(sk, O_NONBLOCK);
 		WRITE_ONCE(sk->sk_err, ECONNABORTED);
 		dsm_count(DSM_COUNT_FLOWS_ABORTED);
 	}

@@ -10,6 +10,8 @@
 use core::cell::UnsafeCell;
 use core::ops::{Deref, DerefMut};
 use core::sync::atomic::{AtomicBool, Ordering};
+#[allow(unused_imports, reason = "the kernel's own `global_lock!` needs it")]
+use kernel::prelude::*;
 use kernel::sync::{GlobalGuard, GlobalLock, GlobalLockBackend};
 
 kernel::sync::global_lock! {
