@@ -39,6 +39,7 @@ macro_rules! programs {
             Test { name: "udpgro-v6-without-labels-same", run: |c| without_labels(c, MERGED) },
             Test { name: "udpgro-v6-segments-without-labels-same", run: |c| without_labels(c, MERGED_SEGMENTS) },
             Test { name: "rxtimestamp-in-default-same", run: |c| same_in(c, None, "./rxtimestamp.sh") },
+            Test { name: "those-of-newer-kernels-same", run: newer },
             $(Test { name: concat!($name, "-same"), run: |cluster| same(cluster, $command) },)+
         ]
     };
@@ -61,29 +62,33 @@ const TESTS: &[Test] = programs! {
     "sk-so-peek-off": "./sk_so_peek_off",
     "socket": "./socket",
     "so-netns-cookie": "./so_netns_cookie",
-    "getsockopt-iter": "./getsockopt_iter",
-    "tcp-port-share": "./in_netns.sh ./tcp_port_share",
     "tcp-inq": "./tcp_inq",
     "udpgso-v4": "./in_netns.sh ./udpgso.sh test_dev_mtu -- ./udpgso -4 -C",
     "udpgso-connected": "./in_netns.sh ./udpgso.sh test_route_mtu -- ./udpgso -4 -c",
     "udpgso-msg-more": "./in_netns.sh ./udpgso.sh test_dev_mtu -- ./udpgso -4 -C -m",
-    "udp-splice-checksum": "./in_netns.sh ./udp_splice_checksum",
     "tls": "./tls -V 12_chacha -V 13_chacha -V 13_sm4_gcm -V 13_sm4_ccm -V 12_aes_ccm -V 13_aes_ccm -V 12_aes_gcm_256 -V 13_aes_gcm_256 -V 13_nopad -V 12_aria_gcm -V 12_aria_gcm_256",
     "udpgro-none": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 10 -s 1400 rx -G -r -4 -n 10 -l 1400 -S -1",
     "udpgro": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 1 -s 14720 -S 0 rx -G -r -4 -n 1 -l 14720 -S 1472",
     "udpgro-segments": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 1 -s 14720 -S 500 rx -G -r -4 -n 1 -l 14720 -S 500",
     "unix-msg-oob": "./msg_oob",
-    "unix-scm-inq": "./scm_inq",
     "unix-scm-pidfd": "./scm_pidfd",
     "unix-scm-rights": "./scm_rights",
     "unix-connect": "./unix_connect",
-    "unix-connreset": "./unix_connreset",
-    "unix-listen": "./unix_listen",
-    "unix-so-peek-off": "./unix_so_peek_off",
     "unix-diag-uid": "./diag_uid",
     "mptcp-inq": "cd mptcp && ./mptcp_inq",
     "mptcp-sockopt": "cd mptcp && ./mptcp_sockopt",
 };
+
+/// Programs that the source of Linux 6.12 does not have.
+const NEWER: [&str; 7] = [
+    "./getsockopt_iter",
+    "./in_netns.sh ./tcp_port_share",
+    "./in_netns.sh ./udp_splice_checksum",
+    "./scm_inq",
+    "./unix_connreset",
+    "./unix_listen",
+    "./unix_so_peek_off",
+];
 
 /// What goes by these IPv6 addresses has labels, if the node map has them; a datagram with one is never merged (GRO).
 const MERGED: &str = "./in_netns.sh ./udpgro.sh __subprocess -l 4 -6 -D 2001:db8::1 -M 1 -s 14520 -S 0 rx -G -r -n 1 -l 14520 -S 1452";
@@ -120,6 +125,23 @@ fn map(munster: &Node, inner: bool) -> TestResult {
         own.extend((1..=3).map(|i| format!("2001:db8::{i}")));
     }
     tell(munster, &[json!(["node-set", {"snid": 1, "address": own}])])?.ok()?;
+    Ok(())
+}
+
+/// Runs those of [`NEWER`] that this kernel has, and names the others. From Linux 7.3 on, none may be missing.
+fn newer(cluster: &mut Cluster) -> TestResult {
+    let release = cluster.images.release.split(['.', '-']);
+    let series: Vec<u32> = release.take(2).filter_map(|it| it.parse().ok()).collect();
+    for command in NEWER {
+        let program = command.rsplit(' ').next().unwrap_or(command);
+        let found = run(cluster.node("bare")?, None, &format!("test -e {program}"))?;
+        if found.code == Some(0) {
+            same(cluster, command)?;
+        } else {
+            check!(series < vec![7, 3], "{program} was not built");
+            println!("     {program}: not part of this kernel's selftests");
+        }
+    }
     Ok(())
 }
 
