@@ -71,7 +71,7 @@ fn use_services(cluster: &Cluster) -> TestResult {
 }
 
 /// The zone that a service has got.
-fn zone_of(node: &Node, unit: &str) -> Result<u64, Failure> {
+pub(super) fn zone_of(node: &Node, unit: &str) -> Result<u64, Failure> {
     match Processes::of(node)?.zones(unit)[..] {
         [zone] if zone != DEFAULT => Ok(zone),
         ref zones => Err(Failure::new(format!("{unit} has the zones {zones:?}"))),
@@ -95,8 +95,11 @@ fn setup(cluster: &mut Cluster) -> TestResult {
 }
 
 fn install(reader: &mut Reader<'_>, munster: &Node, colby: &Node) -> TestResult {
-    let (first, second) = (reader.take("apt install")?, reader.take("apt install")?);
-    in_parallel(&[(first.0, &first.1), (second.0, &second.1)])?;
+    let command = "apt install dsi";
+    let (first, second) = (reader.take(command)?, reader.take(command)?);
+    // These machines have no repository and no compiler, so they get a prebuilt module. The suite `dkms` runs the page's command.
+    let from_files = "apt install /root/*.deb";
+    in_parallel(&[(first.0, from_files), (second.0, from_files)])?;
     for command in ["cluster init", "start ssd", "munster.token", "colby.token"] {
         reader.run(command)?.ok()?;
     }
