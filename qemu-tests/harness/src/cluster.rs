@@ -85,6 +85,8 @@ pub struct NodeSpec {
     pub installed: bool,
     /// Whether it boots from its own disks through UEFI firmware ([`crate::firmware`]). It is off until its suite powers it on.
     pub secure_boot: bool,
+    /// Whether it boots from its own disks through a BIOS and GRUB. It too is off until its suite powers it on.
+    pub grub: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: &'static [&'static str],
     /// Words added to QEMU's command line.
@@ -104,6 +106,7 @@ impl NodeSpec {
             tpm: false,
             installed: false,
             secure_boot: false,
+            grub: false,
             kernel_args: &[],
             qemu_args: &[],
         }
@@ -156,6 +159,17 @@ impl NodeSpec {
     pub const fn secure_boot(mut self) -> Self {
         self.secure_boot = true;
         self.tpm().disk()
+    }
+
+    /// The same with GRUB and a disk.
+    pub const fn grub(mut self) -> Self {
+        self.grub = true;
+        self.disk()
+    }
+
+    /// Whether its suite makes its disks, with the kernel on them.
+    const fn boots_itself(&self) -> bool {
+        self.secure_boot || self.grub
     }
 
     /// The same with words added to QEMU's command line.
@@ -311,7 +325,8 @@ impl Cluster {
                 let (vm, control) = boot.start(spec, &self.dir)?;
                 node.restart(vm, control)?;
                 // Firmware, a full initramfs and udev take several times as long.
-                node.wait_ready(started + BOOT_PATIENCE * if spec.secure_boot { 3 } else { 1 })?;
+                let is_slow = spec.secure_boot || spec.grub;
+                node.wait_ready(started + BOOT_PATIENCE * if is_slow { 3 } else { 1 })?;
                 if are_right([&*node], started, &mut tries)? {
                     break;
                 }
@@ -382,6 +397,7 @@ impl Cluster {
                 disk: spec.disk,
                 tpm: spec.tpm,
                 secure_boot: spec.secure_boot,
+                grub: spec.grub,
                 kernel_args: spec
                     .kernel_args
                     .iter()
@@ -396,13 +412,13 @@ impl Cluster {
                 qemu_args: spec.qemu_args.iter().map(|arg| (*arg).to_owned()).collect(),
                 hosts: hosts.clone(),
             };
-            if spec.disk && !spec.secure_boot {
+            if spec.disk && !spec.boots_itself() {
                 make_disk(
                     &dir.join(spec.name),
                     if spec.installed { ROOT_DISK } else { DISK },
                 )?;
             }
-            let (vm, control) = if spec.secure_boot {
+            let (vm, control) = if spec.boots_itself() {
                 Vm::off(&vm_spec, dir)?
             } else if let Some(snapshot) = snapshot_for(spec) {
                 boot.start(&snapshot.loaded_by(&vm_spec), dir)?
@@ -414,7 +430,7 @@ impl Cluster {
         }
         let deadline = Instant::now() + BOOT_PATIENCE;
         for ((node, spec), (vm_spec, _)) in nodes.iter_mut().zip(specs).zip(&vm_specs) {
-            if spec.secure_boot {
+            if spec.boots_itself() {
                 node.power_off();
             } else if snapshot_for(spec).is_some() {
                 Snapshot::resume(node, vm_spec, deadline)?;

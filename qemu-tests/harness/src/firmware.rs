@@ -1,5 +1,6 @@
 //! A node that boots as a physical machine does: UEFI firmware with Secure Boot, an EFI system partition and a root disk. Its
-//! suite makes these with `scripts/secure-boot-machine` before it powers the node on.
+//! suite makes these with `scripts/secure-boot-machine` before it powers the node on. A node with a BIOS and GRUB gets its disks
+//! from `scripts/dkms-machine`.
 
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -28,6 +29,21 @@ pub(crate) fn qemu_args(name: &str) -> Vec<String> {
          -chardev socket,id=console,path={name}/{CONSOLE},server=on,wait=off,logfile={name}/console.log,logappend=on"
     );
     words.split_whitespace().map(String::from).collect()
+}
+
+/// QEMU's options for the disk with GRUB and for the console of the node with this name.
+pub(crate) fn grub_args(name: &str) -> Vec<String> {
+    let words = format!(
+        "-drive if=none,id=grub,format=raw,readonly=on,file={name}/grub.img -device virtio-blk-pci,drive=grub,bootindex=0
+         -chardev file,id=console,path={name}/console.log,append=on"
+    );
+    words.split_whitespace().map(String::from).collect()
+}
+
+/// Runs `scripts/dkms-machine` for a node, and returns its output.
+pub fn prepare_with_grub(node: &Node, args: &[&str]) -> Result<String, Fault> {
+    let script = repository().join("scripts/dkms-machine");
+    run(Command::new(script).arg(node.dir()).args(args))
 }
 
 /// Runs `scripts/secure-boot-machine` for a node, and returns its output.

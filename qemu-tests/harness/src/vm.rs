@@ -53,6 +53,8 @@ pub struct VmSpec {
     pub tpm: bool,
     /// Boots from its own disks through UEFI firmware.
     pub secure_boot: bool,
+    /// Boots from its own disks through a BIOS and GRUB.
+    pub grub: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: Vec<String>,
     /// Words added to QEMU's command line.
@@ -129,6 +131,8 @@ impl Vm {
         let tpm = spec.tpm.then(|| Tpm::start(&node_dir)).transpose()?;
         let (boot, shared_disks) = if spec.secure_boot {
             (firmware::qemu_args(name), Vec::new())
+        } else if spec.grub {
+            (firmware::grub_args(name), Vec::new())
         } else {
             let kernel = if spec.kaslr {
                 &images.vmlinuz

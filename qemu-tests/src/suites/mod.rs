@@ -113,6 +113,8 @@ pub const SLOW: &[&str] = &[
 pub const SEQUENCES: &[&str] = &[
     "boot",
     "containers",
+    "dkms",
+    "dkms-amd64",
     "docker",
     "failover",
     "installed",
@@ -127,6 +129,8 @@ pub const LONG: &[Suite] = &[
     boot::SUITE,
     containers::SUITE,
     containers::starts::SUITE,
+    dkms::SUITE,
+    dkms::AMD64,
     docker::SUITE,
     failover::SUITE,
     failover::UPGRADE,

@@ -2,6 +2,7 @@
 
 pub mod boot;
 pub mod containers;
+pub mod dkms;
 pub mod docker;
 pub mod harness;
 pub mod installed;
