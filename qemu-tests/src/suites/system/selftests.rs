@@ -38,7 +38,7 @@ macro_rules! programs {
             Test { name: "udpgso-v6-same-but-hop-by-hop-options-denied", run: but_hop_by_hop_options },
             Test { name: "udpgro-v6-without-labels-same", run: |c| without_labels(c, MERGED) },
             Test { name: "udpgro-v6-segments-without-labels-same", run: |c| without_labels(c, MERGED_SEGMENTS) },
-            Test { name: "rxtimestamp-in-default-same", run: |c| same_in(c, None, "./rxtimestamp.sh") },
+            Test { name: "rxtimestamp-in-default-same", run: |c| same_in(c, None, TIMESTAMPS) },
             Test { name: "those-of-newer-kernels-same", run: newer },
             $(Test { name: concat!($name, "-same"), run: |cluster| same(cluster, $command) },)+
         ]
@@ -66,7 +66,6 @@ const TESTS: &[Test] = programs! {
     "udpgso-v4": "./in_netns.sh ./udpgso.sh test_dev_mtu -- ./udpgso -4 -C",
     "udpgso-connected": "./in_netns.sh ./udpgso.sh test_route_mtu -- ./udpgso -4 -c",
     "udpgso-msg-more": "./in_netns.sh ./udpgso.sh test_dev_mtu -- ./udpgso -4 -C -m",
-    "tls": "./tls -V 12_chacha -V 13_chacha -V 13_sm4_gcm -V 13_sm4_ccm -V 12_aes_ccm -V 13_aes_ccm -V 12_aes_gcm_256 -V 13_aes_gcm_256 -V 13_nopad -V 12_aria_gcm -V 12_aria_gcm_256",
     "udpgro-none": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 10 -s 1400 rx -G -r -4 -n 10 -l 1400 -S -1",
     "udpgro": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 1 -s 14720 -S 0 rx -G -r -4 -n 1 -l 14720 -S 1472",
     "udpgro-segments": "./in_netns.sh ./udpgro.sh __subprocess -l 4 -4 -D 192.168.1.1 -M 1 -s 14720 -S 500 rx -G -r -4 -n 1 -l 14720 -S 500",
@@ -79,8 +78,9 @@ const TESTS: &[Test] = programs! {
     "mptcp-sockopt": "cd mptcp && ./mptcp_sockopt",
 };
 
-/// Programs that the source of Linux 6.12 does not have.
-const NEWER: [&str; 7] = [
+/// Programs that the source of Linux 6.12 does not have, and `tls`, which does not compile there.
+const NEWER: [&str; 8] = [
+    "./tls -V 12_chacha -V 13_chacha -V 13_sm4_gcm -V 13_sm4_ccm -V 12_aes_ccm -V 13_aes_ccm -V 12_aes_gcm_256 -V 13_aes_gcm_256 -V 13_nopad -V 12_aria_gcm -V 12_aria_gcm_256",
     "./getsockopt_iter",
     "./in_netns.sh ./tcp_port_share",
     "./in_netns.sh ./udp_splice_checksum",
@@ -89,6 +89,11 @@ const NEWER: [&str; 7] = [
     "./unix_listen",
     "./unix_so_peek_off",
 ];
+
+/// The program waits only 20 ms for the kernel to turn timestamps on. A socket that wants them (`SO_TIMESTAMP`) keeps them on,
+/// from a first run whose result does not count.
+const TIMESTAMPS: &str = "python3 -c \"import socket, subprocess; s = socket.socket(); s.setsockopt(1, 29, 1); \
+    subprocess.run('./rxtimestamp.sh', capture_output=True); exit(subprocess.call('./rxtimestamp.sh'))\"";
 
 /// What goes by these IPv6 addresses has labels, if the node map has them; a datagram with one is never merged (GRO).
 const MERGED: &str = "./in_netns.sh ./udpgro.sh __subprocess -l 4 -6 -D 2001:db8::1 -M 1 -s 14520 -S 0 rx -G -r -n 1 -l 14520 -S 1452";
@@ -133,13 +138,14 @@ fn newer(cluster: &mut Cluster) -> TestResult {
     let release = cluster.images.release.split(['.', '-']);
     let series: Vec<u32> = release.take(2).filter_map(|it| it.parse().ok()).collect();
     for command in NEWER {
-        let program = command.rsplit(' ').next().unwrap_or(command);
+        let program = command.trim_start_matches("./in_netns.sh ");
+        let program = program.split(' ').next().unwrap_or(program);
         let found = run(cluster.node("bare")?, None, &format!("test -e {program}"))?;
         if found.code == Some(0) {
             same(cluster, command)?;
         } else {
             check!(series < vec![7, 3], "{program} was not built");
-            println!("     {program}: not part of this kernel's selftests");
+            println!("     {program}: not built for this kernel");
         }
     }
     Ok(())
