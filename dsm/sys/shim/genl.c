@@ -417,7 +417,7 @@ static int do_node_set(struct sk_buff *skb, struct genl_info *info)
 	const struct nlattr *attr;
 	int rem, ret;
 
-	nlmsg_for_each_attr_type(attr, DSI_A_NODE_ADDRESS, info->nlhdr, GENL_HDRLEN, rem) {
+	nla_for_each_attr_type(attr, DSI_A_NODE_ADDRESS, genlmsg_data(info->genlhdr), genlmsg_len(info->genlhdr), rem) {
 		if (request.n_addresses < DSM_NL_ADDRESSES)
 			request.address[request.n_addresses] = blob_of(attr);
 		request.n_addresses++;
