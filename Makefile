@@ -13,11 +13,11 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo "  KERNEL=<release> selects a stock kernel (make kernels lists them); DSI_CACHE=<dir> selects the cache"
+	@echo "  KERNEL=<release> or newest selects another kernel than Debian 13's own (make kernels lists them); DSI_CACHE=<dir> selects the cache"
 
 demo: setup ## run the demo step by step: the two telecom operators of 2004, then nginx and PostgreSQL under a short policy
 	@scripts/demo
@@ -68,20 +68,27 @@ check-boot: setup ## boot a machine with UEFI Secure Boot and a TPM: signed pack
 	@$(LONG) FILTER=boot/ scripts/check qemu
 
 check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
-	@scripts/package --lint --metapackages
+	@scripts/package --lint --dkms --metapackages $(KERNEL)
 	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
 
-check-packages: setup ## test the APT repository and kernel upgrades with Debian's apt in a temporary root, and builds with KDIR
+check-dkms: setup ## on Debian 13 with its cloud kernel: apt install dsi, confine a service, upgrade the module and the kernel, and reboot
+	@$(LONG) FILTER=dkms/ scripts/check qemu
+
+check-dkms-amd64: setup ## the same with the kernel flavour amd64
+	@$(LONG) FILTER=dkms-amd64/ scripts/check qemu
+
+check-packages: setup ## test the APT repository, DKMS and kernel upgrades with Debian's apt in a temporary root, and builds with KDIR
 	@scripts/check-kdir
 	@scripts/check-apt
 
+# Earlier revisions build only for a kernel with Rust.
 check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
-	@FILTER=upgrade/ scripts/check qemu
+	@KERNEL=newest FILTER=upgrade/ scripts/check qemu
 
 soak: setup ## load and unload the module 500 times (CYCLES), then run traffic for an hour (MINUTES); check for data loss and leaks
 	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
 
-check-kernels: setup ## run the QEMU suites on every stock kernel in the archive that has Rust support (FILTER, KERNELS)
+check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
 	@scripts/check-kernels
 
 check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); takes hours
@@ -93,10 +100,10 @@ fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for
 build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
-package: setup ## build the Debian packages of DSI, and of the module for KERNEL (docs/getting-started/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/integrations/trusted-boot.md)
-	@scripts/package --metapackages $(KERNEL)
+package: setup ## build the Debian packages: the programs, dsi-dkms, and a prebuilt module for KERNEL (docs/getting-started/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/integrations/trusted-boot.md)
+	@scripts/package --dkms --metapackages $(KERNEL)
 
-repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with modules for all supported kernels or for KERNELS (docs/getting-started/install.md)
+repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with dsi-dkms, and with prebuilt modules for KERNELS (docs/getting-started/install.md)
 	@scripts/repo
 
 module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
