@@ -83,10 +83,9 @@ pub struct NodeSpec {
     pub tpm: bool,
     /// Whether it is a machine as others have them: systemd starts its services, and all that it writes is on its disk.
     pub installed: bool,
-    /// Whether it boots from its own disks through UEFI firmware ([`crate::firmware`]). It is off until its suite powers it on.
+    /// Whether it boots from its own disks through [firmware](crate::firmware): UEFI, or a BIOS if its suite makes a
+    /// disk with GRUB. It is off until its suite powers it on.
     pub secure_boot: bool,
-    /// Whether it boots from its own disks through a BIOS and GRUB. It too is off until its suite powers it on.
-    pub grub: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: &'static [&'static str],
     /// Words added to QEMU's command line.
@@ -106,7 +105,6 @@ impl NodeSpec {
             tpm: false,
             installed: false,
             secure_boot: false,
-            grub: false,
             kernel_args: &[],
             qemu_args: &[],
         }
@@ -163,13 +161,8 @@ impl NodeSpec {
 
     /// The same with GRUB and a disk.
     pub const fn grub(mut self) -> Self {
-        self.grub = true;
+        self.secure_boot = true;
         self.disk()
-    }
-
-    /// Whether its suite makes its disks, with the kernel on them.
-    const fn boots_itself(&self) -> bool {
-        self.secure_boot || self.grub
     }
 
     /// The same with words added to QEMU's command line.
@@ -325,8 +318,7 @@ impl Cluster {
                 let (vm, control) = boot.start(spec, &self.dir)?;
                 node.restart(vm, control)?;
                 // Firmware, a full initramfs and udev take several times as long.
-                let is_slow = spec.secure_boot || spec.grub;
-                node.wait_ready(started + BOOT_PATIENCE * if is_slow { 3 } else { 1 })?;
+                node.wait_ready(started + BOOT_PATIENCE * if spec.secure_boot { 3 } else { 1 })?;
                 if are_right([&*node], started, &mut tries)? {
                     break;
                 }
@@ -397,7 +389,6 @@ impl Cluster {
                 disk: spec.disk,
                 tpm: spec.tpm,
                 secure_boot: spec.secure_boot,
-                grub: spec.grub,
                 kernel_args: spec
                     .kernel_args
                     .iter()
@@ -412,13 +403,13 @@ impl Cluster {
                 qemu_args: spec.qemu_args.iter().map(|arg| (*arg).to_owned()).collect(),
                 hosts: hosts.clone(),
             };
-            if spec.disk && !spec.boots_itself() {
+            if spec.disk && !spec.secure_boot {
                 make_disk(
                     &dir.join(spec.name),
                     if spec.installed { ROOT_DISK } else { DISK },
                 )?;
             }
-            let (vm, control) = if spec.boots_itself() {
+            let (vm, control) = if spec.secure_boot {
                 Vm::off(&vm_spec, dir)?
             } else if let Some(snapshot) = snapshot_for(spec) {
                 boot.start(&snapshot.loaded_by(&vm_spec), dir)?
@@ -430,7 +421,7 @@ impl Cluster {
         }
         let deadline = Instant::now() + BOOT_PATIENCE;
         for ((node, spec), (vm_spec, _)) in nodes.iter_mut().zip(specs).zip(&vm_specs) {
-            if spec.boots_itself() {
+            if spec.secure_boot {
                 node.power_off();
             } else if snapshot_for(spec).is_some() {
                 Snapshot::resume(node, vm_spec, deadline)?;

@@ -51,10 +51,8 @@ pub struct VmSpec {
     pub disk: bool,
     /// Has a TPM.
     pub tpm: bool,
-    /// Boots from its own disks through UEFI firmware.
+    /// Boots from its own disks through firmware.
     pub secure_boot: bool,
-    /// Boots from its own disks through a BIOS and GRUB.
-    pub grub: bool,
     /// Words added to the kernel's command line.
     pub kernel_args: Vec<String>,
     /// Words added to QEMU's command line.
@@ -129,10 +127,10 @@ impl Vm {
         };
         let disk = |id: &str, image: &Path| drive(id, image, "on");
         let tpm = spec.tpm.then(|| Tpm::start(&node_dir)).transpose()?;
-        let (boot, shared_disks) = if spec.secure_boot {
-            (firmware::qemu_args(name), Vec::new())
-        } else if spec.grub {
+        let (boot, shared_disks) = if spec.secure_boot && node_dir.join("grub.img").exists() {
             (firmware::grub_args(name), Vec::new())
+        } else if spec.secure_boot {
+            (firmware::qemu_args(name), Vec::new())
         } else {
             let kernel = if spec.kaslr {
                 &images.vmlinuz
