@@ -68,10 +68,10 @@ static bool end_if_unaccepted(struct sock *sk)
 
 	local_bh_disable();
 	bh_lock_sock(sk);
-	/* A subflow and a Fast Open connection hold more than a disconnect releases. */
-	unaccepted = !sk->sk_socket && !sock_flag(sk, SOCK_DEAD) && !sock_owned_by_user(sk) && !sk_is_mptcp(sk) &&
-		     !rcu_access_pointer(tcp_sk(sk)->fastopen_rsk);
-	if (unaccepted && sk->sk_state != TCP_CLOSE) {
+	/* A subflow holds more than a disconnect releases. */
+	unaccepted = !sk->sk_socket && !sock_flag(sk, SOCK_DEAD) && !sock_owned_by_user(sk) && !sk_is_mptcp(sk);
+	/* The listener needs the request of an unfinished Fast Open. That connection stays, and its packets and calls are denied. */
+	if (unaccepted && sk->sk_state != TCP_CLOSE && !rcu_access_pointer(tcp_sk(sk)->fastopen_rsk)) {
 		sk->sk_prot->disconnect(sk, O_NONBLOCK);
 		WRITE_ONCE(sk->sk_err, ECONNABORTED);
 		dsm_count(DSM_COUNT_FLOWS_ABORTED);
