@@ -73,7 +73,9 @@ suite_of() {
 }
 
 # compiler_of CONFIG: the C compiler that built the kernel.
-compiler_of() { sed -n 's/^CONFIG_CC_VERSION_TEXT="\([^ ]*\).*/\1/p' "$1"; }
+compiler_of() {
+  if grep -q '^CONFIG_CC_IS_CLANG=y' "$1"; then echo clang; else sed -n 's/^CONFIG_CC_VERSION_TEXT="\([^ ]*\).*/\1/p' "$1"; fi
+}
 
 # variant_for CONFIG: the variant of scripts/build-object that a kernel takes.
 variant_for() {
@@ -112,7 +114,9 @@ root_install() {
   for package in "$@"; do DPKG_ADMINDIR=$root/var/lib/dpkg is_installed "$package" || missing+=("$package"); done
   [ ${#missing[@]} -gt 0 ] || return 0
   say "installing in $root: ${missing[*]}"
-  locked "apt-${root##*/}" quiet "$cache/log/root-install.log" in_root "$root" sh -c 'apt-get -q update; "$@"' sh "${apt_install[@]}" "${missing[@]}"
+  # An earlier installation may have been interrupted.
+  locked "apt-${root##*/}" quiet "$cache/log/root-install.log" in_root "$root" sh -c 'dpkg --configure -a; apt-get -q update; "$@"' sh \
+    "${apt_install[@]}" "${missing[@]}"
 }
 
 # host_apt_options: the host's own apt settings that decide whether a mirror can be used at all.
