@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_is_shown_with_its_place() {
+    fn config_error_names_the_file() {
         for bad in [
             "x = 1",
             "servers = [\"a b\"]",

@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_is_shown_with_its_place() {
+    fn config_error_names_the_file_and_line() {
         let error = load(Some("listen = \"[::]:7430\"\nlisten_port = 3\n"))
             .unwrap_err()
             .to_string();

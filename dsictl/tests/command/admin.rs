@@ -62,7 +62,7 @@ impl Administrator {
 }
 
 #[test]
-fn what_a_role_allows_is_refused_to_the_others() {
+fn a_command_is_refused_without_the_role_it_requires() {
     let world = World::start();
     let policy = example("two-operators.xml");
     let roles = ["read", "operate", "policy", "security-officer"];
@@ -132,7 +132,7 @@ fn a_change_of_roles_applies_at_once() {
 }
 
 #[test]
-fn a_removed_administrator_is_cut_off_and_nobody_comes_in_by_his_tokens() {
+fn a_removed_administrator_is_disconnected_and_their_tokens_are_revoked() {
     let world = World::start();
     let munster = world.join("munster", 7, Temper::Willing);
     let bert = Administrator::join(&world, "bert", "security-officer,operate");
@@ -218,7 +218,7 @@ fn a_node_token_cannot_enrol_an_administrator() {
 }
 
 #[test]
-fn a_certificate_is_renewed_in_passing_and_one_that_has_ended_on_a_server() {
+fn a_certificate_renews_automatically_and_an_expired_one_is_renewed_on_a_server() {
     let world = World::start();
     world.dsictl(&["status"]).ends(0);
     let path = world.cluster.file("admin.pem");

@@ -204,7 +204,7 @@ fn a_policy_of_several_files_comes_back_byte_for_byte() {
 }
 
 #[test]
-fn nodes_with_newer_policies_than_the_server_are_passed_by_force_only_and_never_counted() {
+fn newer_policy_on_a_node_requires_force_and_a_false_version_does_not_count_as_active() {
     let world = World::start();
     let colby = world.join("colby", 1, Temper::Willing);
     let file = example("two-operators.xml");
@@ -299,7 +299,7 @@ fn a_policy_of_a_foreign_signer_is_refused_and_nothing_changes() {
 }
 
 #[test]
-fn quorum_is_enough_and_names_the_others() {
+fn apply_succeeds_with_a_quorum_and_lists_the_remaining_nodes() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Silent);

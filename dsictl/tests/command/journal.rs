@@ -99,7 +99,7 @@ fn the_journal_records_every_action_with_its_administrator_and_refusals() {
 }
 
 #[test]
-fn a_journal_that_was_edited_cut_or_put_in_another_order_is_found_with_the_entry_named() {
+fn an_edited_truncated_or_reordered_journal_is_detected_and_the_entry_is_named() {
     let world = World::start();
     for name in ["a", "b", "c", "d"] {
         world.dsictl(&["node", "join-token", name]).ends(0);
@@ -136,7 +136,7 @@ fn a_journal_that_was_edited_cut_or_put_in_another_order_is_found_with_the_entry
 }
 
 #[test]
-fn a_server_that_was_set_back_is_found_by_the_profile_that_remembers_its_journal() {
+fn a_server_rollback_is_detected_by_the_journal_head_saved_in_the_profile() {
     let mut world = World::start();
     world.dsictl(&["node", "join-token", "a"]).ends(0);
     let (store, copy) = ("store.redb", "store.copy");

@@ -198,7 +198,7 @@ proptest! {
     #![proptest_config(generate::cases(2000))]
 
     #[test]
-    fn an_image_decides_as_a_naive_reading_of_its_rules(
+    fn an_image_agrees_with_a_naive_evaluation_of_its_rules(
         rules in any::<bool>().prop_flat_map(|odd| proptest::collection::vec(rule(odd), 0..40)),
         allow: bool,
         seed: u64,

@@ -310,7 +310,7 @@ fn in_header(delta: &mut PolicyDelta, change: impl FnOnce(&mut Vec<u8>)) {
 type Change = fn(&mut PolicyDelta);
 
 #[test]
-fn what_a_delta_costs_is_bounded() {
+fn oversized_or_malformed_delta_is_refused() {
     let base = policy(1, &with_zones(&pairs(100)));
     let good = delta(&base, &policy(2, &with_zones(&pairs(99))));
     let refused = |change: Change| {
@@ -346,7 +346,7 @@ fn what_a_delta_costs_is_bounded() {
 
 /// Each repeated section would cause the base's entries to be read again.
 #[test]
-fn section_that_comes_twice_or_out_of_turn_is_refused() {
+fn repeated_or_out_of_order_section_is_refused() {
     let base = policy(1, &with_zones(&pairs(100)));
     let good = delta(&base, &policy(2, &with_zones(&pairs(99))));
     let kinds = |third: u8, fourth: u8| {

@@ -128,7 +128,7 @@ mod tests {
     use crate::roots::verify;
 
     #[test]
-    fn secondary_ca_certifies_its_own_programs_and_nobody_else() {
+    fn secondary_ca_can_certify_only_programs_of_its_own_node() {
         let (now, cluster) = (SystemTime::now(), Uuid::new_v4());
         let new = || PrivateKey::generate().unwrap();
         let (root, key) = (Authority::create_root(now).unwrap(), new());

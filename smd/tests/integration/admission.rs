@@ -207,7 +207,7 @@ async fn token_is_refused_from_another_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_machine_with_the_tpm_joins_and_only_as_it_had_started() {
+async fn join_requires_the_expected_tpm_and_pcr_values() {
     let (cluster, own, other) = tokio::join!(Cluster::start(), Swtpm::start(), Swtpm::start());
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
     denied(
@@ -335,7 +335,7 @@ async fn only_the_machine_with_the_certificate_and_its_key_joins() {
 
 /// strace sends SIGKILL as the process enters a system call for the first time, the second, and so on.
 #[tokio::test(flavor = "multi_thread")]
-async fn join_that_is_killed_anywhere_is_finished_by_the_same_command() {
+async fn join_killed_at_any_point_is_resumed_by_the_same_command() {
     let cluster = Cluster::start().await;
     let mut nodes = 0;
     for call in ["fsync", "writev", "recvfrom"] {

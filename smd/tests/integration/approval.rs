@@ -87,7 +87,7 @@ async fn node_waits_for_approval_of_its_key_even_across_a_server_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_comes_with_a_copied_token_is_not_let_in_by_the_approval_of_another() {
+async fn approving_one_key_does_not_enrol_another_machine_with_a_copied_token() {
     let cluster = Cluster::start().await;
     let token = token_with_approval(&cluster).await;
     let node = spawn_join(&cluster, &token, "munster");

@@ -53,7 +53,7 @@ async fn pending(cluster: &Cluster) -> Option<v1::PendingPolicy> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_take_a_canary_back_and_the_others_never_had_the_policy() {
+async fn denials_roll_back_a_canary_policy_before_other_nodes_get_it() {
     let (cluster, munster, colby) = started().await;
     // Denials under another policy version do not count against the canary.
     for (id, policy) in [(1, 1), (2, 2), (3, 1)] {

@@ -85,7 +85,7 @@ async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out() {
+async fn manager_renews_its_certificate_and_use_of_the_old_key_raises_an_alarm() {
     let cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
     let directory = Directory::new(&node.directory);
@@ -144,7 +144,7 @@ async fn manager_renews_its_certificate_and_who_has_the_former_key_is_found_out(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_whose_former_key_somebody_else_has_is_put_in_quarantine_if_the_policy_says_so() {
+async fn use_of_a_superseded_key_quarantines_the_node_if_the_policy_says_so() {
     let cluster = Cluster::start().await;
     let colby = cluster.node("colby", "192.0.2.2").await;
     let mut munster = cluster.node("munster", "192.0.2.1").await;
@@ -232,7 +232,7 @@ async fn stream_survives_a_renewal_and_the_expiry_of_its_own_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clock_that_is_set_back_by_days_cuts_nobody_off_and_the_newest_certificate_counts() {
+async fn certificates_stay_valid_and_renew_after_the_clock_is_set_back_by_days() {
     let cluster = Cluster::start().await;
     cluster.advance(DAY * 6);
     let (directory, first) = joined(&cluster).await;
@@ -245,7 +245,7 @@ async fn clock_that_is_set_back_by_days_cuts_nobody_off_and_the_newest_certifica
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renewal_that_is_broken_off_anywhere_leaves_a_node_that_can_come() {
+async fn node_can_still_connect_after_an_interrupted_renewal() {
     let mut cluster = Cluster::start().await;
     let (directory, first) = joined(&cluster).await;
     // A new certificate is issued, and lost before it is stored.
@@ -295,7 +295,7 @@ async fn server_certifies_only_new_keys_and_limits_renewals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_let_in_again() {
+async fn node_with_an_expired_certificate_is_disconnected_keeps_its_policy_and_can_rejoin() {
     let cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     let other = cluster.node("colby", "192.0.2.2").await;
@@ -357,7 +357,7 @@ async fn node_whose_certificate_has_ended_is_cut_off_goes_on_enforcing_and_is_le
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_has_lost_everything_is_let_in_again_as_it_was_and_its_former_key_is_worthless() {
+async fn node_that_lost_its_data_rejoins_with_the_same_snid_and_its_old_key_is_refused() {
     let cluster = Cluster::start().await;
     let (_, former) = joined(&cluster).await;
     let mut old = stream(&mut connect(&cluster, &former).await).await;

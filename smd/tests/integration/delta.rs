@@ -123,7 +123,7 @@ async fn shortened(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn change_of_a_long_policy_is_a_delta_all_the_way_and_only_it_is_read() {
+async fn change_to_a_large_policy_is_sent_as_a_delta_and_parsed_incrementally() {
     let (mut cluster, node) = started().await;
     assert_eq!(shortened(&cluster, cluster.policy(2), None).await, None);
     cluster.apply(cluster.long_policy(2)).await.unwrap();
@@ -165,7 +165,7 @@ async fn change_of_a_long_policy_is_a_delta_all_the_way_and_only_it_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn delta_of_an_administrator_is_believed_in_nothing() {
+async fn delta_from_an_administrator_is_verified_like_a_whole_policy() {
     let (cluster, node) = started().await;
     cluster.apply(cluster.long_policy(2)).await.unwrap();
     let good = shortened(&cluster, cluster.long_policy(3), None).await;
@@ -326,7 +326,7 @@ async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_comes_back_is_told_what_it_has_missed() {
+async fn reconnecting_node_receives_the_node_map_changes_it_missed() {
     let mut cluster = Cluster::start().await;
     let join = async |cluster: &Cluster, name, address| {
         let token = cluster.token(name).await;

@@ -203,7 +203,7 @@ async fn offline_node_refuses_a_removed_one_after_it_reconnects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expelled_node_that_cuts_others_off_is_refused_by_them_when_their_time_is_out() {
+async fn node_without_a_server_stops_trusting_its_peers_when_the_key_lease_expires() {
     let mut cluster = Cluster::create();
     cluster.first.configure = |config| {
         config.fail_safe_ports.clear();

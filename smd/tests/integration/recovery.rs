@@ -158,7 +158,7 @@ async fn offline_node_catches_up_when_the_server_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn module_loaded_anew_after_a_refusal_is_brought_up_and_gets_the_refused_policy() {
+async fn reloaded_module_is_reconfigured_and_gets_the_policy_it_had_refused() {
     let cluster = Cluster::start().await;
     let mut node = cluster.node("munster", "192.0.2.1").await;
     cluster

@@ -96,7 +96,7 @@ async fn until_believes_only(node: &Node, root: &Authority) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_come_under_the_next_root_also_those_that_were_away() {
+async fn nodes_move_to_the_new_root_including_those_that_were_offline() {
     let mut cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let mut colby = cluster.node("colby", "192.0.2.2").await;
@@ -155,7 +155,7 @@ async fn certificate_under_a_retired_root_is_refused_and_its_node_can_rejoin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_makes_no_server_without_the_offline_root() {
+async fn server_restored_from_a_backup_needs_a_new_issuing_ca_from_the_offline_root() {
     let mut cluster = Cluster::start().await;
     let _node = cluster.node("munster", "192.0.2.1").await;
     let root = next_root(&cluster).await;

@@ -62,7 +62,7 @@ async fn until_knows_servers(node: &Node, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_joined_and_never_came_are_not_waited_for() {
+async fn servers_that_joined_but_never_started_do_not_block_changes() {
     let cluster = Cluster::start().await;
     let _others = [
         cluster.join_member("b", false).await,
@@ -111,7 +111,7 @@ async fn server_token_is_valid_for_at_most_a_day() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
+async fn next_leader_serves_whole_policies_that_were_applied_as_deltas() {
     let mut cluster = Cluster::start().await;
     cluster.apply(cluster.long_policy(1)).await.unwrap();
     let change = async |cluster: &Cluster, version| {
@@ -148,7 +148,7 @@ async fn policies_that_came_as_deltas_are_whole_with_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_go_on() {
+async fn acknowledged_policy_survives_the_loss_of_the_leader_and_managers_fail_over() {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
     apply(&cluster, cluster.policy(1)).await;
@@ -354,7 +354,7 @@ async fn server_renews_its_certificate_while_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn survivor_goes_on_alone_only_when_the_others_are_lost() {
+async fn unforced_recovery_to_a_single_server_requires_the_others_to_be_down() {
     let mut cluster = Cluster::start().await;
     let mut others = cluster.grow().await;
     apply(&cluster, cluster.policy(1)).await;
@@ -421,7 +421,7 @@ pub async fn back_up(cluster: &Cluster, path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_goes_on_from_a_backup_when_every_server_is_lost() {
+async fn cluster_is_restored_from_a_backup_when_every_server_is_lost() {
     let mut cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);

@@ -39,7 +39,7 @@ async fn show(node: &Node) -> (TcpSocket, SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn services_that_die_are_started_again_and_others_are_replaced() {
+async fn crashed_services_restart_and_reconfigured_services_are_replaced() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let (_port, first) = show(&munster).await;
@@ -81,7 +81,7 @@ async fn services_that_die_are_started_again_and_others_are_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_are_taken_out_of_the_settings_give_way_to_those_that_the_node_knows() {
+async fn node_falls_back_to_its_known_servers_when_the_servers_setting_is_removed() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let (_port, nobody) = reserve();
@@ -122,7 +122,7 @@ async fn fetch_from(cluster: &Cluster, relay: Upstream, to: &mut Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policy_goes_down_a_tree_of_relays_and_around_one_that_is_gone() {
+async fn policy_is_distributed_through_relays_and_bypasses_an_offline_relay() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let mut colby = cluster.node("colby", "192.0.2.2").await;
@@ -190,7 +190,7 @@ impl tls::AcceptObserver for Unobserved {
 
 /// tonic panics on a status that is not valid Base64.
 #[tokio::test(flavor = "multi_thread")]
-async fn relay_whose_status_is_not_base64_keeps_no_policy_from_a_node() {
+async fn relay_status_with_invalid_base64_does_not_block_policy_delivery() {
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     let mut colby = cluster.node("colby", "192.0.2.2").await;
@@ -224,7 +224,7 @@ async fn relay_whose_status_is_not_base64_keeps_no_policy_from_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
+async fn secondary_ca_issues_program_certificates_but_cannot_impersonate_an_administrator() {
     let mut cluster = Cluster::start().await;
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
@@ -292,7 +292,7 @@ async fn program_gets_a_certificate_that_openssl_takes_and_no_server_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_gets_few_secondary_cas_and_many_programs_need_one() {
+async fn secondary_cas_are_rate_limited_and_shared_between_programs() {
     let cluster = Cluster::start().await;
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
@@ -363,7 +363,7 @@ async fn prometheus_scrapes_server_and_manager() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sighup_has_the_file_read_anew_and_a_faulty_one_changes_nothing() {
+async fn sighup_reloads_the_config_and_an_invalid_file_changes_nothing() {
     let cluster = Cluster::start().await;
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();

@@ -94,7 +94,7 @@ async fn until_kernel(node: &Node, what: &str, policy: u64, signers: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revoked_signer_is_believed_nowhere_and_his_policy_in_force_stays() {
+async fn revoked_signer_is_refused_everywhere_but_their_active_policy_stays() {
     let mut cluster = Cluster::start().await;
     let mut munster = cluster.node("munster", "192.0.2.1").await;
     let bert = generate_signer("bert").unwrap();
@@ -220,7 +220,7 @@ async fn node_that_lacks_the_policy_in_force_keeps_its_former_one_after_a_change
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn server_from_an_old_backup_is_noticed_and_says_of_nothing_old_that_nodes_have_it() {
+async fn server_from_an_old_backup_is_detected_and_does_not_report_reused_versions_as_applied() {
     let mut cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;
     cluster.apply(cluster.policy(1)).await.unwrap();

@@ -28,7 +28,7 @@ fn tail(replay: u32, node_snid: SnId) -> TailAuditRequest {
 }
 
 #[tokio::test]
-async fn flood_costs_no_reader_an_alarm_and_each_gets_what_he_wants() {
+async fn flood_drops_no_alarm_and_each_reader_gets_the_events_matching_its_filter() {
     let directory = tempfile::tempdir().unwrap();
     let limits = AuditLimits {
         ring: 1,
@@ -65,7 +65,7 @@ async fn flood_costs_no_reader_an_alarm_and_each_gets_what_he_wants() {
 }
 
 #[tokio::test]
-async fn only_a_server_raises_the_alarms_of_a_server() {
+async fn node_cannot_raise_a_server_alarm() {
     let directory = tempfile::tempdir().unwrap();
     let limits = AuditLimits {
         ring: 2,

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn managers_that_come_and_go_cost_one_search_at_a_time_and_a_few_places() {
+    async fn reconnecting_managers_cost_one_delta_computation_at_a_time_and_a_bounded_cache() {
         let (store, deliveries) = start(|_| String::new());
         let ask = async |(base, version)| {
             let asked = deliveries.deltas(Some(base), [version]);

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn manager_is_told_what_has_changed_and_has_then_what_others_have() {
+    fn manager_receives_only_changed_nodes_and_ends_up_with_the_full_map() {
         let (changes, mut state) = (NodeMapHistory::default(), members(9));
         let mut there = Manager::default();
         assert_eq!(there.look(&changes, &state), 9);

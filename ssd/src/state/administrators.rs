@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn last_who_can_administer_the_others_stays() {
+    fn last_security_officer_cannot_be_removed_or_demoted() {
         let remove = |name: &str| AdministratorsCommand::Remove { name: name.into() };
         let demote = |name: &str| AdministratorsCommand::SetRoles {
             name: name.into(),

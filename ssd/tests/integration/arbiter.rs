@@ -63,7 +63,7 @@ async fn nodes(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn either_of_two_servers_can_be_lost_and_the_arbiter_hands_on_what_it_cannot_read() {
+async fn either_of_two_servers_can_be_lost_and_the_arbiter_forwards_entries_it_cannot_read() {
     let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let arbiter = cluster.add("w", true).await;
@@ -96,7 +96,7 @@ async fn either_of_two_servers_can_be_lost_and_the_arbiter_hands_on_what_it_cann
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn arbiter_is_no_server_for_anybody() {
+async fn clients_cannot_use_an_arbiter_as_a_server() {
     let cluster = Cluster::spawn(SSD).await;
     let arbiter = cluster.add("w", true).await;
     cluster.until_votes(1).await;
@@ -288,7 +288,7 @@ async fn log_of_an_arbiter_does_not_grow_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_and_arbiter_come_under_the_next_root_and_survive_a_loss() {
+async fn servers_and_arbiter_move_to_the_new_root_and_survive_losing_a_server() {
     let mut cluster = Cluster::spawn(SSD).await;
     let mut b = cluster.add("b", false).await;
     let arbiter = cluster.add("w", true).await;

@@ -110,7 +110,7 @@ impl Step {
 }
 
 #[tokio::test]
-async fn enrolment_renewal_quarantine_and_rotation_are_done_or_undone() {
+async fn enrolment_renewal_quarantine_and_rotation_can_be_retried_after_a_server_crash() {
     for moment in MOMENTS.into_iter().take(effort(2, MOMENTS.len())) {
         let mut cluster = Cluster::spawn(SSD).await;
         let node = Directory::new(&cluster.directory.path().join("node"));

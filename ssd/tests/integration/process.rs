@@ -118,7 +118,7 @@ fn startup_errors_name_the_file_at_fault() {
 }
 
 #[test]
-fn store_that_is_cut_short_or_changed_is_refused() {
+fn truncated_or_corrupted_store_is_refused() {
     let cluster = Cluster::create();
     let data = cluster.first.directory.clone();
     let sound = std::fs::read(data.join("store.redb")).unwrap();

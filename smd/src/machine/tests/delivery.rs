@@ -135,7 +135,7 @@ fn unconfirmed_delta_without_its_base_is_requested_in_full_and_changes_nothing()
 }
 
 #[test]
-fn relay_is_believed_in_nothing() {
+fn forged_or_mismatched_policy_from_a_relay_is_refused() {
     let mut world = World::started();
     let good = world.bundle(4);
     let announced = |version, of: &v1::PolicyBundle| {

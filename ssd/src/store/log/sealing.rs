@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_arbiter_hands_on_is_what_it_was_given_in_its_order_or_refused() {
+    fn arbiter_cannot_forge_skip_or_reorder_the_entries_it_forwards() {
         let seal = seal();
         let before = Some(at(1, 1, 4));
         let membership = Membership::new(vec![[1, 2, ARBITER].into()], ());

@@ -742,7 +742,7 @@ fn format_of(store: &GroupStore) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn policies_that_are_kept_as_deltas_come_back_whole_here_and_on_another_server() {
+async fn policies_stored_as_deltas_are_rebuilt_locally_and_from_a_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
@@ -838,7 +838,7 @@ pub(super) async fn add_server(store: &GroupStore) {
 }
 
 #[tokio::test]
-async fn no_delta_is_kept_of_a_short_policy_nor_before_every_server_takes_them() {
+async fn deltas_are_stored_only_for_large_policies_and_once_every_server_supports_them() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("short.redb")).unwrap();

@@ -255,6 +255,6 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_with_either_of_two_servers_beside_an_arbiter() {
+fn nothing_acknowledged_is_lost_with_two_servers_and_an_arbiter() {
     simulate(run(0, Shape::Arbiter));
 }
