@@ -29,10 +29,11 @@ use ssd::{
 
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 
-/// The action of applying a policy. If the server refuses it with an invalid argument, the policy is invalid.
+/// How error messages name the action of applying a policy. If the server refuses it with an invalid argument, the
+/// policy is invalid.
 pub const APPLYING: &str = "applying the policy";
 
-/// The action of looking up one audit event.
+/// How error messages name the action of looking up one audit event.
 pub const EXPLAINING: &str = "looking up the event";
 
 /// Why a command failed.
@@ -68,7 +69,7 @@ pub enum Failure {
         "`signer rotate` replaces the profile's key, but a different signing key was specified"
     )]
     OtherKey,
-    /// A root's key would be overwritten.
+    /// A root CA's key would be overwritten.
     #[error("{}: a root already exists; choose another directory", path.display())]
     RootExists {
         /// The path of the existing key.
@@ -86,7 +87,7 @@ pub enum Failure {
     /// A signer that the cluster does not have.
     #[error("unknown policy signer `{name}`; the cluster's signers are: {}", .known.join(", "))]
     UnknownSigner {
-        /// The name as it was typed.
+        /// The signer's name as it was typed.
         name: String,
         /// The names of the cluster's signers.
         known: Vec<String>,
@@ -103,10 +104,10 @@ pub enum Failure {
     /// A policy lacks signatures, and `--require-applied` was given.
     #[error("policy {version} was not applied, because it needs more signatures")]
     NeedsSignatures { version: u64 },
-    /// The last signer lacks the role to submit what they signed.
+    /// The last signer lacks the administrator role to submit the policy or signer change that they signed.
     #[error("all signatures are saved in {}, but the server refused it: {}", file.display(), .status.message())]
     NotSubmitted {
-        /// The command whose `sign` submits the file.
+        /// The `dsictl` subcommand, `policy` or `signer`, whose `sign` submits the file.
         noun: &'static str,
         /// The signed file.
         file: PathBuf,
@@ -135,7 +136,7 @@ pub enum Failure {
     /// The administrator's certificate has expired.
     #[error("your certificate expired at {ended}, so the servers no longer accept it")]
     CertificateEnded {
-        /// When it expired, in RFC 3339.
+        /// When the administrator's certificate expired, in RFC 3339.
         ended: String,
     },
     /// No server answered.
@@ -159,17 +160,17 @@ pub enum Failure {
     /// A label cannot be read or changed.
     #[error(transparent)]
     Label(#[from] LabelError),
-    /// Some files of several could not be handled; each was reported.
+    /// A command on several files failed for some of them; each failure was reported.
     #[error("{failed} of {total} files failed")]
     SomeFiles {
         /// The number of files that failed.
         failed: usize,
-        /// The number of files in all.
+        /// The number of files that the command was given.
         total: usize,
         /// The most severe exit code of the failures.
         exit: Exit,
     },
-    /// Two arguments are `-`.
+    /// Two arguments are `-`, but standard input can be read only once.
     #[error("`-` was given twice, but standard input can be read only once")]
     StdinTwice,
     /// An included file lies outside the main document's directory.
@@ -274,7 +275,7 @@ pub enum Failure {
     /// The history cannot show all allowed flows, and `--keep-flows` was given.
     #[error("--keep-flows: {gaps}")]
     UncheckedFlows {
-        /// What the history lacks.
+        /// What the flow history lacks.
         gaps: String,
     },
     /// `policy learn --replace` names a rule that it cannot replace.
@@ -303,9 +304,9 @@ pub enum Failure {
         (None, _) => "no policy is awaiting confirmation".to_owned(),
     })]
     NothingToConfirm {
-        /// The version that was named.
+        /// The policy version that the administrator named.
         version: Option<u64>,
-        /// The version that awaits confirmation.
+        /// The policy version that awaits confirmation.
         waits: Option<u64>,
     },
     /// No policy is on canary nodes.
@@ -332,18 +333,18 @@ pub enum Failure {
         .nodes.join(", ")
     )]
     NodesAhead {
-        /// The server's newest version.
+        /// The server's newest policy version.
         newest: u64,
-        /// The version above those of the nodes.
+        /// The next policy version, above those that the nodes have.
         next: u64,
-        /// The nodes, each with its policy.
+        /// The nodes that are ahead of the server, each with its policy version.
         nodes: Vec<String>,
     },
     /// Not every connected node has the policy.
     #[error("policy {version} is not active on {}", .nodes.join(", "))]
     NotInForce {
         version: u64,
-        /// The nodes, each with its reason.
+        /// The nodes that lack the policy, each with the reason.
         nodes: Vec<String>,
     },
     /// Fewer nodes have the policy than the quorum requires.
@@ -364,7 +365,7 @@ pub enum Failure {
         name: String,
         /// The node's state in words, such as "is removed, but not yet rejected".
         standing: &'static str,
-        /// The nodes that have not confirmed the change.
+        /// The nodes that have not confirmed the removal, quarantine or restoration.
         nodes: Vec<String>,
     },
     /// Some nodes have not confirmed the new phase.
@@ -373,13 +374,13 @@ pub enum Failure {
     /// Nodes have not confirmed a change of addresses or network settings.
     #[error("the change is stored, but not yet applied on {}", .nodes.join(", "))]
     NotAppliedYet { nodes: Vec<String> },
-    /// Labelled packets do not arrive on some paths.
+    /// Labelled packets do not arrive on some network paths between nodes.
     #[error("labelled packets do not arrive on {count} of the paths")]
     PathsFailed {
         /// The number of failed paths.
         count: usize,
     },
-    /// Connected nodes have not measured their paths in time.
+    /// Connected nodes have not measured their network paths in time.
     #[error("no measurements from {}", .nodes.join(", "))]
     PathsUnanswered { nodes: Vec<String> },
     /// The key rotation has not finished.
@@ -388,13 +389,13 @@ pub enum Failure {
     /// A node that the cluster does not have.
     #[error("unknown node `{name}`")]
     UnknownNode {
-        /// The name as it was typed.
+        /// The node's name as it was typed.
         name: String,
     },
     /// A filter on the command line is invalid.
     #[error("invalid {option}: {problem}")]
     Filter {
-        /// The option.
+        /// The command-line option with the invalid value.
         option: &'static str,
         /// What is wrong with the option's value, and the fix.
         problem: String,
@@ -402,13 +403,13 @@ pub enum Failure {
     /// A ScID was given by name, but there is no policy to look the name up in.
     #[error("cannot resolve the name `{name}` to a ScID without a policy")]
     NameWithoutPolicy { name: String },
-    /// A zone that is not among those with an identity.
+    /// A zone that has no SPIFFE identity.
     #[error("no zone `{name}` has an identity")]
     NoIdentity {
         /// The zone's name or ScID.
         name: String,
     },
-    /// A name that the policy does not declare.
+    /// A zone name that the policy does not declare.
     #[error("{} declares no zone `{name}`", policy.display())]
     UnknownName {
         name: String,
@@ -428,7 +429,7 @@ pub enum Failure {
     /// A system call failed.
     #[error("{action}: {source}")]
     System {
-        /// What was attempted.
+        /// The operation that failed, in words.
         action: &'static str,
         source: io::Error,
     },

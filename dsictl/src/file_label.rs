@@ -52,7 +52,7 @@ pub enum LabelError {
     #[error("{}: {action} the label: {source}", path.display())]
     Attribute {
         path: PathBuf,
-        /// What was attempted.
+        /// The operation on the attribute that failed, in words.
         action: &'static str,
         source: io::Error,
     },
@@ -142,7 +142,8 @@ impl LabelledFile {
 
     /// The file's label; 0 if it has none.
     pub fn get(&self) -> Result<ScId, LabelError> {
-        // One byte more than the longest valid value. A longer value does not fit, and counts as damaged.
+        // The buffer is one byte longer than the longest valid label. A longer value does not fit, and counts as
+        // damaged.
         let mut value = [0u8; xattr::MAX_LEN + 1];
         let length = match fgetxattr(&self.file, xattr::NAME, value.as_mut_slice()) {
             Ok(length) => length,

@@ -32,7 +32,8 @@ pub fn name(file: &Path) -> String {
     }
 }
 
-/// Standard input, for the first argument that asks for it. A second one would read an empty file.
+/// Standard input, for the first argument that asks for it. A second such argument is refused, because it would read
+/// nothing.
 pub fn stdin() -> Result<io::Stdin, Failure> {
     static TAKEN: AtomicBool = AtomicBool::new(false);
     match TAKEN.swap(true, Ordering::Relaxed) {

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are errors to clap, but not to the caller.
+            // clap returns `--help` and `--version` as errors, but they exit with 0.
             let code = if error.use_stderr() {
                 Exit::Usage
             } else {

@@ -60,7 +60,7 @@ enum Detail<'a> {
 }
 
 impl Output {
-    /// Output in JSON or text.
+    /// Creates a printer of JSON or of text.
     pub fn new(json: bool) -> Self {
         Self {
             json,
@@ -275,7 +275,7 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
     for row in [&heads].into_iter().chain(rows) {
         let (mut line, mut padding) = (String::new(), 0);
         for (cell, width) in row.iter().zip(&widths) {
-            // The formatter's own padding panics above 65,535 characters.
+            // Pads by hand, because the padding of `format!` panics at widths above 65,535 characters.
             line += &" ".repeat(padding);
             line += &printable(cell);
             padding = width - cell.chars().count() + 2;
@@ -285,7 +285,7 @@ pub fn table(out: &mut dyn Write, heads: &[&str], rows: &[Vec<String>]) -> io::R
     Ok(())
 }
 
-/// The remaining time in seconds, rounded up.
+/// Converts a remaining time from milliseconds to seconds, rounded up.
 pub fn seconds(left_ms: u64) -> u64 {
     left_ms.div_ceil(1000)
 }

@@ -41,21 +41,21 @@ const P256: [u8; 10] = [6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 /// Bytes of an uncompressed P-256 point.
 const POINT: usize = 65;
 
-/// Why a key in a token cannot be used.
+/// Why a key in a PKCS #11 token cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The URI is malformed.
+    /// The PKCS #11 URI is malformed.
     #[error("invalid PKCS #11 URI: {detail}")]
     Uri { detail: String },
-    /// The module cannot be loaded.
+    /// The PKCS #11 module cannot be loaded.
     #[error("{uri}: cannot load the PKCS #11 module {}: {source}", module.display())]
     Module {
         uri: String,
-        /// The module's file.
+        /// The PKCS #11 module's file.
         module: PathBuf,
         source: Error,
     },
-    /// The URI matches no token, or several.
+    /// The PKCS #11 URI matches no token, or several.
     #[error("{uri}: the URI matches {} of the tokens (available: {})", count(*.meant), listed(.found))]
     Token {
         uri: String,
@@ -64,11 +64,11 @@ pub enum TokenError {
         /// The labels of the available tokens.
         found: Vec<String>,
     },
-    /// The URI matches no key, or several.
+    /// The PKCS #11 URI matches no key, or several.
     #[error("{uri}: the URI matches {} of the private EC keys in token `{token}` (available: {})", count(*.meant), listed(.found))]
     Key {
         uri: String,
-        /// Label of the token.
+        /// The label of the PKCS #11 token.
         token: String,
         /// The number of keys that match.
         meant: usize,
@@ -82,7 +82,7 @@ pub enum TokenError {
     #[error("{uri}: token `{token}` needs a PIN, but dsictl cannot prompt for it: {source}")]
     NoPin {
         uri: String,
-        /// Label of the token.
+        /// The label of the PKCS #11 token.
         token: String,
         source: std::io::Error,
     },
@@ -100,12 +100,12 @@ pub enum TokenError {
     })]
     WrongPin {
         uri: String,
-        /// Label of the token.
+        /// The label of the PKCS #11 token.
         token: String,
-        /// Attempts that are left.
+        /// How many PIN attempts are left.
         left: Left,
     },
-    /// The token, or its module, refused.
+    /// The PKCS #11 token, or its module, refused an operation.
     #[error("{uri}: {source}")]
     Refused { uri: String, source: Error },
 }
@@ -113,11 +113,11 @@ pub enum TokenError {
 /// How many more PIN attempts a token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// Several attempts are left, or the token does not report the number.
+    /// Several PIN attempts are left, or the token does not report the number.
     Some,
-    /// One attempt is left.
+    /// One PIN attempt is left.
     One,
-    /// No attempt is left.
+    /// No PIN attempt is left.
     None,
 }
 
@@ -180,7 +180,7 @@ impl TokenError {
     }
 }
 
-/// A key in a token that is open.
+/// A key in a PKCS #11 token with which a session is open.
 pub struct TokenKey {
     uri: String,
     point: Vec<u8>,
@@ -253,7 +253,7 @@ impl TokenKey {
         let point_of = |certificate: &Vec<u8>| signature::point(certificate).ok();
         let mut points: Vec<_> = beside(ObjectClass::PUBLIC_KEY, AttributeType::EcPoint)?
             .into_iter()
-            // Most tokens wrap the point in an OCTET STRING, as the standard requires.
+            // Most tokens wrap the public key's curve point in an OCTET STRING, as the standard requires.
             .filter_map(|bytes| Some(bytes.get(bytes.len().checked_sub(POINT)?..)?.to_vec()))
             .collect();
         if points.is_empty() {
@@ -310,7 +310,7 @@ fn load(uri: &TokenUri) -> Result<Pkcs11, TokenError> {
     };
     let loaded = Pkcs11::new(&module).map_err(failed)?;
     match loaded.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
-        // The module may have been initialized already, for another signer's key.
+        // The PKCS #11 module may have been initialized already, for another signer's key.
         Ok(()) | Err(Error::Pkcs11(RvError::CryptokiAlreadyInitialized, _)) => Ok(loaded),
         Err(source) => Err(failed(source)),
     }

@@ -26,13 +26,13 @@ pub const ANCHOR: &str = "anchor.der";
 /// The size limit of a signer's key or certificate file.
 const MAX_SIGNER_FILE: u64 = 64 << 10;
 
-/// The key that was named for this run instead of the profile's.
+/// The signing key that was named for this run, in place of the profile's key.
 static NAMED_KEY: OnceLock<String> = OnceLock::new();
 
 /// Makes this process sign with another key than the profile's: a file name, or a `pkcs11:` URI. Call it once, before
 /// anything is signed.
 pub fn sign_with(key: String) {
-    // A second call would change nothing.
+    // Only the first key is kept; a second call changes nothing.
     let _ = NAMED_KEY.set(key);
 }
 
@@ -49,7 +49,7 @@ pub fn anchor(directory: &Path) -> Result<Vec<u8>, Failure> {
 
 /// A signer's private key, in a file or in a token.
 pub enum SignerKey {
-    /// PKCS #8 in PEM, and its file.
+    /// The key file's path, and its content: a PKCS #8 key in PEM.
     File(PathBuf, zeroize::Zeroizing<String>),
     /// A key in a PKCS #11 token.
     Token(TokenUri),
@@ -119,7 +119,7 @@ pub fn signer_at(key: &Path, own: &Path) -> Result<Signer, Failure> {
     signer_of(SignerKey::read(key)?, &[own.to_owned()])
 }
 
-/// A key that can sign.
+/// A signer's key that is ready to sign: read from its file, or found in an open token.
 enum Ready {
     Pem(PathBuf, zeroize::Zeroizing<String>),
     Token(Arc<TokenKey>),

@@ -24,25 +24,25 @@ use tonic::{
 };
 use uuid::Uuid;
 
-/// The most times that a request is sent.
+/// The most times that one request is sent to the leader.
 const ATTEMPTS: usize = 5;
 
 /// How long to look for a leader before each further attempt. A single server may be restarting.
 const SEARCH: Duration = Duration::from_secs(30);
 
-/// The pause between searches grows in steps of this length.
+/// The pause between searches for a leader grows in steps of this length.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// When a response takes longer than this, the other servers are asked whether one of them is now the leader.
 const SUSPICION: Duration = Duration::from_millis(500);
 
-/// Marks an error after which the change is stored, or may be.
+/// Marks an error that occurred although the servers have stored the requested change, or may have.
 const INTERRUPTED: &str = "dsi-interrupted";
 
 type Request = http::Request<Body>;
 type Response = http::Response<Body>;
 
-/// A connection that follows the leader when it repeats a request. Its clones follow too.
+/// A connection that moves to the new leader when it repeats a request. Its clones move with it.
 #[derive(Clone)]
 pub struct Connection {
     leader: Arc<Mutex<Leader>>,
@@ -78,7 +78,7 @@ impl Connection {
         let replaced = async {
             sleep(SUSPICION).await;
             let successor = successor.await;
-            // Waits briefly, because a leader that has removed itself responds at about this time.
+            // Waits briefly for the old leader's response, which comes at about this time if it has removed itself.
             sleep(PAUSE).await;
             successor
         };
@@ -108,7 +108,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request that changes the cluster. With `repeats`, it gets an id and may be sent again.
+    /// Sends a request that changes the cluster. With `repeats`, the request gets an ID and may be sent again.
     async fn change(self, request: Request, repeats: bool) -> Result<Response, Status> {
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -128,7 +128,7 @@ impl Connection {
                 Ok(response) => match Status::from_header_map(response.headers()) {
                     Some(status) if repeats && status.code() == Code::Unavailable => status,
                     Some(_) => return Ok(response),
-                    // A server sends the headers of a successful response after the commit.
+                    // A server sends the headers of a successful response only after it has committed the change.
                     None => return Ok(response.map(|body| Body::new(body.map_err(stored)))),
                 },
                 Err(status) => status,
@@ -177,7 +177,7 @@ impl Service<Request> for Connection {
         if role == Some(Role::Read) {
             return Box::pin(self.clone().read(request));
         }
-        // A submitted alarm is outside the replicated state, and would be counted twice.
+        // A submitted alarm is not in the servers' replicated state, so a repeated request would count it twice.
         let repeats = self.leader().takes_request_ids && role != Some(Role::Ids);
         Box::pin(self.clone().change(request, repeats))
     }
@@ -198,7 +198,7 @@ fn interrupted(what: &str, cause: &Status) -> Status {
     status
 }
 
-/// Whether the change is stored, or may be, in spite of this error.
+/// Whether the servers have stored the requested change, or may have, in spite of this error.
 pub fn is_interrupted(status: &Status) -> bool {
     status.metadata().contains_key(INTERRUPTED)
 }

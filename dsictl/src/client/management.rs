@@ -18,7 +18,7 @@ pub struct Place {
 /// Whether connections to the server are exempt from the policy.
 #[derive(Debug)]
 pub enum Management {
-    /// The module is not loaded, or this process has the management ScID: connections will pass.
+    /// The module is not loaded, or this process has the management ScID: no policy blocks its connections.
     Ready,
     /// The module is loaded and did not grant the management ScID: the policy may refuse the connection.
     Without(NetlinkError),

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Resolves the numbers in events to names: zones by the policy of the event's version, and nodes by the cluster's list.
+//! Resolves the ScIDs and SnIDs in events to names: zones by the event's policy version, and nodes by the cluster's
+//! node list.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +10,7 @@ use dsp_schema::{Names, RuleBody};
 use super::session::Client;
 use crate::failure::Failure;
 
-/// The names of nodes, and of zones by policy version. A version is fetched on first use.
+/// The names of nodes, and of zones by policy version. A policy version is fetched on first use.
 pub struct NameCache {
     client: Client,
     policies: HashMap<u64, Names>,
@@ -35,7 +36,7 @@ impl NameCache {
         })
     }
 
-    /// The number of a node given by number or name.
+    /// The SnID of a node that is given by SnID or name.
     pub fn node_number(&self, text: &str) -> Option<u32> {
         let named = self
             .nodes
@@ -49,7 +50,7 @@ impl NameCache {
         })
     }
 
-    /// The numbers of all nodes.
+    /// The SnIDs of all nodes.
     pub fn node_numbers(&self) -> impl Iterator<Item = u32> {
         self.nodes.keys().copied()
     }
@@ -64,7 +65,7 @@ impl NameCache {
         self.nodes.get(&snid).map(String::as_str)
     }
 
-    /// The names that a policy version declares; only the reserved names if the server no longer has that version.
+    /// The zone names that a policy version declares; only the reserved names if the server no longer has that version.
     pub async fn policy(&mut self, version: u64) -> &Names {
         if !self.policies.contains_key(&version) {
             let names = if version == 0 {
@@ -77,7 +78,7 @@ impl NameCache {
         &self.policies[&version]
     }
 
-    /// The names that the newest policy declares; only the reserved names if there is no policy.
+    /// The zone names that the newest policy declares; only the reserved names if there is no policy.
     pub async fn newest_policy(&mut self) -> Names {
         self.fetch_policy(0).await
     }

@@ -6,7 +6,7 @@ use dsi_api::v1;
 use super::session::Client;
 use crate::failure::Failure;
 
-/// The number of nodes in one page.
+/// The number of nodes in one page of the server's node list.
 const PAGE: u32 = 1000;
 
 /// Fetches the cluster's nodes, and the machines that await approval.
@@ -27,7 +27,7 @@ pub async fn status(
     Ok(status)
 }
 
-/// Appends the remaining pages, if there are `more`.
+/// Fetches and appends the remaining pages of the node list, if there are `more`.
 async fn complete(
     client: &mut Client,
     nodes: &mut Vec<v1::Node>,

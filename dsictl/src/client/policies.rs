@@ -30,7 +30,7 @@ pub fn fetch(
 type Check = fn(v1::PolicyBundle, &Signers, Uuid) -> Result<VerifiedPolicy, PolicyError>;
 
 /// Fetches a policy over an open session, to use it or sign it again. Trusts only the current signers, and the one
-/// policy that their set carried over from the former signers.
+/// policy of former signers that the current signer set names as still trusted.
 pub async fn fetch_from(
     session: &Session,
     client: &mut Client,

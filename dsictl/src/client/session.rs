@@ -49,7 +49,7 @@ pub struct Session {
     signers: OnceCell<Signers>,
     /// Whether this run has tried to renew the administrator's certificate.
     renewed: Cell<bool>,
-    /// The connection of the current conversation.
+    /// The connection to the leader that [`Self::talk`] has opened.
     channel: RefCell<Option<Connection>>,
 }
 
@@ -86,8 +86,8 @@ impl Session {
         })
     }
 
-    /// Reads the profile again, and forgets the signers. A command that runs for days calls this to follow their changes,
-    /// and to renew its certificate.
+    /// Reads the profile again, and clears the cached signer set. A command that runs for days calls this to follow
+    /// signer changes, and to renew its certificate.
     pub fn reload(&mut self) -> Result<(), Failure> {
         self.profile = Profile::load(&self.directory).map_err(|source| Failure::Profile {
             directory: self.directory.clone(),
@@ -130,7 +130,8 @@ impl Session {
                         },
                     },
                 })?;
-            // If saving fails, the profile keeps its old list of servers, which has just worked.
+            // If saving the leader's list of servers fails, the profile keeps its old list of servers, which has just
+            // worked.
             let _ = self.profile.keep_servers(&self.directory, &leader.servers);
             self.renew(leader.channel.clone()).await;
             let connection = Connection::new(leader, self.profile.credentials.clone());
@@ -279,7 +280,7 @@ impl Session {
     }
 }
 
-/// A server's progress reports, up to a deadline.
+/// A server's stream of progress reports on a change, which is read until a deadline.
 pub struct Progress<M> {
     stream: Streaming<M>,
     deadline: Instant,
@@ -295,8 +296,8 @@ impl<M> Progress<M> {
         }
     }
 
-    /// The next report, or none after the last one or the deadline. The first is awaited even after the deadline: the
-    /// change is already stored, and the administrator must learn its state.
+    /// The next progress report, or none after the last one or the deadline. The first is awaited even after the
+    /// deadline: the change is already stored, and the administrator must learn its state.
     pub async fn next(&mut self) -> Result<Option<M>, Status> {
         let next = self.stream.message();
         match std::mem::replace(&mut self.has_begun, true) {

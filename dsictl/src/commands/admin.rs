@@ -341,7 +341,7 @@ fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct Changed {
     name: String,
-    /// Empty if the administrator was removed.
+    /// The administrator's roles; empty if the administrator was removed.
     roles: Vec<String>,
 }
 

@@ -240,7 +240,7 @@ impl Report for Listed {
 }
 
 async fn with_names(mut names: NameCache, alarms: Vec<v1::Alarm>) -> Listed {
-    // A policy can be large, so it is fetched only if it is needed.
+    // A policy can be large, so it is fetched for zone names only if an alarm has a ScID.
     let zones = match alarms.iter().any(|alarm| alarm.scid != 0) {
         true => names.newest_policy().await,
         false => dsp_schema::Names::default(),
@@ -282,7 +282,7 @@ fn ack(session: &Session, arguments: AlarmsAck, output: &Output) -> Result<(), F
     })?)
 }
 
-/// `dsictl alarms submit`. It prints no names, which the role `ids` may not read.
+/// `dsictl alarms submit`. It prints no names of nodes or zones, which the role `ids` may not read.
 fn submit(session: &Session, arguments: AlarmsSubmit, output: &Output) -> Result<(), Failure> {
     let request = v1::Alarm {
         kind: arguments.kind,

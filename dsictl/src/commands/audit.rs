@@ -197,7 +197,8 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
                     status,
                 });
             };
-            // Filters again here, because a server of an earlier release supports fewer filters.
+            // Filters the audit events again in the client, because a server of an earlier release supports fewer
+            // filters.
             if !request.wants(&event) {
                 continue;
             }

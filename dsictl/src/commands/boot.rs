@@ -104,7 +104,8 @@ pub(super) fn image(file: &Path, document: &Dsp, cluster: Uuid) -> Result<Vec<u8
     })
 }
 
-/// Writes the directory with this administrator's signature, and with those that it already holds for the same image.
+/// Writes the boot policy's directory with this administrator's signature, and keeps the signatures that it already
+/// holds for the same image.
 pub(super) fn sign(
     file: &Path,
     source: Vec<u8>,
@@ -157,7 +158,7 @@ pub(super) fn sign(
     output.report(&report)
 }
 
-/// The signatures in the directory that current signers have made over this image.
+/// The signatures in the boot policy's directory that current signers have made over this image.
 fn valid_signatures(directory: &Path, image: &[u8], signers: &Signers) -> Vec<u8> {
     let existing = BootPolicy::read(directory).map(|it| it.signature);
     signatures(&existing.unwrap_or_default())

@@ -170,9 +170,9 @@ struct Roots {
 #[derive(Serialize)]
 struct Root {
     id: String,
-    /// `current` or `next`.
+    /// Whether the root certificate is the `current` or the `next` one.
     slot: &'static str,
-    /// When the root expires, in RFC 3339.
+    /// When the root certificate expires, in RFC 3339.
     ends: String,
     key_on_servers: bool,
     servers: Vec<String>,

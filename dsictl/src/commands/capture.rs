@@ -154,7 +154,7 @@ pub fn run(arguments: &Capture, profile: &Path, output: &Output) -> Result<(), F
             () = interrupted => Ok(End::Interrupted),
             ended = record(parts.into_inner(), &mut sink, &mut nodes) => ended,
         };
-        // After a failed write, the file's position is beyond its end.
+        // After a failed write, the capture file's position is beyond its end, so no statistics are appended.
         if !matches!(ended, Err(Failure::System { .. })) {
             sink.write(&statistics(&nodes))?;
         }

@@ -188,7 +188,7 @@ mod tests {
     use dsi_advisor::event::reasons::{ALARMS, Meaning, meaning};
     use dsi_engine::Reason;
 
-    /// The table's rows for a reason: one for each meaning that it can have.
+    /// The documentation table's rows for a denial reason: one for each meaning that the reason can have.
     fn rows(reason: &str) -> String {
         let event = |class: &str, permission: &str, sscid| Denial {
             reason: reason.to_owned(),

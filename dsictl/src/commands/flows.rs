@@ -92,7 +92,8 @@ fn verdict_parser() -> impl TypedValueParser<Value = FlowVerdict> {
     })
 }
 
-/// The ScIDs of the zones that an option names. Numbers need not be declared: the history is older than the policy.
+/// The ScIDs of the zones that an option names. A numeric ScID need not be declared, because recorded flows can be
+/// older than the policy.
 fn zones(option: &'static str, given: &[String], names: &Names) -> Result<Vec<u32>, Failure> {
     let reserved = [ScId::DEFAULT, ScId::OUTSIDE, ScId::KERNEL].map(|it| it.0);
     let zone = |text: &String| {
@@ -146,11 +147,11 @@ const HEADS: [&str; 7] = [
     "LAST", "SOURCE", "TARGET", "PORT", "VERDICT", "COUNT", "RULE",
 ];
 
-/// The cells under [`HEADS`].
+/// A flow's table cells, in the order of [`HEADS`].
 fn row(flow: &NamedFlow) -> [String; 7] {
     let (mut source, mut target) = (flow.source.text(), flow.target.text());
     if let Some(address) = &flow.address {
-        // The receiver counts a flow, unless the flow leaves the cluster.
+        // The receiving node records a flow, so the remote address is the source's, unless the flow leaves the cluster.
         let remote = match flow.target.scid == ScId::OUTSIDE.0 {
             true => &mut target,
             false => &mut source,
@@ -199,7 +200,7 @@ impl Report for History {
     }
 }
 
-/// A line of `--follow`.
+/// One output line of `dsictl flows --follow`.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Line {

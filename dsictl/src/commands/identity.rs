@@ -134,7 +134,7 @@ pub fn limit_warning(policy: &Compiled) -> Option<Warning> {
     })
 }
 
-/// A zone as the server describes it.
+/// A zone's SPIFFE identity, as the server describes it.
 struct Identity {
     zone: String,
     rotation: String,
@@ -171,11 +171,11 @@ struct Entry<'a> {
     scid: u32,
     spiffe_id: &'a str,
     trust_domain: &'a str,
-    /// The zone's roots, the issuing root first.
+    /// The zone's SPIFFE root certificates, the issuing root first.
     roots: Vec<Root>,
-    /// The IDs of the zone's token keys, the signing key first.
+    /// The IDs of the zone's JWT keys, the signing key first.
     token_keys: Vec<&'a str>,
-    /// `trusting` or `issuing`.
+    /// The step of the zone's root rotation, if one is under way: `trusting` or `issuing`.
     rotation: Option<&'a str>,
 }
 

@@ -111,7 +111,7 @@ impl Report for Shown {
 fn ls(arguments: &JournalLs, profile: &Path, output: &Output) -> Result<(), Failure> {
     read(&Session::open(profile)?, arguments.from, |line| {
         if output.is_json() {
-            // The hash chain covers these bytes, so a copy gets them unchanged.
+            // The journal's hash chain covers the entry's exact bytes, so redirected output gets them unchanged.
             let mut bytes = Vec::new();
             let _ = match io::stdout().is_terminal() {
                 true => writeln!(Filter::new(&mut bytes, true), "{line}"),
@@ -145,7 +145,7 @@ fn read(
 #[derive(Serialize)]
 struct Verified {
     entries: usize,
-    /// The number and hash of the last entry.
+    /// The number and hash of the journal's last entry.
     head: String,
     /// The number of the last entry that the journal no longer holds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -205,7 +205,7 @@ fn verify(arguments: &JournalVerify, profile: &Path, output: &Output) -> Result<
     })
 }
 
-/// The last entry that this profile has verified.
+/// The last journal entry that this profile has verified.
 fn read_head(file: &Path) -> Result<Option<Head>, Failure> {
     let text = match files::read(file, MAX_HEAD) {
         Ok(text) => text,

@@ -56,7 +56,8 @@ const ROTATING: &str = "rotating the keys";
 #[derive(Serialize)]
 struct Step {
     epoch: u32,
-    /// `handing-out`: nodes get their new receive secrets; `in-use`: nodes send with the new keys.
+    /// The rotation's step. `handing-out`: nodes get the new secrets for verifying labels; `in-use`: nodes send with
+    /// the new keys.
     step: &'static str,
     done: Vec<String>,
     waiting: Vec<String>,
@@ -141,7 +142,7 @@ fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(),
         return Ok(());
     }
     if waiting.is_empty() {
-        // No node is pending, so the rotation is between two steps.
+        // No node is pending, so the key rotation is between two steps.
         waiting.push("any node".to_owned());
     }
     Err(Failure::KeysNotInUse { nodes: waiting })

@@ -240,7 +240,7 @@ struct Entry {
     mode: String,
     owner: String,
     group: String,
-    /// Absent if the file cannot have a label, or its label is damaged.
+    /// The ScID in the file's label; absent if the file cannot have a label, or its label is damaged.
     scid: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,

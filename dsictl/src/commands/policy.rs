@@ -205,7 +205,7 @@ pub enum PolicyCommand {
 
 /// Runs a `dsictl policy` command.
 pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Exit, Failure> {
-    // These commands exit with 1 for a negative answer, so their failures need another exit code.
+    // `policy can`, `test` and `diff` exit with 1 for a negative answer, so their failures need another exit code.
     let unanswered = |failure| Failure::Unanswered(Box::new(failure));
     match command {
         PolicyCommand::Can(arguments) => {

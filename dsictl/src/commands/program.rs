@@ -78,7 +78,7 @@ impl Report for Programs {
         for it in &self.programs {
             match &it.signature {
                 Some(path) => writeln!(out, "{}: {}", printable(&it.file), printable(path))?,
-                // A zone may pin a digest only once.
+                // A zone may pin a program's digest only once, so duplicates are not printed.
                 None if pinned.insert(&it.sha256) => writeln!(out, "{}", it.element)?,
                 None => {}
             }
@@ -134,7 +134,7 @@ fn measure(path: &Path, output: &Output) -> Result<Program, FileError> {
     })
 }
 
-/// Writes the signatures once all of them are made.
+/// Signs the programs, and writes the signature files only once all signatures are made.
 fn sign(mut programs: Vec<Program>, arguments: &ProgramSign) -> Result<Vec<Program>, Failure> {
     let signatures = programs.iter().map(|it| signature(&it.sha256, arguments));
     let signatures = signatures.collect::<Result<Vec<_>, _>>()?;
@@ -147,14 +147,14 @@ fn sign(mut programs: Vec<Program>, arguments: &ProgramSign) -> Result<Vec<Progr
     Ok(programs)
 }
 
-/// The detached CMS signature that the module expects for a digest.
+/// The detached CMS signature that the module expects for a program's digest.
 fn signature(sha256: &str, arguments: &ProgramSign) -> Result<Vec<u8>, Failure> {
     // openssl's messages for a missing file are long and do not say that it is missing.
     for path in [&arguments.key, &arguments.certificate] {
         fs::metadata(path).map_err(failed("reading", path))?;
     }
     let openssl = || {
-        // The statement is far smaller than a pipe's buffer.
+        // The statement to sign is far smaller than a pipe's buffer, so writing it cannot block.
         let (statement, mut writer) = io::pipe()?;
         write!(writer, "dsi-program:sha256:{sha256}")?;
         drop(writer);

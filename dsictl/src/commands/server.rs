@@ -141,12 +141,12 @@ struct Servers {
 struct Server {
     name: String,
     address: String,
-    /// `leads`, `votes`, `stands by`, `away` or `never came`.
+    /// The server's state: `leads`, `votes`, `stands by`, `away` or `never came`.
     state: &'static str,
     votes: bool,
     /// Whether the server is an arbiter, which only votes.
     arbiter: bool,
-    /// The number of Raft log entries that the server is not known to have.
+    /// The number of Raft log entries that the server may still lack.
     behind: u64,
 }
 

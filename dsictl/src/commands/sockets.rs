@@ -42,7 +42,7 @@ struct Socket {
     port: u32,
     scid: u32,
     zone: Option<String>,
-    /// Null if the socket is not connected.
+    /// The socket's peer; null if the socket is not connected.
     peer: Option<Peer>,
     process: Option<Process>,
 }

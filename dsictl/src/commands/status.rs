@@ -241,7 +241,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
 struct LocalStatus {
     module_version: String,
     mode: String,
-    /// Absent unless the caller is privileged to see the details.
+    /// The module's detailed state; absent unless the caller has the privilege to see it.
     #[serde(flatten)]
     details: Option<LocalDetails>,
 }

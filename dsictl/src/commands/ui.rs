@@ -44,17 +44,17 @@ pub struct Ui {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Query {
-    /// The map of the last `seconds`, and the lists.
+    /// The flow map of the last `seconds`, and the lists of nodes, alarms and policies.
     Overview { seconds: u32 },
-    /// The flows of an edge or a zone.
+    /// The flows of one edge or zone of the flow map.
     Flows(flows::Selection),
-    /// The latest denial events of an edge or a zone.
+    /// The latest denial events of one edge or zone of the flow map.
     Events(flows::Selection),
     /// The deciding rule of a flow, and its explanation.
     Explain(flows::Row),
 }
 
-/// A query, and where its answer goes.
+/// A query from the web page, and the channel for its answer.
 type Job = (Query, oneshot::Sender<Result<Value, Problem>>);
 
 /// A failure, as the page shows it.
@@ -89,7 +89,7 @@ impl Report for Started {
 /// `dsictl ui`
 pub fn run(arguments: &Ui, profile: &Path, output: &Output) -> Result<(), Failure> {
     let mut session = Session::open(profile)?;
-    // A wrong profile or address is reported in the terminal.
+    // Contacts the server before serving the page, so that a wrong profile or address is reported in the terminal.
     session.talk(async |mut client| crate::client::policies::status(&mut client).await)?;
 
     let system = |action| move |source| Failure::System { action, source };

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 /// The prefix of a PKCS #11 URI.
 const SCHEME: &str = "pkcs11:";
 
-/// The attribute that holds a PIN itself.
+/// The name of the URI attribute whose value is the PIN.
 const PIN_VALUE: &str = "pin-value";
 
 /// The source of the PIN, if the URI names one.
@@ -131,7 +131,7 @@ impl TokenUri {
     }
 }
 
-/// Whether an attribute is a PIN.
+/// Whether a URI attribute holds the PIN.
 fn holds_pin(attribute: &str) -> bool {
     attribute
         .split_once('=')

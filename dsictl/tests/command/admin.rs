@@ -141,7 +141,7 @@ fn a_removed_administrator_is_disconnected_and_their_tokens_are_revoked() {
     let add = ["admin", "add", "dora", "--role", "read", "--out", &token];
     bert.dsictl(&add).ends(0);
 
-    // Both administrators follow the denials; only one still does after the removal.
+    // Both administrators run `audit tail`. Removing one of them ends only that administrator's stream.
     let removed = bert.start(&["audit", "tail"]);
     let stays = carl.start(&["audit", "tail", "--count", "1"]);
     world.dsictl(&["admin", "remove", "bert"]).ends(0);
@@ -165,14 +165,14 @@ fn a_removed_administrator_is_disconnected_and_their_tokens_are_revoked() {
     );
     let token = dora.token(&world, "dora", "read");
     join(&token).ends(0);
-    // A token works only once.
+    // A join token works only once.
     let again = Administrator {
         directory: tempfile::tempdir().unwrap(),
     };
     again
         .dsictl(&["admin", "join", "--token-file", &token])
         .ends(5);
-    // The name can be reused, and the former certificate stays revoked.
+    // A removed administrator's name can be reused, and their former certificate stays revoked.
     let _other = Administrator::join(&world, "bert", "read");
     let former = bert.dsictl(&["node", "list"]).ends(5);
     assert!(

@@ -127,7 +127,7 @@ fn refused_address_and_silent_node_raise_alarms() {
     let format = dsi_engine::image::FORMAT;
     let _munster = world.join_at("munster", &["192.0.2.1"], format);
     let colby = world.join_at("colby", &["192.0.2.2"], format);
-    // Only a node that has had keys is expected to be connected.
+    // Only a node that has received label keys is expected to be connected.
     world.poll(&["--json", "status"], |run| {
         run.json()["nodes"][1]["key_epoch"] == 1
     });
@@ -192,7 +192,8 @@ fn external_detector_submits_and_renews_and_does_nothing_else() {
 #[test]
 fn role_ids_is_refused_while_a_server_may_be_too_old() {
     let (_port, offline) = reserve();
-    // A store as earlier releases create it, with a second server that has not answered since the upgrade.
+    // The server's store is as earlier releases create it, with a second server that has not answered since the
+    // upgrade.
     let world = World::start_with(|made| {
         use_old_store(made);
         let path = made.first.directory.join(ssd::config::STORE);

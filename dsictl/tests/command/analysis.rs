@@ -32,7 +32,7 @@ impl Files {
         path.display().to_string()
     }
 
-    /// Writes a policy with the two zones and the elements in `more`.
+    /// Writes a policy with the two zones of `ZONES` and the elements in `more`.
     fn policy(&self, name: &str, more: &str) -> String {
         self.write(name, ZONES.replace("</DSP>", &format!("{more}</DSP>")))
     }
@@ -281,7 +281,7 @@ fn learning_proposes_the_ports_of_servers_and_never_those_of_clients() {
     let mut high = [40003, 40004]
         .map(|port| exchange("tcp", (10, port), (20, 50051)))
         .concat();
-    // The clock of the client's node is behind.
+    // The clock of the client's node is behind, so the reply is recorded before the request.
     high.reverse();
     let events = [
         &exchange("tcp", (10, 40000), (20, 5432))[..],
@@ -308,7 +308,7 @@ fn learning_proposes_the_ports_of_servers_and_never_those_of_clients() {
     assert_eq!(json["seen"]["replies"], 4);
     assert_eq!(json["left_out"].as_array().unwrap().len(), 1, "{json}");
     assert_eq!(json["left_out"][0]["what"], "db network:send web");
-    // With the new policy, the same events lead to no further rules.
+    // With the learned policy, the same events lead to no further rules.
     let policy = files.write("learned.xml", json["document"].as_str().unwrap());
     assert_eq!(learned(&policy, &events).1, [""; 0]);
 }

@@ -155,8 +155,8 @@ fn a_policy_of_several_files_comes_back_byte_for_byte() {
     let again = world.dsictl(&write).ends(1);
     assert!(again.stderr.contains("already exists"), "{again:?}");
 
-    // The exported files are the same policy. A changed comment in one file makes another policy, though no decision
-    // changes.
+    // The exported files make the same decisions as the active policy. A changed comment in one file makes another
+    // policy, though no decision changes.
     let written = out.join("main.xml").display().to_string();
     world
         .dsictl(&["policy", "diff", "--in-force", &written])
@@ -225,7 +225,8 @@ fn newer_policy_on_a_node_requires_force_and_a_false_version_does_not_count_as_a
     assert!(run.stdout.contains(all), "{run:?}");
     world.dsictl(&apply).ends(0);
 
-    // A node that reports a false version blocks nothing, does not use up the versions, and does not count as enforcing.
+    // A node that reports a false policy version blocks nothing, does not use up the versions, and does not count as
+    // enforcing.
     let munster = world.join("munster", 2, Temper::Silent);
     munster.has_policy(&world, u64::MAX);
     let run = world.dsictl(&apply).ends(1);

@@ -17,7 +17,7 @@ fn denials_are_followed_with_their_names() {
         .dsictl(&["policy", "apply", &example("two-operators.xml")])
         .ends(0);
 
-    // Live events: the follower starts before they are reported.
+    // Tests live events: `audit tail` starts before the node reports them.
     let follower = command(&["audit", "tail", "--count", "2", "--node", "munster"])
         .env("DSI_PROFILE", &world.cluster.profile_directory)
         .stdout(Stdio::piped())
@@ -57,7 +57,7 @@ fn a_denial_is_explained_by_its_own_policy_and_checked_against_the_newest() {
     let world = World::start();
     let _colby = world.join("colby", 1, Temper::Willing);
     let munster = world.join("munster", 2, Temper::Willing);
-    // A node that waits for its first policy.
+    // A denial on a node that waits for its first policy.
     let mut closed = refusal(1);
     (closed.reason, closed.policy_version) = ("no-policy".to_owned(), 0);
     munster.refused(&world, closed);
@@ -100,7 +100,7 @@ fn a_denial_is_explained_by_its_own_policy_and_checked_against_the_newest() {
         "{explained:?}"
     );
 
-    // With the added rule, the newest policy allows the access. The policy that denied it is still named.
+    // With the added rule, the newest policy allows the access. The explanation still names the policy that denied it.
     let text = fs::read_to_string(&example).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, rules: &str| {
@@ -124,7 +124,7 @@ fn a_denial_is_explained_by_its_own_policy_and_checked_against_the_newest() {
         "{explained:?}"
     );
 
-    // If a deny rule applies, it is named and no rule is proposed.
+    // If a deny rule applies, the explanation names it and proposes no rule.
     let deny = "<network_permission id=\"rivals\" comment=\"ticket 4711\"><source_ScID>10</source_ScID>\
                 <target_ScID>20</target_ScID><deny>send</deny></network_permission>";
     let denying = write("denied.xml", deny);
@@ -190,7 +190,7 @@ fn rules_are_learned_from_the_servers_events_and_from_files() {
         .ends(1);
     assert!(run.stderr.contains("unknown node `colby`"), "{run:?}");
 
-    // Learning from a file prints the whole document, which is unchanged except for the new rule.
+    // Learning from a file prints the whole policy document, which is unchanged except for the new rule.
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     let tail = world

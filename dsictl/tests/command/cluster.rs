@@ -17,7 +17,8 @@ fn keys_are_rotated_in_steps_and_a_blocking_node_is_named() {
         "{run:?}"
     );
     assert_eq!(world.dsictl(&["--json", "status"]).json()["key_epoch"], 2);
-    // The first rotation did not wait for the nodes to confirm that they send with the new keys, so the next one must.
+    // The first key rotation did not wait for the nodes to confirm that they send with the new keys, so the next one
+    // must.
     world.poll(&["key", "rotate"], |run| run.code == 0);
 
     let refusing = world.join("limerick", 3, Temper::Refusing);
@@ -47,7 +48,7 @@ fn keys_are_rotated_in_steps_and_a_blocking_node_is_named() {
     for word in ["in progress", "limerick", "dsictl node remove", "--force"] {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
     }
-    // Both ways to get past the blocking node: it disconnects, and the next rotation is forced.
+    // Tests both ways past a node that blocks a key rotation: the node disconnects, and the next rotation is forced.
     drop(refusing);
     world.poll(&["--json", "status"], |run| {
         run.json()["key_epoch"] == 4 && run.json()["connected"] == 2

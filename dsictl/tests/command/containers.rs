@@ -110,7 +110,8 @@ fn ps_and_flows_name_containers_and_their_images() {
         ..v1::AuditBatch::default()
     };
     munster.send(&world, Body::Audit(batch));
-    // A node that answers too late is left out, so everything that depends on an answer is polled for.
+    // A node that answers too late is left out of the container list, so all output that depends on an answer is polled
+    // for.
     let expected = [
         "tcp/4",
         "IMAGE web@colby front nginx:1.27 db@munster shop/db-0/main postgres:17 note:",
@@ -185,7 +186,7 @@ fn denial_names_both_containers_and_explain_proposes_a_selector() {
     }
     let tail = ["--json", "audit", "tail", "--replay", "1", "--count", "1"];
     let line = world.dsictl(&tail).ends(0).stdout;
-    // The line keeps what `explain` needs.
+    // The printed audit event keeps the container details that `explain` needs.
     let explained = world
         .dsictl(&["--json", "explain", line.trim()])
         .ends(0)

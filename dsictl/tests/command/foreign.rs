@@ -62,7 +62,7 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
     fs::write(&csr, ssd::identity::ca::request(server).unwrap()).unwrap();
     dsictl(&["ca", "sign", &csr, "--root", &root, "--out", &issuer]).ends(0);
     world.dsictl(&["ca", "add", &issuer]).ends(1);
-    // Adds a root as if by mistake, and retires it again.
+    // Adds a root CA as if by mistake, and retires it again.
     let added = world
         .dsictl(&["--json", "ca", "add", &root_pem])
         .ends(0)
@@ -134,7 +134,7 @@ fn openssl_reaches_the_server_by_tls_1_3_alone() {
     let old = ["-tls1_2", "-cipher", "ALL:@SECLEVEL=0"];
     let old = connects("127.0.0.1", &old);
     assert!(!old.status.success(), "{old:?}");
-    // The server must have refused the version; the client's lack of support would prove nothing.
+    // The server must have refused the old TLS version; the client's lack of support would prove nothing.
     let said = String::from_utf8_lossy(&old.stderr);
     assert!(said.contains("alert protocol version"), "{said}");
 }
@@ -154,7 +154,8 @@ fn testssl_finds_no_older_protocol_and_no_known_weakness() {
         "--jsonfile",
         "found.json",
         "--protocols",
-        // The other weaknesses need a protocol before TLS 1.3, or HTTP/1, and take most of the time.
+        // Apart from RC4, the weaknesses that testssl checks need a protocol before TLS 1.3, or HTTP/1, and take most
+        // of the time.
         dsi_testing::effort("--rc4", "--vulnerable"),
         &address,
     ];

@@ -111,7 +111,7 @@ fn a_million_errors_on_one_line_give_the_first_hundred_and_a_count() {
     let faults = "<rule/>".repeat(count);
     let run = validate(text(format!("{HEAD}<rules>{faults}</rules></DSP>")));
     refused(run, &format!("{count} errors, the first 100 shown"));
-    // An undeclared name among many declared ones.
+    // A policy whose rules use an undeclared zone name among many declared ones.
     let zones: String = (3..effort(4_500, 90_000))
         .map(|n| format!("<context ScID=\"{n}\" name=\"zone-{n}\"/>"))
         .collect();

@@ -11,7 +11,7 @@ use std::{
 
 use crate::common::{Run, command, dsictl};
 
-/// A made-up system.
+/// A made-up root file system for `policy infer` to examine.
 struct System {
     directory: tempfile::TempDir,
 }
@@ -75,7 +75,7 @@ impl System {
         );
     }
 
-    /// A process of a unit with these sockets.
+    /// Adds a process to the made-up `/proc`, with its systemd unit and its sockets' inodes.
     fn process(&self, pid: u32, unit: &str, inodes: &[u32]) {
         self.write(
             &format!("proc/{pid}/cgroup"),
@@ -227,7 +227,7 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     yes(&["webd", "net_admin"]);
     no(&["webd", "sys_admin"]);
     no(&["quiet", "net_admin"]);
-    // The rest of the system keeps its access.
+    // The default zone keeps its access.
     yes(&["outside", "connect", "default"]);
     yes(&["default", "network:connect", "outside"]);
     assert!(policy.text.contains("Package webd: /usr/sbin/webd"));
@@ -273,7 +273,7 @@ fn local_sockets_are_allowed_by_the_name_that_was_bound() {
     let policy = system.document();
     let rule = "<allow from=\"default\" to=\"proxy\" unix=\"/run/proxy.sock /run/proxy/*\"/>";
     assert!(policy.text.contains(rule), "{}", policy.text);
-    // A socket that the administrator has given to other clients is not proposed again.
+    // If the administrator has changed who may connect to a socket, the original rule is not proposed again.
     let narrowed = Document::of(
         policy
             .text
@@ -324,7 +324,7 @@ fn scripts_templates_and_hardened_services_get_zones_without_labels() {
     }
     assert!(policy.selects("db", "db@*.service"));
     policy.answers(0, &["default", "network:connect", "db", "--port", "5432"]);
-    // A time daemon keeps its servers and the clock.
+    // A time daemon may still reach NTP servers and set the clock.
     for (zone, code) in [("chrony", 0), ("app", 1)] {
         policy.answers(code, &[zone, "network:send", "outside", "--port", "123"]);
         policy.answers(code, &[zone, "set_time"]);
@@ -369,7 +369,8 @@ fn a_long_form_policy_keeps_its_zones_and_their_labels() {
     more.answers(0, &["outside", "connect", "webd", "--port", "443"]);
     more.answers(1, &["outside", "connect", "webd", "--port", "80"]);
 
-    // A label without a transition would stop the service, and one on an interpreter would catch other programs.
+    // A program label without a transition would stop the service, and one on an interpreter would catch other
+    // programs.
     let labels = json["labels"].as_str().unwrap();
     assert_eq!(labels.matches("\ndsictl").count(), 1, "{labels}");
     assert!(labels.contains("\ndsictl label set \"$root\"'/usr/sbin/webd' --scid 77\n"));
@@ -545,7 +546,8 @@ fn restarts_and_connections_do_not_change_the_proposal() {
     system.sockets("udp", &[(ANY, 40_123, "07", 12)]);
     let before = system.document();
     assert!(!before.text.contains("40123"));
-    // The service restarted after an upgrade, the kernel gave it another port, and clients are connected.
+    // The proposal stays the same although the service restarted after an upgrade, the kernel gave it another port, and
+    // clients are connected.
     fs::remove_dir_all(system.path("proc/321")).unwrap();
     system.process(999, "webd.service", &[51, 52, 53]);
     system.sockets("tcp", &[(ANY, 80, "01", 53), (ANY, 80, "0A", 51)]);
@@ -578,7 +580,7 @@ fn an_existing_policy_is_extended_and_keeps_its_text() {
     let mine = Document::of(edited.clone());
     mine.answers(1, &["default", "network:connect", "shop"]);
 
-    // If nothing new is installed, not one byte changes.
+    // If nothing new is installed, not one byte of the existing policy changes.
     let again = |policy: &Document| {
         Document::of(system.infer(&["--existing", policy.arg()]).ends(0).stdout)
     };
@@ -633,7 +635,7 @@ fn a_service_that_did_not_run_gets_its_ports_once_it_does() {
 fn a_system_without_packages_is_refused_by_name() {
     let system = System::new();
     fs::remove_file(system.path("var/lib/dpkg/status")).unwrap();
-    // Debian's rpm brings an empty directory.
+    // Debian's rpm package installs an empty database directory.
     fs::create_dir_all(system.path("var/lib/rpm")).unwrap();
     let run = system.infer(&[]).ends(1);
     assert!(run.stderr.contains("no rpm database"), "{run:?}");
@@ -749,7 +751,7 @@ fn a_command_in_the_name_of_an_images_directory_is_not_run() {
     assert!(run.stderr.contains("rpm would expand"), "{run:?}");
 }
 
-/// The tests run on Debian only (`scripts/setup`), so this machine has a database to try.
+/// The tests run on Debian only (`scripts/setup`), so this machine has a package database to try.
 #[test]
 fn this_machines_own_packages_give_a_policy() {
     assert!(Path::new("/var/lib/dpkg/status").exists());

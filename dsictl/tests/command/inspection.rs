@@ -38,7 +38,7 @@ use crate::{
     },
 };
 
-/// A module that can only be inspected.
+/// A fake kernel module that supports only inspection.
 struct Access(FakeInspection);
 
 impl KernelAccess for Access {
@@ -63,7 +63,7 @@ fn world() -> World {
     world
 }
 
-/// Enrols a node and runs its manager until the world ends.
+/// Enrols a node and runs its manager until the test's `World` is dropped.
 fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
     let made = world.dsictl(&["node", "join-token", name, "--snid", &snid.to_string()]);
     let token = JoinToken::read(&made.ends(0).stdout, Joining::Node).unwrap();
@@ -317,7 +317,7 @@ fn interrupted_capture_is_a_valid_private_file_whose_labels_the_dissector_shows(
         shown,
         expected.map(|it| format!("1700000000.123456789|{it}"))
     );
-    // The last block has munster's `isb_ifrecv` and `isb_ifdrop`.
+    // The last pcapng block has node munster's packet counts, `isb_ifrecv` and `isb_ifdrop`.
     let statistics = hex("0400 0800 0900000000000000 0500 0800 0300000000000000 00000000 34000000");
     assert!(fs::read(&file).unwrap().ends_with(&statistics));
 
@@ -341,7 +341,7 @@ fn capture_into_a_pipe_ends_at_its_size_or_with_its_reader() {
             .extend(vec![packet(true, ipv4("")); 20])
     };
     send();
-    // Each packet takes 72 bytes.
+    // Each packet takes 72 bytes of the capture's size limit.
     let child = start_capture(&world, "--node munster --max-size 1kB -o -");
     let output = child.wait_with_output().unwrap();
     let summary: Value = serde_json::from_slice(&output.stderr).unwrap();

@@ -8,13 +8,13 @@ use crate::common::{
     world::{Temper, World},
 };
 
-/// The entries that the server has, as they are hashed.
+/// The journal entries that the server has, as they are hashed.
 fn entries(world: &World) -> Vec<String> {
     let listed = world.dsictl(&["--json", "journal", "ls"]).ends(0);
     listed.stdout.lines().map(str::to_owned).collect()
 }
 
-/// Verifies entries that are kept in a file.
+/// Verifies journal entries that are kept in a file.
 fn verify(world: &World, lines: &[String], more: &[&str]) -> Run {
     let file = world.cluster.file("copy.jsonl");
     fs::write(&file, lines.join("\n")).unwrap();
@@ -121,7 +121,7 @@ fn an_edited_truncated_or_reordered_journal_is_detected_and_the_entry_is_named()
     swapped.swap(1, 2);
     says(&swapped, &[], "journal entry 3 is out of order");
 
-    // A truncated journal is detected only with a known head.
+    // A truncated journal is detected only if the number and hash of its last entry are known.
     let short = &lines[..3];
     verify(&world, short, &[]).ends(0);
     says(short, &["--head", &head], "ends at entry 3, but entry 5");
@@ -167,7 +167,7 @@ fn a_server_rollback_is_detected_by_the_journal_head_saved_in_the_profile() {
         );
         assert!(found.stderr.contains("journal.head"), "{found:?}");
     }
-    // A new entry with the same number does not hide the rollback of the server.
+    // A new journal entry with the same number does not hide that the server's state was rolled back.
     world.dsictl(&["node", "join-token", "c"]).ends(0);
     let found = world.dsictl(&["journal", "verify"]).ends(1);
     assert!(

@@ -155,7 +155,7 @@ impl Scene {
         flows["cut_off"].as_array().unwrap().clone()
     }
 
-    /// Each flow that a policy would cut off, as `SOURCE>TARGET:PORT*COUNT` and its marks.
+    /// Each flow that a policy would cut off, as `SOURCE>TARGET:PORT*COUNT` and its flags, such as `reply`.
     fn summary(&self, policy: &str) -> Vec<String> {
         let line = |flow: &Value| {
             let [source, target] = ["source", "target"].map(|key| flow[key].as_str().unwrap());
@@ -271,7 +271,7 @@ fn zones_are_followed_by_name_when_their_scid_changes() {
             "web>db:9000*0 until_restart"
         ]
     );
-    // Another zone takes the number under which the flows were recorded.
+    // Another zone takes the ScID under which the flows were recorded.
     let moved = with(&moved, r#"<zone name="mail" ScID="10"/>"#);
     scene.run(&["policy", "apply"], &moved).ends(0);
     let frozen = with(&moved, r#"<deny from="web" to="db" tcp="5432"/>"#);
@@ -362,11 +362,11 @@ fn apply_warns_and_refuses_only_on_request() {
         warnings.iter().any(|it| it["code"] == "cuts-off-flows"),
         "{stored}"
     );
-    // The next change is not blamed for flows that are already cut off.
+    // The next policy change is not blamed for flows that are already cut off.
     let again = scene.run(&["policy", "apply"], &frozen).ends(0);
     assert!(!again.stderr.contains("cuts-off-flows"), "{again:?}");
 
-    // Two files need the server only for --flows.
+    // Comparing two policy files needs the server only for `--flows`.
     let (old, new) = (scene.file("a.xml", BROAD), scene.file("b.xml", &frozen));
     let offline = dsictl(&["--json", "policy", "diff", &old, &new]).ends(1);
     assert!(offline.json()["live_flows"].is_null());
@@ -417,7 +417,8 @@ fn learn_replaces_broad_rules_with_those_that_the_flows_need() {
         &["more than grant network access"],
     );
 
-    // What the administrator has closed since is not opened again, and an unknown address does not widen a rule.
+    // Learning does not allow again what the administrator has since denied, and a flow without a recorded address does
+    // not widen a rule.
     let closed = BROAD.replace(r#"to="db"/>"#, r#"to="db" tcp="5432"/>"#);
     let closed = closed.replace(r#"from="outside""#, r#"from="192.0.2.0/24""#);
     scene.run(&["policy", "apply"], &closed).ends(0);
@@ -523,7 +524,7 @@ fn unused_follows_rules_across_versions_and_lists_only_those_that_can_decide() {
     };
     let busy = rule(&before, "busy").unwrap()["number"].as_u64().unwrap();
 
-    // A new rule takes the number of the busy one.
+    // A new rule takes the rule number that the rule `busy` had in the previous policy.
     let new = r#"<allow id="new" from="web" to="db" udp="9"/> <allow id="busy""#;
     scene
         .run(

@@ -42,7 +42,7 @@ fn entry(map: &v1::NodeMap, snid: u32) -> v1::Node {
     found.cloned().unwrap_or_default()
 }
 
-/// Waits until a manager's map has exactly these addresses for a node.
+/// Waits until a manager's node map has exactly these addresses for a node.
 #[track_caller]
 fn sees(world: &World, manager: &Manager, snid: u32, addresses: &[&str]) {
     manager.await_map(world, |map| entry(map, snid).addresses == addresses);
@@ -325,7 +325,7 @@ fn cluster_starts_with_the_transport_that_init_names() {
 
 #[test]
 fn upgraded_cluster_keeps_the_direct_transport_and_follows_reports() {
-    // Such a store has no network settings.
+    // A server store from an earlier release has no network settings.
     let world = World::start_with(use_old_store);
     status_says(&world, "network  transport direct, label option 158");
     let [munster, colby] = pair(&world);
@@ -506,7 +506,7 @@ fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
 
     run(&world, "net set --transport direct").ends(0);
     fails(&world, &canary(82), 1, "`dsictl net set --transport auto`");
-    // No node has a tunnel key yet.
+    // No node has a WireGuard key yet.
     run(&world, &encrypted(83)).ends(0);
     run(&world, &canary(84)).ends(0);
     run(&world, "policy abandon").ends(0);

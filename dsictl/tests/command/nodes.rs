@@ -125,7 +125,7 @@ fn a_removed_node_is_rejected_by_all_nodes_that_confirm() {
         .ends(1);
     assert!(run.stderr.contains("cannot be reused"), "{run:?}");
 
-    // One node is offline.
+    // The node to be removed is offline.
     drop((limerick, world.join("dublin", 5, Temper::Willing)));
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
     let run = world
@@ -136,7 +136,7 @@ fn a_removed_node_is_rejected_by_all_nodes_that_confirm() {
     });
     assert_eq!(run.json(), expected);
 
-    // The only connected node never answers, so the length of the timeout does not matter.
+    // The only connected node never confirms the change, so the length of the timeout does not matter.
     drop(colby);
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 0);
     let _cork = world.join("cork", 4, Temper::Silent);
@@ -185,7 +185,7 @@ fn a_node_is_quarantined_with_its_reason_and_restored() {
     });
     assert_eq!(run.json(), expected);
 
-    // The only connected node never answers, so the length of the timeout does not matter.
+    // The only connected node never confirms the change, so the length of the timeout does not matter.
     world.dsictl(&["node", "quarantine", "munster"]).ends(0);
     drop(colby);
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 0);

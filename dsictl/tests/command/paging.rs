@@ -24,7 +24,7 @@ fn lists_have_each_node_of_a_large_cluster_once() {
     }
     let profile = Profile::load(world.cluster.file("cluster.json").parent().unwrap()).unwrap();
     let mut admin = AdminClient::new(world.runtime.block_on(profile.connect()).unwrap());
-    // The first case is the request of an older client.
+    // The first case is the request of an older client, which sets no page limit.
     for (after, limit, expected) in [
         (0, 0, (2001, false)),
         (1990, 10, (10, true)),

@@ -88,7 +88,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
     let (anna, mut bert) = (Person::first(&world), Person::without_key(&world));
     let token = Token::new();
     bert.environment = token.environment(PIN);
-    // A token allows two keys with the same ID.
+    // A PKCS #11 token allows two keys with the same ID.
     let (first, second) = (
         token.key("one", "01", "EC:prime256v1"),
         token.key("two", "01", "EC:prime256v1"),
@@ -123,7 +123,7 @@ fn a_key_in_a_token_signs_policies_and_is_rotated() {
     );
     assert_eq!(in_force(&anna), 2);
 
-    // Rotates from the token to a key file that was generated elsewhere.
+    // Rotates the signer's key from the PKCS #11 token to a key file that was generated elsewhere.
     let key = bert.file("new.key");
     let make = [
         "genpkey",

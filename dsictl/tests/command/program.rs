@@ -14,7 +14,7 @@ struct Work(TempDir);
 impl Work {
     fn new() -> Self {
         let work = Self(tempfile::tempdir().unwrap());
-        // Longer than one block of the hash's loop.
+        // The program is longer than the buffer in which it is read for hashing.
         work.write("shop", "shop".repeat(50_000));
         work.write("till", "till");
         work
@@ -205,7 +205,7 @@ fn a_signature_covers_one_program_for_zones() {
         assert!(verifies(format!("dsi-program:sha256:{shop}")));
         assert!(!verifies(format!("dsi-program:sha256:{till}")));
         assert!(!verifies(format!("dsi-management:sha256:{shop}")));
-        // The module refuses a signature that brings certificates.
+        // The module refuses a program signature that embeds certificates.
         let signature = fs::read(work.0.path().join(format!("out/{name}/{shop}.p7s"))).unwrap();
         assert_eq!(
             dsi_engine::signers::brings_certificates(&signature),

@@ -10,7 +10,7 @@ use serde_json::json;
 const SHOP: &str = "outside.xml";
 const OPERATORS: &str = "two-operators.xml";
 
-/// The number of the line of an example that contains a text.
+/// The number of the first line in an example policy that contains `text`.
 fn line_of(name: &str, text: &str) -> usize {
     let source = fs::read_to_string(example(name)).unwrap();
     source.lines().position(|line| line.contains(text)).unwrap() + 1
@@ -439,7 +439,7 @@ fn an_invalid_policy_has_no_answers() {
     assert_eq!(test(&file, "allow 2 connect 2", false).0.code, 4);
 }
 
-/// An example with some of its text replaced, in a file.
+/// Writes a copy of an example policy, with some of its text replaced, to a temporary file.
 fn changed(name: &str, replaced: &[(&str, &str)]) -> (tempfile::TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("changed.xml").display().to_string();

@@ -17,7 +17,7 @@ use crate::common::{
     world::{Temper, World, join},
 };
 
-/// Runs a command through a proxy that drops the first response after the journal has grown.
+/// Runs a command through a proxy that drops the server's first response after the change is in the journal.
 fn losing_the_response(world: &World, arguments: &[&str]) -> Run {
     let (port, path) = (world.port(), world.cluster.file("cluster.json"));
     let direct = fs::read(&path).unwrap();
@@ -106,7 +106,7 @@ fn change_whose_response_is_lost_is_made_once_and_reported() {
 #[test]
 fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
     let world = World::start();
-    // The second server joins and never runs, so it never announces its format.
+    // The second server joins and never runs, so it never announces that it supports request IDs.
     let made = world.dsictl(&["server", "add", "b"]).ends(0);
     let token = JoinToken::read(&made.stdout, Joining::Server).unwrap();
     let directory = tempfile::tempdir().unwrap();

@@ -276,7 +276,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         ),
         "{run:?}"
     );
-    // The reminder is printed once before waiting for the nodes, and once at the end.
+    // The reminder to confirm the policy is printed once before waiting for the nodes, and once at the end.
     assert_eq!(
         run.stdout.matches("`dsictl policy confirm 2`").count(),
         2,
@@ -361,7 +361,8 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
     assert_eq!(xml("4"), fs::read_to_string(&new).unwrap());
     assert_eq!(xml("3"), fs::read_to_string(&old).unwrap());
     world.dsictl(&["policy", "confirm"]).ends(1);
-    // A rollback from 4 skips 2, which has the same source, and 3, which was never active.
+    // A rollback from policy version 4 skips version 2, which has the same source, and version 3, which was never
+    // active.
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     assert!(
         run.stdout.starts_with("rolling back to version 1, "),
@@ -372,7 +373,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         "{run:?}"
     );
 
-    // If the server chooses the version, the administrator is shown what they sign.
+    // If the server chooses the policy version to confirm, the administrator is shown what they sign.
     let again = ["--confirm-within", "10m", "--comment", "ticket 4713"];
     world
         .dsictl(&[&["policy", "apply", &new][..], &again].concat())
@@ -420,7 +421,7 @@ fn an_unconfirmed_policy_is_rolled_back() {
         }
         world.dsictl(&question).ends(0);
     };
-    // The administrator rolls back.
+    // The administrator rolls back an unconfirmed policy before its deadline.
     world
         .dsictl(&["policy", "apply", &new, "--confirm-within", "10m"])
         .ends(0);
@@ -442,7 +443,7 @@ fn an_unconfirmed_policy_is_rolled_back() {
         history.stdout.contains("rollback from 2 to 1: ticket 4712"),
         "{history:?}"
     );
-    // The deadline rolls back a policy that was itself applied by a rollback with confirmation.
+    // The deadline rolls back a policy that was itself applied by `policy rollback --confirm-within`.
     let run = world
         .dsictl(&[
             "policy",

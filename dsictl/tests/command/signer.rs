@@ -153,7 +153,7 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
         (&list["needed"], &list["signers"][1]["own"]),
         (&2.into(), &true.into())
     );
-    // The active policy stays active and trusted.
+    // The active policy stays active and trusted after the signer set has changed.
     openssl_agrees(&bert, &[&anna]);
 
     let run = anna
@@ -286,7 +286,8 @@ fn two_of_two(world: &World) -> (Person, Person) {
     says(&run, "signatures previously required: 1\n");
     assert_eq!(fs::read(&change).unwrap(), before);
 
-    // A forged set that keeps another image trusted than the active one would be displayed identically.
+    // A forged signer set that keeps another policy image trusted than the active one is displayed like the real set,
+    // so `signer sign` must detect it.
     let mut forged = v1::SignerChange::decode(before.as_slice()).unwrap();
     forged.set[40] ^= 1;
     forged.signature = sign_detached(&signer(&world.cluster), &forged.set).unwrap();
@@ -305,7 +306,7 @@ fn signer(cluster: &Cluster) -> Signer {
     load_signer(&key, &fs::read(cluster.file("anchor.der")).unwrap()).unwrap()
 }
 
-/// The image of a policy.
+/// Compiles a policy to its image, for the profile's cluster.
 fn compiled(profile: &Path, text: &[u8], version: u64) -> Vec<u8> {
     let input = dsp_schema::CompileInput {
         cluster_uuid: Profile::load(profile).unwrap().cluster.uuid.into_bytes(),
@@ -328,7 +329,8 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
     let honest = fs::read(&file).unwrap();
     let request = v1::ApplyPolicyRequest::decode(honest.as_slice()).unwrap();
 
-    // The rollback policy differs from the active policy, or has a version that belongs to another policy.
+    // `policy sign` refuses a file whose rollback policy differs from the active policy, or has a version that belongs
+    // to another policy.
     let source = request.way_back.clone().unwrap().source;
     for (text, version) in [(SHUT, 3), (&source, 4)] {
         let image = compiled(&anna.profile, text, version);
@@ -406,7 +408,7 @@ fn a_key_is_rotated_where_others_have_to_agree_and_after_it_was_stopped() {
     );
     assert_ne!(new, old);
 
-    // Simulates a rotation that was killed between moving the key and moving the certificate.
+    // Simulates a `signer rotate` that was killed between moving the key and moving the certificate.
     fs::write(at("signer.pem.next"), &new).unwrap();
     fs::write(at("signer.pem"), &old).unwrap();
     bert.dsictl(&["signer", "rotate"]).ends(0);
@@ -450,7 +452,7 @@ fn policy_of_a_revoked_signer(cluster: &Cluster) {
         rules: 0,
         image_bytes: image.len() as u64,
         source_sha256: dsp_schema::parse("policy", SHUT).unwrap().source_sha256,
-        // A malicious server claims that the current signers have signed it.
+        // A malicious server claims that the current signers have signed the revoked signer's policy.
         signers_version: 1,
         standing: Standing::Plain,
         quarantine: false,

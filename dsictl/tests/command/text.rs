@@ -46,7 +46,8 @@ fn labels_and_comments_are_shown_without_control_characters() {
     }
     assert_harmless(&world.dsictl(&["journal", "ls"]).ends(0));
 
-    // Nothing is lost: people see the letters, programs get the original, and the document keeps its bytes.
+    // Filtering loses nothing: text output keeps the printable characters, JSON has the original string, and the XML
+    // keeps its bytes.
     let shown = world.dsictl(&["policy", "show"]).stdout;
     assert!(shown.contains("one?FORGED??31m??two"), "{shown}");
     let json = world.dsictl(&["--json", "policy", "show"]).json();

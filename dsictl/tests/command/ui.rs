@@ -105,7 +105,7 @@ fn data_needs_the_session_of_a_token_that_works_once() {
     let overview = &query(r#"{"overview":{"seconds":60}}"#);
     let status = |line: &str, host: &str, credential: &str| ui.request(line, host, credential).0;
 
-    // None of these requests spends the token.
+    // None of these requests spends the page's one-time token.
     assert_eq!(status("GET /api/session", host, ""), 401);
     assert_eq!(status("GET /api/session", host, &token[1..]), 401);
     assert_eq!(status("GET /api/session", "rebound.example", token), 403);
@@ -206,8 +206,8 @@ fn page_explains_flows_and_keeps_untrusted_text_as_text() {
         &[r#"<allow from="ads" to="203.0.113.7" tcp="443"/>"#],
     );
 
-    // The rules move down a line in version 2, but version 1 has decided the flows.
-    // The server refuses a line break in the comment, but not in the label.
+    // The rules move down a line in policy version 2, but version 1 has decided the flows. The server refuses a line
+    // break in the comment, but not in the version label.
     shop.apply("\n version_label='&lt;u>one&#10;two&lt;/u>'", MARKUP);
     let program = format!("{MARKUP}\nprogram");
     shop.report_denial(
@@ -283,7 +283,7 @@ fn page_explains_flows_and_keeps_untrusted_text_as_text() {
     browser.shows(".explanation", &["Policy 1, line 14"]);
     assert_eq!(browser.map(view), before);
 
-    // The last state stays while the server is down, and the page recovers by itself.
+    // The page keeps showing the last data while the server is down, and recovers by itself.
     shop.world.restart(|_| {
         refresh(&mut browser);
         browser.shows(
@@ -305,7 +305,7 @@ fn page_explains_flows_and_keeps_untrusted_text_as_text() {
     browser.eval("period.value = 21600; period.dispatchEvent(new Event('change'))");
     browser.shows("#shown", &["23 edges"]);
 
-    // The session survives a reload, and another tab gets none.
+    // The page's session survives a reload, and another browser tab gets no session.
     browser.eval("document.body.id = 'old'");
     browser.open(&ui.origin());
     browser.shows("body:not(#old) #cluster", &["telecom"]);

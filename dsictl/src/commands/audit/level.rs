@@ -36,7 +36,7 @@ pub struct AuditLevel {
     pub unset: bool,
 }
 
-/// Null fields mean all nodes or all zones.
+/// An audit level with the node and zone that it applies to. A null node or zone means all of them.
 #[derive(Serialize)]
 struct Setting {
     node: Option<String>,

@@ -12,11 +12,11 @@ const EPB_FLAGS: OptionCode = OptionCode(2);
 const ISB_IFRECV: OptionCode = OptionCode(4);
 const ISB_IFDROP: OptionCode = OptionCode(5);
 
-/// The directions in `epb_flags`.
+/// The packet directions in pcapng's `epb_flags` option.
 const INBOUND: u32 = 1;
 const OUTBOUND: u32 = 2;
 
-/// Times have nine decimal places.
+/// The pcapng timestamp resolution: nine decimal places of a second.
 const NANOSECONDS: u8 = 9;
 
 fn option(code: OptionCode, value: &[u8]) -> PcapNGOption<'static> {
@@ -29,7 +29,7 @@ fn encode(mut block: impl ToVec) -> Vec<u8> {
     block.to_vec().expect("writing to memory cannot fail")
 }
 
-/// The start of a file. Each node's index is its interface number.
+/// The header blocks of a pcapng file. Each node's index is its interface number.
 pub fn header<'a>(comment: &str, nodes: impl Iterator<Item = &'a str>) -> Vec<u8> {
     let program = concat!("dsictl ", env!("CARGO_PKG_VERSION"));
     let mut bytes = encode(SectionHeaderBlock {
@@ -61,7 +61,7 @@ pub fn header<'a>(comment: &str, nodes: impl Iterator<Item = &'a str>) -> Vec<u8
     bytes
 }
 
-/// The block of one packet. It is valid whatever data the node has sent.
+/// The pcapng block of one packet. It is valid whatever data the node has sent.
 pub fn packet(interface: u32, packet: &CapturedPacket) -> Vec<u8> {
     let data = &packet.data[..packet.data.len().min(MAX_SNAP_LENGTH as usize)];
     let time = u64::try_from(packet.unix_ns).unwrap_or_default();
@@ -80,7 +80,7 @@ pub fn packet(interface: u32, packet: &CapturedPacket) -> Vec<u8> {
     })
 }
 
-/// One node's totals, for the end of the file.
+/// The pcapng block with one node's counts of captured and lost packets, for the end of the file.
 pub fn statistics(interface: u32, unix_ns: u64, packets: u64, lost: u64) -> Vec<u8> {
     encode(InterfaceStatisticsBlock {
         block_type: 0,

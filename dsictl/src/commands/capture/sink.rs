@@ -73,7 +73,7 @@ impl Sink {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
             Err(source) => {
                 if self.path.is_some() {
-                    // The first error is the one to report.
+                    // A failure to truncate the file is ignored, because the write error is the one to report.
                     let _ = self.file.set_len(self.written);
                 }
                 let action = "writing the capture";

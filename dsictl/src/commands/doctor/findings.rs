@@ -23,7 +23,7 @@ pub enum Severity {
 #[derive(Serialize)]
 struct Finding {
     severity: Severity,
-    /// A stable name for scripts.
+    /// The kind of finding, as a stable name for scripts.
     code: &'static str,
     subject: String,
     message: String,
@@ -36,7 +36,7 @@ struct Skipped {
     reason: String,
 }
 
-/// The result of all checks. A scope is `node`, `server` or `cluster`.
+/// The result of all checks. Each checked scope is `node`, `server` or `cluster`.
 #[derive(Default, Serialize)]
 pub struct Findings {
     /// Whether no check found a problem. Set by [`Self::finish`].

@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const AS_ROOT: &str = "run `dsictl doctor` as root";
 
-/// Whether this machine has a role, as shown by the existence of a file in the role's directory.
+/// Whether this machine is a node or a server, as shown by the existence of a file in that daemon's directory.
 fn has_role(scope: &'static str, file: &Path, found: &mut Findings) -> bool {
     match file.try_exists() {
         Ok(true) => {
@@ -140,7 +140,7 @@ pub fn check_server(directory: &Path, found: &mut Findings) {
     }
 }
 
-/// A syntax error without the excerpt of the file, which lies between its first and last lines.
+/// A syntax error's message on one line: its first and last lines, without the file excerpt between them.
 fn one_line(error: &dyn std::error::Error) -> String {
     let text = error.to_string();
     let mut lines = text.lines();
@@ -159,7 +159,7 @@ fn accepts_connections(server: &ServerAddress) -> bool {
     addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }
 
-/// Whether a process runs this daemon on this directory, under any service manager or none.
+/// Whether the daemon `program` is running with the state directory `directory`, under any service manager or none.
 fn is_running(program: &str, directory: &Path, default: &str) -> bool {
     let wanted = directory.canonicalize().ok();
     let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -170,7 +170,7 @@ fn is_running(program: &str, directory: &Path, default: &str) -> bool {
     })
 }
 
-/// The directory that a command line uses, if it runs `program`.
+/// The state directory that a process's command line selects, if the process runs `program`.
 fn directory_of<'a>(command: &'a str, program: &str, default: &'a str) -> Option<&'a str> {
     let mut words = command.split('\0').flat_map(|word| word.splitn(2, '='));
     if Path::new(words.next()?).file_name()? != program {

@@ -28,7 +28,8 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Asks the nodes, and narrows the server's filter. `None` without those options.
+    /// Asks the nodes for their containers, and narrows the flow filter to the selected ones. `None` without
+    /// `--container` and `--image`.
     pub(super) async fn of(
         arguments: &Flows,
         filter: &mut v1::FlowFilter,
@@ -73,7 +74,7 @@ impl Selection {
         Ok(Some(Self { running, ends }))
     }
 
-    /// Whether one end of a flow is selected.
+    /// Whether either end of a flow has a zone and node that `--container` and `--image` select.
     pub(super) fn has(&self, flow: &v1::Flow) -> bool {
         let ends = [(flow.sscid, flow.ssnid), (flow.tscid, flow.tsnid)];
         ends.iter().any(|end| self.ends.contains(end))
@@ -92,14 +93,14 @@ struct Entry {
 pub(super) struct Legend {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     containers: Vec<Entry>,
-    /// Why some containers may be missing from the legend.
+    /// Why some containers may be missing from the legend below the flow table.
     #[serde(rename = "containers_note", skip_serializing_if = "Option::is_none")]
     pub(super) note: Option<String>,
 }
 
 impl Legend {
-    /// Collects the containers. Without a selection, it queries only nodes that have a flow of a zone with a container
-    /// selector.
+    /// Collects the containers at the flows' ends. Without `--container` and `--image`, it queries only nodes that have
+    /// a flow of a zone with a container selector.
     pub(super) async fn of(
         flows: &[NamedFlow],
         selection: Option<Selection>,

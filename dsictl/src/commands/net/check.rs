@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl net check`: has managers measure their paths, and prints the results.
+//! `dsictl net check`: has managers measure their network paths to other nodes, and prints the results.
 
 use std::{
     io::{self, Write},
@@ -20,10 +20,10 @@ use crate::{
 
 const ACTION: &str = "checking the paths";
 
-/// How long the check may make no progress before the pending nodes are listed.
+/// How long the path check may make no progress before the pending nodes are listed.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// How long the server may take to end the check after its deadline.
+/// How long the server may take to end the path check after its deadline.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// `dsictl net check`
@@ -40,9 +40,9 @@ pub struct Check {
 #[derive(Default, Serialize)]
 struct Checked {
     paths: Vec<Path>,
-    /// Nodes that measured nothing.
+    /// Nodes that measured none of their network paths.
     unchecked: Vec<Unchecked>,
-    /// Paths outside the sample of a large cluster.
+    /// The number of paths that were not measured, because a large cluster checks only a sample.
     skipped: u64,
 }
 
@@ -50,7 +50,7 @@ struct Checked {
 struct Path {
     from: String,
     to: String,
-    /// `direct`, `wireguard`, `failed` or `pending`.
+    /// How the path carries traffic: `direct`, `wireguard`, `failed` or `pending`.
     transport: &'static str,
     mtu: Option<u32>,
     sent: u32,

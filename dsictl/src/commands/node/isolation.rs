@@ -52,9 +52,9 @@ struct Removed {
     name: String,
     snid: u32,
     refused_by: Vec<String>,
-    /// Connected nodes that have not yet confirmed that they reject the node.
+    /// Connected nodes that have not yet confirmed that they reject the removed node.
     waiting: Vec<String>,
-    /// Offline nodes. They reject the node when they reconnect.
+    /// Offline nodes. They reject the removed node when they reconnect.
     away: Vec<String>,
 }
 
@@ -173,7 +173,7 @@ fn set_quarantine(
     })
 }
 
-/// Fails if some connected nodes have not yet confirmed the change.
+/// Fails if some connected nodes have not yet confirmed a node's removal, quarantine or restoration.
 fn require_confirmed(
     name: String,
     standing: &'static str,
@@ -194,9 +194,9 @@ struct Held {
     name: String,
     snid: u32,
     refused_by: Vec<String>,
-    /// Connected nodes that have not yet confirmed that they reject the node.
+    /// Connected nodes that have not yet confirmed that they reject the quarantined node.
     waiting: Vec<String>,
-    /// Offline nodes. They reject the node when they reconnect.
+    /// Offline nodes. They reject the quarantined node when they reconnect.
     away: Vec<String>,
 }
 
@@ -217,9 +217,9 @@ struct Restored {
     name: String,
     snid: u32,
     known_to: Vec<String>,
-    /// Connected nodes that have not yet confirmed that they accept the node again.
+    /// Connected nodes that have not yet confirmed that they accept the restored node again.
     waiting: Vec<String>,
-    /// Offline nodes. They accept the node again when they reconnect.
+    /// Offline nodes. They accept the restored node again when they reconnect.
     away: Vec<String>,
 }
 

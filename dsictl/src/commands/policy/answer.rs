@@ -20,7 +20,7 @@ const SHOWN_CASES: usize = 12;
 /// The most units, cgroups and users of one case that the text report shows.
 const SHOWN_JOBS: usize = 6;
 
-/// The nodes, addresses, ports and times that a case covers. An absent field is unrestricted.
+/// The nodes, addresses, ports and times that one case of a query's answer covers. An absent field is unrestricted.
 #[derive(Serialize)]
 pub struct Where {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,13 +29,13 @@ pub struct Where {
     target_nodes: Option<SetSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     addresses: Option<SetSummary>,
-    /// Ports of the outside endpoint; between zones, the source's ports.
+    /// The ports of the `outside` peer; for traffic between two zones, the source's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote_ports: Option<SetSummary>,
-    /// Ports of the endpoint that is a zone; between zones, the target's ports.
+    /// The zone's own ports in traffic with `outside`; for traffic between two zones, the target's ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_ports: Option<SetSummary>,
-    /// The node's lifecycle phases.
+    /// The node lifecycle phases that this case of the answer covers.
     #[serde(skip_serializing_if = "Option::is_none")]
     phases: Option<Vec<&'static str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,7 +43,8 @@ pub struct Where {
 }
 
 impl Where {
-    /// Describes `space`, leaving out each dimension in which it equals `whole`.
+    /// Describes the nodes, addresses, ports and times in `space`, leaving out each of them that is the same as in
+    /// `whole`.
     pub fn of(words: &Describer<'_>, space: &Space, whole: &Space) -> Self {
         Self {
             source_nodes: words.nodes(space.source_nodes(), whole.source_nodes()),
@@ -75,10 +76,10 @@ pub struct CaseReport {
     #[serde(flatten)]
     place: Where,
     findings: Vec<FindingReport>,
-    /// The processes or AF_UNIX sockets that the case covers; empty for all.
+    /// The processes or AF_UNIX sockets that this case of the answer covers; empty for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<String>,
-    /// Source and target, if there are several cases.
+    /// The source and target of this case, if the answer has several cases.
     #[serde(skip)]
     ends: Option<String>,
 }
@@ -156,10 +157,10 @@ impl AnswerReport {
         }
     }
 
-    /// Writes the lines below the verdict.
+    /// Writes the details of a query's answer, which follow the line with its verdict.
     pub fn text(&self, out: &mut dyn Write, indent: &str) -> io::Result<()> {
         for case in self.cases.iter().take(SHOWN_CASES) {
-            // Beside a permission, a hosting check is shown only if a rule decided it.
+            // If a case has several findings, its hosting check is shown only if a rule decided that check.
             let shown_findings: Vec<&str> = case
                 .findings
                 .iter()

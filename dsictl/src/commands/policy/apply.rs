@@ -64,7 +64,7 @@ pub struct PolicyApply {
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
     let source = read(&arguments.file)?;
     let document = parse(&arguments.file, &source)?;
-    // In JSON, these warnings are part of the `stored` step instead.
+    // In JSON, the policy's warnings are part of the `stored` progress line instead.
     warn(&arguments.file, &source, &document, output);
     let content = Content {
         name: input::name(&arguments.file),
@@ -75,7 +75,8 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
     let signer = session.signer()?;
     session.talk(async |mut client| {
         let status = status(&mut client).await?;
-        // A canary without a deadline gets the longest one, so that it is rolled back even if it is forgotten.
+        // A canary policy without `--confirm-within` gets the longest confirmation period, so that it is rolled back
+        // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.trial.confirm_within.or(canary_deadline);
         let asked = NamedPolicy::unsigned(

@@ -88,7 +88,7 @@ impl Report for Can {
     }
 }
 
-/// Combines several verdicts into one.
+/// Combines verdicts into one: the verdict that all of them share, or else `Depends`.
 fn together(verdicts: &[Verdict]) -> Verdict {
     match verdicts {
         [first, rest @ ..] if rest.iter().all(|verdict| verdict == first) => *first,

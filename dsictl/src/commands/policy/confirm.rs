@@ -86,7 +86,8 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             (_, version) => return Err(too_late(&mut client, version, status).await?),
         };
         let (info, policy) = fetch_from(&session, &mut client, Some(version)).await?;
-        // An administrator who names the version already knows it and may be short of time, so the changes are not shown.
+        // An administrator who names the version to confirm already knows that policy and may be short of time, so the
+        // changes are not shown.
         if let Some(way_back) = way_back {
             let (_, before) = fetch_from(&session, &mut client, Some(way_back)).await?;
             let (before, after) = (

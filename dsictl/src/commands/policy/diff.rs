@@ -64,7 +64,7 @@ pub struct PolicyDiff {
 
 /// `dsictl policy diff`
 pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<Exit, Failure> {
-    // With one file, the active policy is the old side of the comparison.
+    // If only one policy file is given, the active policy is the old side of the comparison.
     let before = arguments.second.as_ref().map(|_| arguments.first.as_path());
     let after = arguments.second.as_deref().unwrap_or(&arguments.first);
     let (before, after) = (

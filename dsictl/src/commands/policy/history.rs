@@ -41,7 +41,7 @@ pub struct Stored {
     pub(super) rules: u32,
     pub(super) image_bytes: u64,
     pub(super) source_sha256: String,
-    /// See [`state_of`].
+    /// The version's role in confirm-or-roll-back; see [`state_of`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) state: String,
     /// The seconds that are left to confirm the policy.
@@ -50,22 +50,23 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// The state in the text report. JSON keeps the wording that released programs match on.
+    /// The policy version's state, reworded for the text report. JSON keeps the released wording, which scripts match
+    /// on.
     pub fn state_text(&self) -> String {
         self.state
             .replace("way back from", "rollback policy for")
             .replace("taken back", "rolled back")
     }
 
-    /// The comment in the text report. The servers' state machine writes a rollback's comment, so the stored text
-    /// cannot change and is reworded here.
+    /// The policy version's comment in the text report. The servers' state machine writes a rollback's comment, so the
+    /// stored text cannot change and is reworded here.
     pub fn comment_text(&self) -> String {
         self.comment
             .replacen("the way back from", "rollback from", 1)
     }
 }
 
-/// A version's role in confirm-or-roll-back, and its outcome. Empty for most versions.
+/// A policy version's role in confirm-or-roll-back, and its outcome. Empty for most versions.
 fn state_of(info: &v1::PolicyInfo) -> String {
     match info {
         v1::PolicyInfo {

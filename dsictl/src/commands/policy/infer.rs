@@ -66,7 +66,7 @@ fn container(pid: u32, cgroup: &str) -> Option<Container> {
         names: (&*found).into(),
         digests: found.digests.clone(),
         labels: labels.unwrap_or_default(),
-        // Only Docker's Compose labels are read.
+        // Compose labels are read only from Docker, so only a Docker container is known to be standalone.
         is_standalone: found.runtime == Runtime::Docker && found.compose.is_none(),
     })
 }
@@ -88,7 +88,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
     let proposal = infer::infer_with_containers(root, policy, arguments.base, label_of, &describe)?;
     let invalid = |faults| Failure::Diagnostics(Box::new(faults));
-    // New rules go into the main file. The parser has accepted the files, so unpacking cannot fail.
+    // New rules go into the policy's main file. The parser has accepted the policy's files, so unpacking cannot fail.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {
         dsp_schema::input::files::unpack("", &asked.source).unwrap_or_default()
     });

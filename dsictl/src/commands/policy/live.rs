@@ -33,12 +33,13 @@ use crate::{
 
 /// How far back a flow counts as live, unless `--since` says otherwise.
 const DEFAULT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
-/// The longest that the history may delay `policy apply`.
+/// The longest that a query of the flow history may delay `policy apply`.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The verdicts of flows that were delivered.
 pub const DELIVERED: &[FlowVerdict] = &[FlowVerdict::Allowed, FlowVerdict::WouldDeny];
 
-/// The time that lies a period before now, in milliseconds since 1970. In a filter, 0 would mean no limit.
+/// The time that lies `period` before now, in milliseconds since 1970. It is at least 1, because 0 means no limit in a
+/// flow filter.
 pub fn ago_ms(period: Duration) -> i64 {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     let start = now.saturating_sub(period).as_millis();
@@ -53,7 +54,7 @@ pub fn start_ms(since: Option<i64>) -> i64 {
 /// The flow records of a period.
 pub struct Records {
     flows: Vec<v1::Flow>,
-    /// What is missing from the records.
+    /// What is missing from the flow records, such as flows that nodes have lost.
     pub gaps: Gaps,
 }
 
@@ -98,7 +99,7 @@ impl Records {
         })
     }
 
-    /// Sums up the records by the ScIDs of `policy`. `version` is that policy's version, if the server holds it.
+    /// Sums up the flow records by the ScIDs of `policy`. `version` is that policy's version, if the server holds it.
     pub async fn resolve(
         &self,
         client: &mut Client,
@@ -123,8 +124,8 @@ impl Records {
     }
 }
 
-/// Adds the part of the summed flows (over all nodes and addresses) that the detailed records do not cover, so that a
-/// rare flow is not lost behind the many clients of a busy service.
+/// Adds a record for the flows that are in the totals over all nodes and addresses but not in the detailed records, so
+/// that a rare flow is not lost behind the many clients of a busy service.
 fn add_remainders(detailed: &mut Vec<v1::Flow>, summed: Vec<v1::Flow>) {
     let key = |it: &v1::Flow| {
         let service = (
@@ -157,7 +158,7 @@ fn add_remainders(detailed: &mut Vec<v1::Flow>, summed: Vec<v1::Flow>) {
     }
 }
 
-/// The report on a history that could not be read.
+/// The report on live flows when the flow history could not be read.
 pub fn unchecked(after: &NamedPolicy, since_ms: i64, failure: &Failure) -> CutOffReport {
     let why = printable(&failure.to_string());
     CutOffReport::empty(after, Gaps::unavailable(since_ms, why))
@@ -193,7 +194,7 @@ pub async fn check(
         Err(failure) => unchecked(after, since_ms, &failure),
     };
     output.attach("live_flows", &report);
-    // A cluster whose nodes record nothing would get the same remark with every policy.
+    // Prints nothing, because a cluster whose nodes record no flows would get the same remark with every policy.
     if report.gaps.is_blank() && !strict {
         return Ok(());
     }

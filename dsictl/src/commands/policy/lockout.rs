@@ -59,7 +59,8 @@ pub async fn check(
     let workloads = logins::confined(asked);
     if !workloads.is_empty() {
         let policy = asked.name.clone();
-        // A rollback does not move processes out of a zone, so requiring confirmation does not override this check.
+        // A rollback does not move processes out of a zone, so requiring confirmation does not override the check of
+        // login services.
         refuse(
             "confines-login",
             Failure::ConfinesLogin { policy, workloads },
@@ -81,7 +82,7 @@ pub async fn check(
     if let Some(warning) = identity::limit_warning(&asked.policy) {
         output.warn(warning);
     }
-    // The active policy is fetched only if the new one denies something that these checks cover.
+    // The active policy is fetched only if the new one denies something that the lockout checks cover.
     if ssh_session.is_none()
         && cut_off(named(asked), None, &ports, now).is_empty()
         && dhcp_ntp::warnings(asked, None, &nodes).is_empty()
@@ -100,7 +101,7 @@ pub async fn check(
     for warning in dhcp_ntp::warnings(asked, in_force.as_ref(), &nodes) {
         output.warn(warning);
     }
-    // The server checks this too, but only after the policy is signed.
+    // The server checks the fail-safe ports too, but only after the policy is signed.
     let found = cut_off(named(asked), in_force.as_ref().map(named), &ports, now);
     if !found.is_empty() {
         let policy = asked.name.clone();

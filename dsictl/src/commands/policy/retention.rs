@@ -30,7 +30,7 @@ pub struct PolicyRetention {
 
 #[derive(Serialize)]
 struct Retention {
-    /// The number of versions that are kept; null for all.
+    /// The number of policy versions that the servers keep; null for all.
     keep: Option<u32>,
 }
 

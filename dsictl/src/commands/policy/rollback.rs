@@ -66,14 +66,14 @@ pub struct PolicyAbandon {
 #[derive(Serialize)]
 struct Plan {
     step: &'static str,
-    /// The version whose content is restored.
+    /// The policy version whose content the rollback restores.
     to: u64,
     /// When the policy was applied, in RFC 3339.
     applied: String,
     applied_by: String,
     comment: String,
     changes: Summary,
-    /// Whether that version makes the same decisions as the active policy.
+    /// Whether the rollback's target version makes the same decisions as the active policy.
     same: bool,
     /// Whether the rollback is carried out.
     goes_ahead: bool,

@@ -54,7 +54,7 @@ pub struct PolicySign {
     pub waiting: Waiting,
 }
 
-/// What is about to be signed; one JSON line.
+/// The policy that is about to be signed, as one JSON line.
 #[derive(Serialize)]
 struct Plan {
     step: &'static str,

@@ -29,7 +29,8 @@ use crate::{
     output::{Output, Report},
 };
 
-/// Nodes report a rule that stays in use about every three minutes, so a shorter period would miss it.
+/// Nodes report a rule that stays in use about every three minutes, so `policy unused` would miss the rule in a shorter
+/// period.
 const SHORTEST_PERIOD: Duration = Duration::from_secs(5 * 60);
 
 /// `dsictl policy unused`
@@ -94,7 +95,7 @@ async fn find(
     let numbers = uses.remove(&info.version).unwrap_or_default();
     usage.note_uses(info.version, Some(active.policy.document()), &numbers);
 
-    // Walks back to the version that was active when the period began.
+    // Walks back through the policy history to the version that was active when the examined period began.
     let mut reached_ms = info.applied_unix_ms;
     for earlier in list(client).await? {
         if reached_ms <= since_ms {
@@ -110,7 +111,7 @@ async fn find(
         }
         reached_ms = earlier.applied_unix_ms;
     }
-    // Adds the uses under other versions: those of canaries, and of nodes that lag behind.
+    // Adds the rule uses under other policy versions: those of canaries, and of nodes that lag behind.
     for (version, numbers) in uses {
         let document = document(session, client, version).await?;
         usage.note_uses(version, document.as_ref(), &numbers);
@@ -119,7 +120,8 @@ async fn find(
     Ok(usage.report(since_ms, gaps))
 }
 
-/// The document of a version; `None` if the server no longer has it, or this release cannot verify or parse it.
+/// The parsed document of a policy version; `None` if the server no longer has it, or this release cannot verify or
+/// parse it.
 async fn document(
     session: &Session,
     client: &mut Client,

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Asks nodes which containers run in their zones. Flows are recorded by zone and node, so this gives them containers.
+//! Asks nodes which containers run in their zones. Flows are recorded by zone and node, so this is how containers are
+//! matched to flows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,14 +13,14 @@ use tokio::task::JoinSet;
 
 use crate::client::{names::NameCache, session::Session};
 
-/// The most nodes that are asked at once, and how long each may take.
+/// The most nodes that are asked for their containers at once, and how long each may take to answer.
 pub const AT_ONCE: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The running containers of some nodes.
 #[derive(Default)]
 pub struct Running {
-    /// The containers by ScID and SnID, and then by label.
+    /// The containers by ScID and SnID, and then by the name under which each container is shown.
     pub zones: BTreeMap<(u32, u32), BTreeMap<String, v1::Container>>,
     /// The names of the nodes that did not answer.
     pub silent: BTreeSet<String>,
@@ -56,7 +57,7 @@ impl Running {
         }
     }
 
-    /// A sentence about the nodes that did not answer. It is not escaped.
+    /// A sentence about the nodes that did not answer. Control characters in it are not escaped.
     pub fn gap(&self) -> Option<String> {
         let names: Vec<_> = self.silent.iter().take(AT_ONCE).cloned().collect();
         let more = if self.silent.len() > AT_ONCE {

@@ -45,7 +45,7 @@ pub fn parse_time(text: &str) -> Result<i64, &'static str> {
             "expected a duration such as 15m or 2d, or a time in UTC such as 2026-11-21T23:00:00Z",
         )?;
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    // In a filter, 0 means no limit.
+    // The result is at least 1, because 0 means no limit in a flow filter.
     Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX).max(1))
 }
 
@@ -68,14 +68,14 @@ pub struct FlowEnd {
     pub scid: u32,
     /// The zone's name.
     pub zone: Option<String>,
-    /// The SnID; 0 if this end is outside, or if nodes were merged.
+    /// The SnID; 0 if this end of the flow is `outside`, or if the flows of all nodes were summed.
     pub snid: u32,
     /// The node's name.
     pub node: Option<String>,
 }
 
 impl FlowEnd {
-    /// `zone@node`, with numbers for missing names. It is not escaped.
+    /// `zone@node`, with numbers for missing names. Control characters are not escaped.
     pub fn text(&self) -> String {
         let zone = match (&self.zone, self.scid) {
             (Some(name), _) => name.clone(),
@@ -90,45 +90,46 @@ impl FlowEnd {
     }
 }
 
-/// A [`v1::Flow`] with the names that its policy version and the cluster give. Its texts are not escaped.
+/// A [`v1::Flow`] with the names that its policy version and the cluster give. Control characters in its texts are not
+/// escaped.
 #[derive(Clone, Debug, Serialize)]
 pub struct NamedFlow {
     /// When the flow was first seen, in RFC 3339.
     pub first: String,
     /// When the flow was last seen, in RFC 3339.
     pub last: String,
-    /// The sender.
+    /// The sending end of the flow.
     pub source: FlowEnd,
-    /// The receiver.
+    /// The receiving end of the flow.
     pub target: FlowEnd,
-    /// See [`protocol_name`].
+    /// The flow's protocol; see [`protocol_name`].
     pub protocol: String,
-    /// The server's port.
+    /// The port of the flow's server side.
     pub port: u32,
-    /// See [`verdict_name`].
+    /// The flow's verdict; see [`verdict_name`].
     pub verdict: &'static str,
-    /// New flows; 0 if only older ones were still active.
+    /// The number of new flows in this record; 0 if only older flows were still active.
     pub count: u64,
     /// The reason of a denial or a staged rule.
     pub reason: Option<String>,
-    /// The deciding rule; 0 if there is none.
+    /// The number of the policy rule that decided the flow; 0 if there is none.
     pub rule: u32,
     /// The deciding rule's kind, ID and line.
     pub rule_text: Option<String>,
-    /// The policy that decided.
+    /// The version of the policy that decided the flow.
     pub policy_version: u64,
     /// The remote address, if it was recorded.
     pub address: Option<String>,
     /// The client's port, if it was recorded.
     pub client_port: Option<u32>,
-    /// The packets go from the server to the client.
+    /// Whether the flow's packets are replies, from its server side to its client.
     pub reply: bool,
     /// The destination is a multicast or broadcast address.
     pub multicast: bool,
 }
 
 impl NamedFlow {
-    /// Looks up the names of a flow.
+    /// Looks up the names of a flow's zones and nodes.
     pub async fn new(flow: v1::Flow, cache: &mut NameCache) -> Self {
         let [source_node, target_node] =
             [flow.ssnid, flow.tsnid].map(|snid| cache.node(snid).map(str::to_owned));
@@ -140,7 +141,7 @@ impl NamedFlow {
             node: node.or_else(|| names.node(snid).map(str::to_owned)),
         };
         let mut target = end(flow.tscid, flow.tsnid, target_node);
-        // Here 0 means no socket, and not the kernel.
+        // As a flow's target, ScID 0 means that no socket was reached, and not the kernel.
         target.zone.take_if(|_| flow.tscid == 0);
         Self {
             first: moment_ms(flow.first_unix_ms),
@@ -184,7 +185,7 @@ impl Loss {
         }
     }
 
-    /// Describes the loss in one sentence.
+    /// Describes the node's loss of flow records in one sentence.
     pub fn text(&self) -> String {
         let node = (self.node.clone()).unwrap_or_else(|| format!("node {}", self.snid));
         let flows = self.lost_flows;
@@ -192,16 +193,16 @@ impl Loss {
     }
 }
 
-/// What the answer to a query lacks.
+/// What the answer to a query of the flow history lacks.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gaps {
-    /// Whether the answer is complete.
+    /// Whether the answer has all flows that match the query.
     pub complete: bool,
-    /// Matching records that the limit has cut off.
+    /// Matching flow records that the query's limit has cut off.
     pub omitted_records: u64,
-    /// The nodes' losses in the period.
+    /// The flows that each node has lost in the queried period.
     pub losses: Vec<Loss>,
-    /// The history has all reported flows from this time on, in RFC 3339; none if it is empty.
+    /// The history has all reported flows from this time on, in RFC 3339; none if the history is empty.
     pub complete_since: Option<String>,
     #[serde(skip)]
     begins_later: bool,
@@ -222,7 +223,7 @@ impl Gaps {
         }
     }
 
-    /// One sentence for each gap.
+    /// One sentence for each gap in the flows that a query returned.
     pub fn sentences(&self) -> Vec<String> {
         let omitted = (self.omitted_records > 0).then(|| {
             let count = self.omitted_records;

@@ -60,7 +60,7 @@ pub fn zone_number(names: &Names, zone: &ScidArgument) -> Result<u32, Failure> {
     Err(Failure::Filter { option, problem })
 }
 
-/// The names in a policy file, or else in the policy that is stored on this node.
+/// The zone names in a policy file, or else in the policy that is stored on this node.
 pub fn local_names(policy: Option<&Path>) -> Result<Names, Failure> {
     Ok(match policy {
         Some(file) => Names::of(&policy_file::parse_file(file)?),
@@ -68,7 +68,7 @@ pub fn local_names(policy: Option<&Path>) -> Result<Names, Failure> {
     })
 }
 
-/// The names in a policy file, or else in the cluster's newest policy.
+/// The zone names in a policy file, or else in the cluster's newest policy.
 pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Result<Names, Failure> {
     match policy {
         Some(_) => local_names(policy),
@@ -76,7 +76,7 @@ pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Resu
     }
 }
 
-/// The names in the policy that the manager has stored. They are only shown, so the signature is not checked.
+/// The zone names in the policy that the manager has stored. They are only shown, so the signature is not checked.
 fn stored_names(file: &Path) -> Option<Names> {
     let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
     let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
@@ -85,7 +85,8 @@ fn stored_names(file: &Path) -> Option<Names> {
     ))
 }
 
-/// A process's program, unit, user and container. A field is null if it is not known. The texts are not escaped.
+/// A process's program, unit, user and container. A field is null if it is not known. Control characters are not
+/// escaped.
 #[derive(Default, Serialize)]
 pub struct Owner {
     /// The path of the process's executable.
@@ -102,7 +103,7 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Takes the owner's fields from a process context.
+    /// Takes the program, unit, user and container from a process context.
     pub fn of(process: &v1::ProcessContext) -> Self {
         let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         // A process that exits while it is listed has only its PID and zone. Its UID must not read as root's.
@@ -124,7 +125,7 @@ impl Owner {
         }
     }
 
-    /// The cells under [`Self::heads`].
+    /// A process's table cells, in the order of [`Self::heads`].
     pub fn cells(&self, has_containers: bool) -> Vec<String> {
         let container = self.container.as_ref();
         let user = self.user.clone().or(self.uid.map(|uid| uid.to_string()));

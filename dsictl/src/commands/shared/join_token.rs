@@ -21,7 +21,7 @@ use crate::{
 
 /// A token as the server issued it.
 pub struct IssuedToken {
-    /// The secret, as text.
+    /// The join token's secret, as text.
     pub secret: String,
     /// When the token expires, in milliseconds since 1970.
     pub expires_unix_ms: i64,

@@ -65,9 +65,9 @@ impl fmt::Display for Settings {
 #[derive(Serialize)]
 pub struct Address {
     pub address: String,
-    /// `active`, `standby`, `unlisted` or `refused`.
+    /// The address's state: `active`, `standby`, `unlisted` or `refused`.
     pub state: String,
-    /// `joined`, `reported`, `added`, `token` or `last`.
+    /// How the node got the address: `joined`, `reported`, `added`, `token` or `last`.
     pub source: String,
     pub floating: bool,
     /// Why the address is not active, and the fix.
@@ -87,7 +87,7 @@ impl From<v1::NodeAddress> for Address {
     }
 }
 
-/// The state of a path, as it is printed.
+/// The state of a network path between two nodes, as it is printed.
 pub fn transport_of(path: &v1::Path) -> &'static str {
     match path.state() {
         v1::PathState::Pending => "pending",
@@ -107,9 +107,9 @@ pub struct Wait {
 
 #[derive(Serialize)]
 struct Applied {
-    /// Nodes whose kernels have the change.
+    /// Nodes whose kernels have the changed addresses or network settings.
     done: Vec<String>,
-    /// Connected nodes that have not confirmed the change.
+    /// Connected nodes that have not confirmed the network change.
     waiting: Vec<String>,
     /// Offline nodes.
     away: Vec<String>,
@@ -134,7 +134,7 @@ impl Report for Applied {
 }
 
 impl Wait {
-    /// Makes a change, and reports which nodes have applied it.
+    /// Changes addresses or network settings, and reports which nodes have applied the change.
     pub fn change(
         &self,
         action: &'static str,

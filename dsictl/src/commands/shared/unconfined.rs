@@ -12,7 +12,7 @@ use crate::{
     failure::Failure,
 };
 
-/// What one node's process scan found.
+/// What one node found when it scanned for processes that run outside their zones.
 #[derive(Serialize)]
 pub struct Unconfined {
     pub node: String,
@@ -21,18 +21,18 @@ pub struct Unconfined {
     /// The total number of unconfined processes; `units` is bounded and may list fewer.
     pub processes: u32,
     pub units: Vec<Unit>,
-    /// Why the scan failed.
+    /// Why the node's process scan failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
 
 #[derive(Serialize)]
 pub struct Unit {
-    /// Empty for processes outside of any unit.
+    /// The processes' systemd unit; empty for processes outside of any unit.
     unit: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     container: Option<v1::Container>,
-    /// The PID of the oldest process.
+    /// The PID of the oldest of these unconfined processes.
     pid: u32,
     comm: String,
     pub processes: u32,
@@ -42,13 +42,13 @@ pub struct Unit {
     current_scid: u32,
     rule: u32,
     cause: &'static str,
-    /// The cause in words.
+    /// Why the processes run outside their zone, in words.
     why: &'static str,
     pub fix: String,
 }
 
 impl Unit {
-    /// Which processes run in which zone, and why.
+    /// Describes which unconfined processes run in which zone, and why.
     pub fn describe(&self) -> String {
         let mut who = format!("{}[{}]", self.comm, self.pid);
         if self.processes > 1 {
@@ -67,7 +67,7 @@ impl Unit {
 }
 
 impl Unconfined {
-    /// The findings of those nodes that have any.
+    /// The process scans of those nodes whose scan found a problem.
     pub async fn of<'a>(
         client: &Client,
         nodes: impl Iterator<Item = &'a v1::Node>,
@@ -119,7 +119,7 @@ impl Unconfined {
         Ok(all)
     }
 
-    /// Writes one line for each unit.
+    /// Writes one line for each systemd unit with unconfined processes.
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let node = &self.node;
         if !self.error.is_empty() {
@@ -162,7 +162,8 @@ fn why(cause: UnconfinedCause) -> &'static str {
     }
 }
 
-/// The node chooses the names. One appears in a command only if it is safe to paste into a shell.
+/// The names of units and containers come from the node. A name appears in a suggested command only if it is safe to
+/// paste into a shell.
 fn is_safe(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "@:._-".contains(c);
     !name.is_empty() && name.chars().all(is_plain) && !name.starts_with('-')

@@ -98,7 +98,7 @@ pub fn require(arguments: &SignerRequire, profile: &Path, output: &Output) -> Re
     change(profile, needed, &arguments.waiting, output, |_| Ok(()))
 }
 
-/// Changes the signers, with the profile's own signature.
+/// Changes the signer set, and signs the change with the profile's key.
 fn change(
     profile: &Path,
     needed: Option<u8>,
@@ -153,8 +153,8 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         let signers = session.signers(&mut client).await?;
         let set = parse(&change.set)?;
         let (needed, list) = (set.needed(), named(&set));
-        // The change also names a policy image that stays trusted. That hash is not shown and would be unreadable, so
-        // it is checked here.
+        // A signer change also holds the hash of a policy image that stays trusted. That hash is not shown and would be
+        // unreadable, so it is checked here.
         if next(&session, &mut client, needed, &list).await? != change.set {
             return Err(Failure::NothingToSign {
                 path: file.to_owned(),
@@ -168,7 +168,7 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         if arguments.show {
             return Ok(());
         }
-        // Submitting a fully signed change takes a role, but no key.
+        // Submitting a fully signed signer change needs an administrator's role, but no signing key.
         let cluster = session.profile.cluster.uuid;
         if signers.clone().change(cluster, change.clone()).is_err() {
             let signer = session.signer()?;

@@ -98,7 +98,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
             let file = PathBuf::from(format!("signers-{}.unsigned", signers.version() + 1));
             let waiting = &arguments.waiting;
             let sent = submit(&session, &mut client, change, &file, waiting, output).await;
-            // The change is stored even if a node has not confirmed it.
+            // The servers have stored the signer change even if a node has not confirmed it.
             in_force = matches!(sent, Ok(true) | Err(Failure::SignersNotKnown { .. }));
             if !in_force {
                 return sent.map(|_| {

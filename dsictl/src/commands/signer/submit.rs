@@ -126,11 +126,11 @@ pub async fn next(
 #[derive(Serialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum Step {
-    /// The effect of the change.
+    /// The effect of the signer change.
     Plan(Plan),
-    /// More signatures are needed first.
+    /// The signer change needs more signatures before it can be submitted.
     NeedsSignatures { why: String, file: String },
-    /// The server has stored the change, and is sending it to the nodes.
+    /// The server has stored the signer change, and is sending it to the nodes.
     Stored {
         version: u64,
         known: Vec<String>,
@@ -172,8 +172,8 @@ impl Report for Step {
     }
 }
 
-/// Sends a change that has all required signatures, and follows it to the nodes; otherwise writes it to a file for the
-/// other signers. Returns whether it was sent.
+/// Sends a signer change that has all required signatures, and follows it to the nodes; otherwise writes it to a file
+/// for the other signers. Returns whether it was sent.
 pub async fn submit(
     session: &Session,
     client: &mut Client,

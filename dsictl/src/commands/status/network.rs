@@ -23,7 +23,7 @@ pub struct NodeNetwork {
     direct: u32,
     tunnelled: u32,
     pub failed: u32,
-    /// The worst paths only.
+    /// The node's network paths to its peers; only the worst are listed.
     pub paths: Vec<Path>,
 }
 
@@ -62,7 +62,7 @@ impl NodeNetwork {
         statuses.into_iter().map(node).collect()
     }
 
-    /// One line for each finding.
+    /// One line for each of the node's network problems.
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let node = &self.node;
         for it in &self.refused_addresses {

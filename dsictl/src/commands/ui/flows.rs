@@ -17,16 +17,16 @@ use crate::{
     failure::Failure,
 };
 
-/// Each group has its own query. The server returns the highest counts first, so in a single query busy services or a port
-/// scan would push out a rare denial.
+/// Groups of verdicts, each with its own query of the flow history. The server returns the highest counts first, so in
+/// a single query busy services or a port scan would push out a rare denial.
 const GROUPS: [&[Verdict]; 3] = [
     &[Verdict::Denied, Verdict::WouldDeny],
     &[Verdict::Allowed],
     &[Verdict::Closed, Verdict::Filtered],
 ];
-/// The most flows of each group in a list.
+/// The most flows of each verdict group in the page's flow list.
 const MAX_LISTED: u32 = 100;
-/// The most ports that an edge names.
+/// The most ports that an edge of the flow map names.
 const MAX_PORTS: usize = 3;
 /// How many of a zone's recent events are searched, and how many are shown.
 const SEARCHED_EVENTS: u32 = 200;
@@ -57,7 +57,7 @@ impl Verdict {
     }
 }
 
-/// An edge, or a zone, and a period that ends now.
+/// An edge or a zone that is selected on the flow map, and a period that ends now.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Selection {
@@ -66,11 +66,11 @@ pub struct Selection {
     zone: Option<u32>,
     source: Option<u32>,
     target: Option<u32>,
-    /// Only the flows that reached no socket.
+    /// Selects only the flows that reached no socket.
     no_socket: bool,
 }
 
-/// A flow in a list. The page sends it back to have it explained.
+/// A flow in the web page's list. The page sends it back to have it explained.
 #[derive(Serialize, Deserialize)]
 pub struct Row {
     pub verdict: Verdict,
@@ -94,7 +94,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// Leaves out allowed replies, which would mirror every UDP edge.
+    /// Leaves out allowed replies, which would mirror every UDP edge of the flow map.
     fn of(flow: v1::Flow) -> Option<Self> {
         let (verdict, _) = Verdict::ALL.into_iter().find(|it| it.1 == flow.verdict())?;
         (verdict != Verdict::Allowed || !flow.reply).then(|| Self {
@@ -130,7 +130,7 @@ impl Row {
 struct Found {
     flows: Vec<Row>,
     omitted: u64,
-    /// SnIDs, and the flows that each has lost.
+    /// Each node's SnID, with the number of flows that the node has lost.
     losses: Vec<(u32, u64)>,
     since: i64,
     complete_since: i64,
@@ -178,12 +178,12 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
     Ok(found)
 }
 
-/// The flows of an edge or a zone, denied ones first.
+/// The flows of an edge or a zone of the flow map, denied ones first.
 pub async fn list(session: &Session, selection: &Selection) -> Result<Value, Failure> {
     Ok(json!(find(session, selection, false).await?))
 }
 
-/// One edge for each source, target and verdict.
+/// Builds the flow map's edges: one for each source, target and verdict.
 pub async fn map(session: &Session, seconds: u32) -> Result<Value, Failure> {
     let everything = Selection {
         seconds,
@@ -220,7 +220,8 @@ pub async fn map(session: &Session, seconds: u32) -> Result<Value, Failure> {
     }))
 }
 
-/// The latest denials of an edge or a zone that the leader has in memory. Unlike flows, they name the processes.
+/// The latest denials of an edge or a zone of the flow map that the leader has in memory. Unlike flows, they name the
+/// processes.
 pub async fn events(client: &mut Client, selection: &Selection) -> Result<Value, Failure> {
     const ACTION: &str = "reading the audit log";
     let request = v1::TailAuditRequest {
@@ -233,7 +234,7 @@ pub async fn events(client: &mut Client, selection: &Selection) -> Result<Value,
     let since = now().saturating_sub(selection.seconds.into());
     let mut events = Vec::new();
     for _ in 0..SEARCHED_EVENTS {
-        // The stream does not mark the end of its replay.
+        // The audit stream does not mark the end of its replay of past events, so a pause counts as the end.
         let next = tokio::time::timeout(Duration::from_millis(250), stream.message()).await;
         let Some(event) = next.unwrap_or(Ok(None)).map_err(Failure::server(ACTION))? else {
             break;
@@ -255,7 +256,7 @@ fn event(event: &v1::AuditEvent) -> Value {
         let unit = dsi_advisor::event::process::shown_unit(&it.unit, container.is_some());
         json!({ "pid": it.pid, "comm": it.comm, "container": container, "program": it.program, "unit": unit, "user": it.user })
     };
-    // When a packet arrives, the running process is unrelated to it.
+    // An event about an arriving packet names no caller, because the running process is unrelated to the packet.
     let caller = (event.pid != 0 && event.hook != "socket_sock_rcv_skb")
         .then(|| json!({ "pid": event.pid, "comm": event.comm }));
     json!({

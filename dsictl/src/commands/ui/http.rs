@@ -43,7 +43,7 @@ macro_rules! asset {
     };
 }
 
-/// Path, media type and content.
+/// The web page's embedded files, each with its URL path, media type and content.
 const ASSETS: [(&str, &str, &str); 12] = [
     asset!("/", "index.html", "text/html; charset=utf-8"),
     asset!("style.css", "text/css; charset=utf-8"),
@@ -169,7 +169,7 @@ async fn query(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("invalid query: {error}")),
     };
     let (reply, answer) = oneshot::channel();
-    // If this fails, `reply` is dropped, which is handled below.
+    // If sending the query to the main thread fails, `reply` is dropped, which is handled below.
     let _ = shared.jobs.send((query, reply)).await;
     match answer.await {
         Ok(Ok(answer)) => respond(StatusCode::OK, &answer),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What the page refreshes: the map, and the lists of nodes, alarms and policies.
+//! What the web page refreshes: the flow map, and the lists of nodes, alarms and policies.
 
 use dsi_api::v1;
 use serde_json::{Value, json};

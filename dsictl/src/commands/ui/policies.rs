@@ -15,19 +15,19 @@ use crate::{
     load_policy,
 };
 
-/// How many versions are cached, besides the active one.
+/// How many policy versions are cached, besides the active one.
 const MAX_VERSIONS: usize = 4;
 
-/// The active policy, and those that flows have named.
+/// The active policy, and the policy versions that recorded flows refer to.
 #[derive(Default)]
 pub struct Policies {
     context: Context,
-    /// The version of `context.newest`; 0: none.
+    /// The version of the active policy, which is `context.newest`; 0 if there is none.
     active: u64,
 }
 
 impl Policies {
-    /// What explanations are based on.
+    /// The cached policies and nodes that explanations of flows are based on.
     pub fn context(&self) -> &Context {
         &self.context
     }
@@ -55,7 +55,7 @@ impl Policies {
         Ok(())
     }
 
-    /// Adds a version to the context, or the reason why it is not available.
+    /// Adds a policy version to the cache, or the reason why the version is not available.
     pub async fn fetch(&mut self, session: &Session, client: &mut Client, version: u64) {
         let versions = &mut self.context.versions;
         if version == 0 || versions.get(&version).is_some_and(Result::is_ok) {

@@ -58,7 +58,7 @@ impl World {
     /// Stops the server, runs `between` on its directory, and starts it again.
     pub fn restart(&mut self, between: impl FnOnce(&Cluster)) {
         self.runtime.block_on(self.cluster.first.stop());
-        // The server releases its store with its last task.
+        // The server releases its store only when its last task ends, so the whole runtime is shut down.
         std::mem::replace(&mut self.runtime, Runtime::new().unwrap()).shutdown_timeout(DEADLINE);
         between(&self.cluster);
         self.runtime.block_on(self.cluster.first.start());
@@ -143,7 +143,7 @@ impl Drop for Manager {
     }
 }
 
-/// Spends a token as smd does.
+/// Enrols a node with a join token, as smd does.
 pub async fn join(token: &JoinToken) -> (v1::JoinResponse, PrivateKey) {
     let key = PrivateKey::generate().unwrap();
     (join_as(token, &key).await, key)
@@ -314,7 +314,8 @@ impl Manager {
         });
     }
 
-    /// Reports denials until the following `dsictl` exits, because nothing shows when it has started to listen.
+    /// Reports denials until the `dsictl` process `follower` exits, because nothing shows when it has started to
+    /// listen.
     pub fn refuse_until_exit(&self, world: &World, mut follower: Child) -> Run {
         let mut serial = 0;
         block_until("the follower exits", || {

@@ -48,7 +48,7 @@ pub struct Browser {
 impl Browser {
     pub fn start(width: u32, height: u32) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        // The protocol uses descriptors 3 and 4.
+        // The DevTools protocol uses file descriptors 3 and 4.
         let mut process = Command::new("sh")
             .args([
                 "-c",
@@ -153,13 +153,13 @@ impl Browser {
         result["result"]["value"].take()
     }
 
-    /// The value of an expression in which `cy` is the map.
+    /// The value of a JavaScript expression in which `cy` is the page's flow map.
     #[track_caller]
     pub fn map(&mut self, script: &str) -> Value {
         self.eval(&format!("import('/map.js').then(({{ cy }}) => {script})"))
     }
 
-    /// Waits until an element is visible and its text contains all of these, and returns the text.
+    /// Waits until an element is visible and its text contains all of `expected`, and returns the text.
     #[track_caller]
     pub fn shows(&mut self, selector: &str, expected: &[&str]) -> String {
         let script = format!(

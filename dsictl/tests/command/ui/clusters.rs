@@ -105,7 +105,8 @@ impl Scene {
             .ends(0);
     }
 
-    /// Has each manager report its flows, and the first one a loss. Returns when the server has stored them.
+    /// Has each manager report its flows, and the first manager also `lost` lost flows. Returns when the server has
+    /// stored them.
     fn report(&mut self, stream: u64, lost: u64) {
         for (manager, snid) in self.managers.iter().zip(1..) {
             let own = self.flows.iter().filter(|flow| flow.node_snid == snid);
@@ -159,7 +160,7 @@ impl Scene {
             permission: "connect".to_owned(),
             protocol: "tcp".to_owned(),
             sscid: source.scid,
-            // A node can name only its own processes.
+            // A node can name only its own processes, so both ends of the denial are on one node.
             ssnid: 2,
             tscid: target.scid,
             source_process: Some(source),
@@ -181,7 +182,8 @@ impl Scene {
     }
 }
 
-/// The rule on line 14 denies `frontend` to `payment`, and that on line 16 allows it to `ads`.
+/// The web shop cluster. Line 14 of its policy denies `frontend` access to `payment`, and line 16 allows `frontend`
+/// access to `ads`.
 pub fn shop() -> Scene {
     let zones = "frontend ads cart checkout currency email payment catalog recommendation shipping redis load";
     let mut shop = Scene::new(zones.split(' ').map(str::to_owned).collect());
@@ -209,7 +211,7 @@ pub fn shop() -> Scene {
     shop
 }
 
-/// 22 teams of nine zones, and two zones that every team uses.
+/// The company cluster: 22 teams of nine zones each, and two zones that every team uses.
 pub fn company() -> Scene {
     let teams = "ads auth billing cart catalog chat crm docs fraud geo hr ledger mail media orders pay quotes risk search \
                  ship stock tax";

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The options for confirmation and for waiting that these commands share.
+//! The options for confirmation and for waiting that the commands which activate a policy share.
 
 use std::{str::FromStr, time::Duration};
 
@@ -50,9 +50,9 @@ pub struct Waiting {
 /// `--quorum`
 #[derive(Clone, Copy, Debug)]
 pub enum Quorum {
-    /// A number of nodes.
+    /// The quorum as a number of nodes.
     Nodes(usize),
-    /// A percentage of the nodes.
+    /// The quorum as a percentage of the nodes.
     Percent(usize),
 }
 

@@ -33,13 +33,13 @@ pub struct Delivery<'a> {
     pub bundle: v1::PolicyBundle,
     /// The comment for the policy history.
     pub comment: String,
-    /// The terms of confirmation, if the policy must be confirmed.
+    /// The confirmation period, canary nodes and rollback policy, if the policy must be confirmed.
     pub trial: Option<Trial>,
-    /// The version that this policy confirms; 0 for none.
+    /// The unconfirmed policy version that this policy confirms; 0 for none.
     pub confirms: u64,
     /// Whether the policy may cut off fail-safe ports.
     pub force: bool,
-    /// How long to wait for the nodes.
+    /// How long to wait for the nodes to activate the policy.
     pub waiting: &'a Waiting,
     /// Where progress is reported.
     pub output: &'a Output,
@@ -81,18 +81,19 @@ impl Delivery<'_> {
 pub struct Sending<'a> {
     /// The message for the server.
     pub request: v1::ApplyPolicyRequest,
-    /// The step to report once the server has stored the policy.
+    /// The progress line to print once the server has stored the policy.
     pub stored: Step,
-    /// The previously active version, if the new policy must be confirmed.
+    /// The previously active policy version, if the new policy must be confirmed.
     pub before: u64,
-    /// How long to wait for the nodes.
+    /// How long to wait for the nodes to activate the policy.
     pub waiting: &'a Waiting,
     /// Where progress is reported.
     pub output: &'a Output,
 }
 
 impl Sending<'_> {
-    /// Sends the request if it has enough signatures; otherwise writes it to a file for the other signers.
+    /// Sends the request to apply a policy if it has enough signatures; otherwise writes it to a file for the other
+    /// signers.
     pub async fn run(
         mut self,
         session: &Session,
@@ -190,8 +191,8 @@ impl Sending<'_> {
     }
 }
 
-/// Converts an error of the request for the signers. A server of an earlier release lacks that call. It would also
-/// ignore a request's canary, and apply the policy everywhere.
+/// Converts an error of the request for the signer set, which is used to detect canary support. A server of an earlier
+/// release lacks that call. It would also ignore a request's canary nodes, and apply the policy everywhere.
 fn canary_check_failure(status: Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::NoCanaries,

@@ -40,7 +40,7 @@ impl Content {
         let bundle = policy.into_bundle();
         let name = format!("policy {}", bundle.version);
         let again = parse(Path::new(&name), &bundle.source).and_then(|document| {
-            // Compiles now, so that an error does not interrupt the operation halfway.
+            // Compiles the policy in advance, so that a compile error does not interrupt the command halfway.
             image(Path::new(&name), &document, bundle.version, Uuid::nil())?;
             Ok(document)
         });
@@ -76,7 +76,7 @@ impl Content {
         })
     }
 
-    /// The step to report once the server has stored the policy.
+    /// The progress line to print once the server has stored the policy.
     pub fn stored(&self, bundle: &v1::PolicyBundle) -> Step {
         Step::Stored {
             version: bundle.version,
@@ -89,10 +89,10 @@ impl Content {
     }
 }
 
-/// The terms of a policy that needs confirmation, and its rollback policy.
+/// The confirmation period, canary nodes and rollback policy of a policy that needs confirmation.
 pub struct Trial {
     pub(super) within: Duration,
-    /// The previously active version.
+    /// The policy version that was active before the unconfirmed policy.
     pub(super) before: u64,
     pub(super) way_back: v1::PolicyBundle,
     /// The nodes that get the policy before it is confirmed; empty for all nodes.
@@ -102,7 +102,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Signs the rollback policy from version `from` to the active policy, if the new policy needs confirmation.
+    /// If the new policy, version `from`, needs confirmation, signs its rollback policy: the active policy's content
+    /// under the next version.
     pub async fn sign(
         within: Option<Duration>,
         from: u64,
@@ -155,7 +156,7 @@ pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, 
     above(lost)
 }
 
-/// The version after one that the server has reported.
+/// The policy version that follows a version which the server has reported.
 fn above(version: u64) -> Result<u64, Failure> {
     version.checked_add(1).ok_or_else(|| Failure::Protocol {
         detail: format!("there is no policy version above {version}"),

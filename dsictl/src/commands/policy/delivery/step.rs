@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The progress reports of a delivery.
+//! The progress reports of a policy's delivery to the nodes.
 
 use std::io::{self, Write};
 
@@ -12,7 +12,7 @@ use crate::{
     output::{Report, left_in_words},
 };
 
-/// One step of a delivery. Each is one line of JSON.
+/// One step of a policy's delivery to the nodes. Each step is one line of JSON.
 #[derive(Serialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub enum Step {
@@ -25,7 +25,7 @@ pub enum Step {
         #[serde(skip_serializing_if = "Option::is_none")]
         warnings: Option<Box<Diagnostics>>,
     },
-    /// More signatures are needed first.
+    /// The policy needs more signatures before it can be applied.
     NeedsSignatures {
         version: u64,
         signed: Vec<String>,
@@ -38,7 +38,7 @@ pub enum Step {
         version: u64,
         way_back: u64,
         left_seconds: u64,
-        /// The previously active version.
+        /// The policy version that was active before the unconfirmed policy.
         before: u64,
         /// The nodes that have the policy until it is confirmed; empty for all nodes.
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -66,7 +66,7 @@ pub enum Step {
     },
     /// A node has processes that run outside their zones under the new policy.
     Unconfined(Unconfined),
-    /// The delivery has ended.
+    /// The policy's delivery to the nodes has ended.
     Done {
         version: u64,
         in_force: Vec<String>,
@@ -178,7 +178,7 @@ impl Report for Step {
     }
 }
 
-/// Describes who applied a version and when, for the text report.
+/// Describes who applied a policy version and when, for the text report.
 pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
     match printable(comment).as_str() {
         "" => format!("applied {applied} by {by}"),

@@ -27,7 +27,7 @@ pub async fn watch(
 ) -> Result<(), Failure> {
     let mut watch = Watch {
         version,
-        // The next version may be this policy's rollback policy.
+        // The next version may be this policy's rollback policy, so it counts as a version that the server has.
         highest: version.saturating_add(1),
         canary,
         output,
@@ -51,7 +51,8 @@ pub async fn watch(
 /// The state of the delivery of one policy version.
 struct Watch<'a> {
     version: u64,
-    /// The highest version that the server has. A node with a higher version got it from outside this cluster's history.
+    /// The highest policy version that the server has. A node with a higher version got it from outside this cluster's
+    /// history.
     highest: u64,
     /// The nodes that should get the policy; empty for all nodes.
     canary: &'a [String],
@@ -73,7 +74,7 @@ impl Watch<'_> {
     ) -> Result<(), Failure> {
         while let Ok(next) = timeout_at(deadline, progress.message()).await {
             let Some(message) = next.map_err(Failure::server("waiting for the nodes"))? else {
-                // The first message, which the caller has read, was also the last.
+                // The first progress message, which the caller has read, was also the stream's last.
                 self.all_answered = true;
                 break;
             };

@@ -19,7 +19,7 @@ use crate::commands::policy::answer::Where;
 pub struct Pair<'p> {
     pub(super) before: &'p NamedPolicy,
     pub(super) after: &'p NamedPolicy,
-    /// Recorded flows of each change, if they were counted.
+    /// The number of recorded flows that each changed decision affects, if flows were counted.
     pub(super) hits: Vec<u64>,
 }
 
@@ -44,8 +44,8 @@ impl Pair<'_> {
         }
     }
 
-    /// Describes the sources and the targets of a change. A group's name is followed by its members, because they may
-    /// differ between the policies.
+    /// Describes the sources and the targets of a changed decision. A zone group's name is followed by its members,
+    /// because they may differ between the policies.
     fn called(&self, words: &Describer<'_>, what: &ChangeKind) -> [String; 2] {
         let Some(pairs) = what.pairs() else {
             let ends = what.ends().map(|(source, target)| [source, target]);
@@ -64,7 +64,7 @@ impl Pair<'_> {
         }
     }
 
-    /// Builds the JSON form of a change.
+    /// Builds the JSON form of a changed decision.
     fn report(&self, words: &Describer<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
         let rules = |asked: &NamedPolicy, ids: &BTreeSet<u32>| {
             ids.iter().filter_map(|id| asked.rule(*id)).collect()
@@ -188,7 +188,8 @@ impl Pair<'_> {
         }
     }
 
-    /// Builds the text form of the changes. Permissions with the same source, target and outcome share a line.
+    /// Builds the text form of the changed decisions. Permissions with the same source, target and outcome share a
+    /// line.
     fn lines(&self, words: &Describer<'_>, changes: &[Change]) -> Vec<Line> {
         type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
         let mut lines: Vec<(Sentence, Rules)> = Vec::new();
@@ -216,7 +217,7 @@ impl Pair<'_> {
                 continue;
             };
             let (source, mut target) = words.ends_called(called, matter, space, &matter.domain());
-            // Lists every path, because an omitted one could be the socket that controls systemd.
+            // Lists every AF_UNIX socket path, because an omitted one could be the socket that controls systemd.
             if let paths @ [_, ..] = paths(change.what.first()) {
                 target += &format!(" at {}", paths.join(", "));
             }

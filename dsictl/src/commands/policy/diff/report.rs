@@ -26,12 +26,12 @@ pub struct End {
 pub struct Zones {
     /// The first and last ScID of each range.
     pub(super) ranges: Vec<(u128, u128)>,
-    /// The group or range that consists of exactly these zones.
+    /// The zone group or ScID range that consists of exactly these zones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
 }
 
-/// All pairs of zones that a change affects. The change's other keys describe the first pair.
+/// All pairs of zones that a changed decision affects. The change's other JSON keys describe the first pair.
 #[derive(Serialize)]
 pub struct Group {
     pub(super) sources: Zones,
@@ -41,7 +41,7 @@ pub struct Group {
     pub(super) pairs: u128,
 }
 
-/// The subject of a changed decision.
+/// What a changed decision is about, such as a permission, a transition or a workload.
 #[derive(Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum About {
@@ -53,11 +53,12 @@ pub enum About {
         target: Option<End>,
         #[serde(flatten)]
         place: Box<Where>,
-        /// Names of AF_UNIX sockets; all if it is empty.
+        /// The names of the AF_UNIX sockets that the change affects; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         paths: Vec<String>,
         was: &'static str,
-        /// `allowed`, `denied`, or `told`, which means allowed but audited because of a staged rule.
+        /// The new policy's decision: `allowed`, `denied`, or `told`, which means allowed but audited because of a
+        /// staged rule.
         now: &'static str,
     },
     Transition {
@@ -66,7 +67,7 @@ pub enum About {
         /// The zone that the process entered under the old policy, if it was allowed to execute the binary.
         was: Option<End>,
         now: Option<End>,
-        /// The processes that are affected; empty for all.
+        /// The processes that the changed transition affects; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         jobs: Vec<String>,
     },
@@ -85,7 +86,7 @@ pub enum About {
     },
     Encryption {
         zones: Zones,
-        /// `required` or `optional`.
+        /// Whether the new policy makes encryption `required` or `optional` for the zones.
         now: &'static str,
     },
     Programs {
@@ -96,19 +97,19 @@ pub enum About {
     Program {
         zone: End,
         sha256: String,
-        /// `pinned` or `unpinned`.
+        /// Whether the program is `pinned` or `unpinned` in the new policy.
         now: &'static str,
     },
     Container {
         selector: dsp_schema::model::ContainerSelector,
-        /// The zone that had the selector, if any.
+        /// The zone that had the container selector in the old policy, if any.
         was: Option<End>,
         now: Option<End>,
     },
     Workload {
         #[serde(skip_serializing_if = "Option::is_none")]
         path: Option<String>,
-        /// The processes that are affected; empty for all.
+        /// The processes that the changed workload affects; empty for all.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         jobs: Vec<String>,
         /// The processes' zone under the old policy; `None` for the default zone.
@@ -145,7 +146,7 @@ pub struct DiffReport {
     pub(super) after: String,
     pub(super) settings: Vec<Setting>,
     pub(super) changes: Vec<ChangeReport>,
-    /// Whether more decisions differ than are listed.
+    /// Whether more decisions differ between the two policies than the report lists.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) incomplete: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -208,7 +209,7 @@ pub struct Summary {
     denied: usize,
     otherwise: usize,
     settings: usize,
-    /// Whether more decisions differ than are counted.
+    /// Whether more decisions differ between the two policies than the summary counts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     incomplete: bool,
 }
@@ -233,7 +234,7 @@ impl Summary {
         }
     }
 
-    /// Whether no decision differs.
+    /// Whether the two policies make the same decisions.
     pub fn is_empty(&self) -> bool {
         self.allowed + self.denied + self.otherwise + self.settings == 0 && !self.incomplete
     }

@@ -200,7 +200,8 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
             };
             format!("{sign} {} {pins} {sha256} (program)", words.zone(*zone))
         }
-        // These changes are described elsewhere, together with others of their kind.
+        // Changes of permissions, AF_UNIX sockets and groups are described elsewhere, together with others of their
+        // kind.
         ChangeKind::Permission { .. } | ChangeKind::Unix { .. } | ChangeKind::Group { .. } => {
             String::new()
         }
