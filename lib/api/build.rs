@@ -16,7 +16,8 @@ const FILES: [&str; 10] = [
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Read at run time, because the target directory may have come from another checkout.
+    // Read `CARGO_MANIFEST_DIR` when the build script runs, because the target directory may have come from another
+    // checkout.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     for file in FILES {
         println!("cargo::rerun-if-changed={}", root.join(file).display());
@@ -30,17 +31,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::SmallBuffers")
-        // Servers store this message unchanged.
+        // Servers store `SignerChange` unchanged, so it needs serde.
         .type_attribute(
             "dsi.v1.SignerChange",
             "#[derive(serde::Serialize, serde::Deserialize)]",
         )
-        // This message is written to the audit file and to JSON output, under its field names.
+        // `Container` is written to the audit file and to JSON output, under its field names.
         .type_attribute(
             "dsi.v1.Container",
             "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
         )
-        // These messages go to thousands of managers. With `Bytes`, the copies share their large fields.
+        // Policy deltas and node maps go to thousands of managers. With `Bytes`, the copies share their large fields.
         .bytes(".dsi.v1.PolicyDelta")
         .bytes(".dsi.v1.SectionDelta")
         .bytes(".dsi.v1.Peers.nodes")

@@ -10,8 +10,9 @@ use dsi_engine::{
 };
 use dsp_schema::{RuleBody, analysis::Compiled};
 
-/// The conventional labels that identify a pod's workload and do not change with its revision, in the order used for the zone's
-/// name. A selector includes all of these that the pod has, so no other generated selector can tie with it.
+/// The conventional Kubernetes labels that identify a pod's workload and do not change with its revision, in the order
+/// used for the zone's name. A selector includes all of these that the pod has, so no other generated selector can tie
+/// with it.
 const WORKLOAD_LABELS: [&str; 9] = [
     "app.kubernetes.io/instance",
     "app.kubernetes.io/name",
@@ -161,7 +162,8 @@ impl Container {
         let is_two_words = name.split_once('_').is_some_and(|(first, second)| {
             ADJECTIVES.split(' ').any(|it| it == first) && is_surname(second)
         });
-        // nerdctl appends five digits of the ID to the image's name. podman names a pod's first container after the pod's ID.
+        // nerdctl generates a container name from the image's name and five digits of the container's ID. podman names
+        // a pod's first container after the pod's ID.
         let ends_with_id = (name.rsplit_once('-'))
             .is_some_and(|(_, digits)| is_hex(digits, 5) && id.starts_with(digits));
         let is_infra = name.strip_suffix("-infra").is_some_and(|it| is_hex(it, 12));

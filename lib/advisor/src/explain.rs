@@ -35,7 +35,7 @@ pub use self::report::Explanation;
 pub struct Context {
     /// The newest policy, or the one to evaluate in its place.
     pub newest: Option<NamedPolicy>,
-    /// The policies that events name, by version, or why one is unavailable.
+    /// The policies that audit events name, by version. An error says why that version is unavailable.
     pub versions: BTreeMap<u64, Result<NamedPolicy, String>>,
     /// The names of the cluster's nodes, by SnID.
     pub nodes: BTreeMap<u32, String>,
@@ -152,7 +152,8 @@ fn original_decision(
         remark = remark.or_else(|| said.as_ref().and_then(odd));
         decided_by = match said {
             Some(said) if !said.allowed => Some(said),
-            // Report the kernel's decision, because the kernel had more information than the policy analysis has.
+            // If the analysis does not confirm the denial, report the kernel's decision, because the kernel had more
+            // information than the policy analysis has.
             _ if refusal.rule != 0 => Some(Decision {
                 policy: by.name.clone(),
                 mode: by.policy.document().mode.name(),
@@ -263,7 +264,7 @@ fn evaluate(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
             .or(case.findings.first())
             .copied()
     };
-    // The allowed cases come first.
+    // The policy's answer lists the allowed cases before the denied ones.
     let finding = match allowed {
         true => answer.cases.first().and_then(decides),
         false => answer.cases.last().and_then(decides),
@@ -641,7 +642,7 @@ mod tests {
             why.contains("`dsictl policy can till execute shop --unit UNIT`"),
             "{why}"
         );
-        // Control case: no transition exists for this parent zone, so one is proposed.
+        // Control case: the policy has no transition from the parent zone `default`, so a transition is proposed.
         executed.sscid = 2;
         let allow = explain_by(&policy, executed).allow.unwrap();
         assert!(

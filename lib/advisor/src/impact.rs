@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Counts the recorded flows that each difference between two policies would have affected.
 //!
-//! It reads denials, including those of permissive mode. [`crate::flows`] covers allowed traffic.
+//! This module reads denials, including those of permissive mode. [`crate::flows`] covers allowed traffic.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -29,13 +29,13 @@ const MAX_KNOWN: usize = 100_000;
 /// The effect of a policy change on all recorded flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Impact {
-    /// The number of distinct flows that a rule can decide.
+    /// The number of distinct recorded flows whose verdict depends on the policy's rules.
     pub flows: u64,
     /// Flows that the old policy denies and the new policy allows.
     pub now_allowed: u64,
-    /// Flows that the old policy allows and the new policy denies. A third policy caused their recorded denials.
+    /// Flows that the old policy allows and the new policy denies. They were recorded as denials under a third policy.
     pub now_denied: u64,
-    /// Whether there were more distinct flows than can be counted.
+    /// Whether there were more distinct flows than the limit for counting them.
     pub more: bool,
     #[serde(flatten)]
     events: Coverage,
@@ -90,7 +90,7 @@ pub struct ImpactCounter<'p> {
 }
 
 impl<'p> ImpactCounter<'p> {
-    /// A counter that has seen no events yet.
+    /// Creates a counter of the flows that the changes between two policies affect. It has seen no events yet.
     pub fn between(before: &'p Compiled, after: &'p Compiled, changes: &'p [Change]) -> Self {
         Self {
             before,
@@ -182,7 +182,7 @@ impl<'p> ImpactCounter<'p> {
                 .filter(|(_, change)| concerns(change))
                 .map(|(n, _)| n)
                 .collect(),
-            // A verdict that depends on the phase counts as neither allowed nor denied.
+            // A verdict that depends on the node's phase counts as neither allowed nor denied.
             now_allowed: is == Verdict::Allowed && was != Verdict::Allowed,
             now_denied: is == Verdict::Denied && was == Verdict::Allowed,
         };
@@ -287,7 +287,7 @@ mod tests {
             customer("192.0.2.7", 40000, 443),
             customer("192.0.2.7", 40001, 443),
             customer("192.0.2.8", 40000, 22),
-            // Denied by an even older policy, and allowed by the policy before the change.
+            // An even older policy denied this flow, and the policy before the change allows it.
             customer("192.0.2.8", 40000, 80),
             bad_code,
         ];

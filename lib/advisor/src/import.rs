@@ -44,7 +44,7 @@ pub struct File {
     pub bytes: Vec<u8>,
 }
 
-/// The choices that the input leaves open.
+/// The options of an import, for the choices that the NetworkPolicy objects leave open.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The namespace of policies that name none, instead of `default`.
@@ -70,15 +70,15 @@ impl fmt::Display for Location {
     }
 }
 
-/// Something in the input that the document does not express.
+/// Something in the imported NetworkPolicy objects that the generated policy does not express.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gap {
     /// A code for the kind of gap, for scripts.
     pub code: &'static str,
-    /// Where the gap is in the input; `None` if it follows from all policies together.
+    /// Where the gap is in the input; `None` if it follows from all NetworkPolicy objects together.
     #[serde(flatten)]
     pub location: Option<Location>,
-    /// How the document differs from the input.
+    /// How the generated policy differs from the NetworkPolicy objects.
     pub message: String,
     /// What the user can do about the gap.
     pub help: &'static str,
@@ -96,11 +96,11 @@ impl fmt::Display for Gap {
 /// Remarks that the user should read along with the generated document.
 #[derive(Debug, Default, Serialize)]
 pub struct Remarks {
-    /// What the document cannot express.
+    /// What the NetworkPolicy objects say and the generated policy cannot express.
     pub not_expressed: Vec<Gap>,
-    /// What the document allows beyond the input, because an option asked for it.
+    /// What the generated policy allows beyond the NetworkPolicy objects, because an import option asked for it.
     pub widened: Vec<String>,
-    /// Assumptions, and objects that were skipped.
+    /// The assumptions that the import made, and the Kubernetes objects that it skipped.
     pub notes: Vec<String>,
 }
 
@@ -109,9 +109,9 @@ pub struct Remarks {
 pub struct Imported {
     /// The number of NetworkPolicy objects.
     pub policies: usize,
-    /// The zones of the document.
+    /// The zones of the generated policy.
     pub zones: Vec<Zone>,
-    /// How the document differs from the input.
+    /// How the generated policy differs from the NetworkPolicy objects.
     #[serde(flatten)]
     pub remarks: Remarks,
     /// A complete, valid policy.

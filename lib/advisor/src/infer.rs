@@ -9,8 +9,8 @@
 //!
 //! Running containers get their zones after those of the services (`containers`).
 //!
-//! It only reads, and uses neither the service manager nor the network. The same installation gives the same text:
-//! versions, process IDs and ephemeral ports are left out.
+//! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
+//! text: versions, process IDs and ephemeral ports are left out.
 
 mod containers;
 mod document;

@@ -18,10 +18,10 @@ use crate::{policy::NamedPolicy, text::printable};
 /// Why a rule cannot be replaced.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplaceError {
-    /// The main document has no such rule, or several on that line.
+    /// No rule of the policy's main document has this `id` or line number, or several rules are on that line.
     #[error("`{0}` is not the id or line number of exactly one rule in the main document")]
     Unknown(String),
-    /// Flows cannot show what else the rule is needed for.
+    /// The rule does more than grant network access, and recorded flows cannot show what else it is needed for.
     #[error(
         "rule `{0}` does more than grant network access, so flows cannot replace it; edit it in the file, and pass that \
          with --policy"
@@ -38,7 +38,7 @@ fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32,
     let Ok(document) = Document::parse(&text) else {
         return Default::default();
     };
-    // Elements of one name are in the same order as their rules.
+    // XML elements of the same name appear in the same order as the rules that were parsed from them.
     let mut elements: HashMap<&str, VecDeque<Range<usize>>> = HashMap::new();
     let top = || document.root_element().children();
     let long = top().filter(|node| node.tag_name().name() == "rules");
@@ -55,7 +55,7 @@ fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32,
     (text.to_string(), places)
 }
 
-/// The XML of each rule on one line, by number. Workloads have none.
+/// The XML of each rule on one line, by rule number. Workload rules are left out.
 pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
     let parts = &policy.policy.document().parts;
     let mut texts = BTreeMap::new();

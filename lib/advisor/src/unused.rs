@@ -92,9 +92,10 @@ pub struct RuleUsage<'p> {
     active: &'p NamedPolicy,
     by_content: HashMap<String, Vec<&'p Rule>>,
     used: BTreeSet<u32>,
-    /// For each rule that an earlier version lacks, when the version after that one was applied.
+    /// For each active rule that an earlier policy version lacks, the time at which the next version was applied and
+    /// added the rule.
     added_ms: HashMap<u32, i64>,
-    /// When the oldest version seen so far was applied.
+    /// When the oldest policy version seen so far was applied.
     oldest_ms: i64,
     unreadable: BTreeSet<u64>,
 }
@@ -116,7 +117,8 @@ impl<'p> RuleUsage<'p> {
         }
     }
 
-    /// Notes that rules of some version have decided something. `document` is `None` if that version cannot be read.
+    /// Notes that rules of some policy version have decided an access. `document` is `None` if that version cannot be
+    /// read.
     pub fn note_uses(&mut self, version: u64, document: Option<&Dsp>, numbers: &BTreeSet<u32>) {
         let Some(document) = document else {
             self.unreadable.insert(version);
@@ -124,7 +126,7 @@ impl<'p> RuleUsage<'p> {
         };
         let rules = document.rules.iter();
         for rule in rules.filter(|rule| numbers.contains(&rule.id)) {
-            // Of equal rules the first decides, unless their conditions differ.
+            // Among active rules with equal content, mark the one with the same condition as used, or else the first.
             let equal = self.by_content.get(&content(rule));
             let equal = equal.map_or(&[][..], Vec::as_slice);
             let same = equal.iter().find(|it| it.condition == rule.condition);
@@ -132,7 +134,7 @@ impl<'p> RuleUsage<'p> {
         }
     }
 
-    /// Records the version before the oldest one so far. An unreadable version counts as having no rules.
+    /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
     pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
         let rules = document.iter().flat_map(|document| &document.rules);
         let present: BTreeSet<String> = rules.map(content).collect();
@@ -144,7 +146,7 @@ impl<'p> RuleUsage<'p> {
         self.oldest_ms = applied_ms;
     }
 
-    /// The rules without a use since `since_ms`.
+    /// Reports the active policy's rules that have decided no access since `since_ms`.
     pub fn report(self, since_ms: i64, gaps: Gaps) -> UnusedReport {
         let mut texts = texts(self.active);
         let mut report = UnusedReport {
@@ -197,7 +199,7 @@ struct UnusedRule {
     place: String,
     text: String,
     younger_than_period: bool,
-    /// When a younger rule was added or last changed, in RFC 3339.
+    /// When the rule was added or last changed, in RFC 3339, if that was during the reported period.
     #[serde(skip_serializing_if = "Option::is_none")]
     added: Option<String>,
 }
@@ -211,16 +213,18 @@ pub struct UnusedReport {
     idle_zones: Vec<String>,
     used: usize,
     not_observable: usize,
-    /// Whether a staged deny has decided. It is recorded instead of the grant that lets the access pass.
+    /// Whether a staged deny rule has matched an access. Nodes then record that rule instead of the grant that lets the
+    /// access pass.
     staged_deny_used: bool,
-    /// Versions whose rules were used, and could not be matched.
+    /// The policy versions whose rules were used, but which cannot be read and so cannot be matched with the active
+    /// rules.
     unreadable_versions: BTreeSet<u64>,
     #[serde(flatten)]
     gaps: Gaps,
 }
 
 impl UnusedReport {
-    /// Writes the rules, and what limits the result.
+    /// Writes the unused rules as text, and the reasons why the list may be inaccurate.
     pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         for rule in &self.unused {
             writeln!(out, "{}: {}", rule.place, rule.text)?;
@@ -264,7 +268,7 @@ impl UnusedReport {
         Ok(())
     }
 
-    /// Whether no rule is listed.
+    /// Whether the report lists no unused rule.
     pub fn is_empty(&self) -> bool {
         self.unused.is_empty()
     }

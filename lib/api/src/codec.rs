@@ -6,10 +6,11 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-/// A buffer grows as needed. tonic's default of 8 KiB would stay allocated for each of thousands of quiet streams.
+/// The initial size of a stream's buffer, which grows as needed. tonic's default of 8 KiB would stay allocated for each
+/// of thousands of quiet streams.
 const INITIAL_BUFFER: usize = 256;
 
-/// Encoded messages are sent together up to this size, as by default.
+/// Encoded messages are sent in batches of up to this many bytes, which is tonic's default.
 const BATCH: usize = 32 << 10;
 
 /// Encodes `T` and decodes `U`.

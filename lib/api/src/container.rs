@@ -24,7 +24,7 @@ impl Container {
             return &self.image;
         };
         let official = path.strip_prefix("library/").filter(|it| !it.contains('/'));
-        // Without the prefix, such a first component would read as another registry.
+        // Keep Docker Hub's prefix if the first path component would otherwise read as another registry's host name.
         let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost";
         match path.split_once('/') {
             Some((first, _)) if is_host(first) => &self.image,

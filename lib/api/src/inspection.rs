@@ -12,10 +12,10 @@ pub const WINDOW: usize = 4;
 /// The maximum number of requests that one manager handles at once.
 pub const MAX_REQUESTS: usize = 8;
 
-/// The longest capture.
+/// The maximum duration of a packet capture.
 pub const MAX_CAPTURE_DURATION: Duration = Duration::from_secs(60 * 60);
 
-/// The largest capture.
+/// The maximum size of a packet capture, in bytes.
 pub const MAX_CAPTURE_BYTES: u64 = 4 << 30;
 
 impl CapturedPacket {

@@ -8,7 +8,7 @@ use prost::{DecodeError, Message as _};
 
 use crate::v1::{NodeMap, Peers};
 
-/// The largest inflated map: 1 KiB for each of 65,536 nodes.
+/// The maximum size of a decompressed node map: 1 KiB for each of 65,536 nodes.
 const MAX_INFLATED: usize = 64 << 20;
 
 /// The deflate level. Higher levels take much longer and save little.

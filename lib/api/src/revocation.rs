@@ -1,7 +1,7 @@
 //! The list of removed and quarantined nodes, signed by a server. Managers pass it on to managers that cannot reach a
 //! server.
 //!
-//! The list can only revoke a node's access, never grant it.
+//! The revocation list can only revoke a node's access, never grant it.
 
 use std::time::SystemTime;
 
@@ -26,7 +26,7 @@ const PURPOSE: &[u8] = b"DSI: revoked nodes, 1\0";
 /// Why a revocation list could not be signed or verified.
 #[derive(Debug, thiserror::Error)]
 pub enum RevocationError {
-    /// The key cannot sign.
+    /// The server's private key cannot sign the revocation list.
     #[error("the server's key cannot sign")]
     Key,
     /// The bytes cannot be decoded as a revocation list.
@@ -38,7 +38,7 @@ pub enum RevocationError {
     /// The signer is not a server of this cluster.
     #[error("{0} is not a server of this cluster")]
     NoServer(Identity),
-    /// The list was modified after it was signed.
+    /// The revocation list was modified after it was signed.
     #[error("the revocation list does not match the server's signature")]
     Signature,
 }

@@ -10,7 +10,7 @@ impl ProcessScan {
 }
 
 impl UnconfinedCause {
-    /// The name of the cause in logs and JSON.
+    /// The name, in logs and JSON, of the reason why a process is outside its zone.
     pub fn name(self) -> &'static str {
         match self {
             Self::Unspecified => "unspecified",

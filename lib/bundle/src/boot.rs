@@ -34,16 +34,16 @@ pub enum BootPolicyError {
     /// A file cannot be parsed.
     #[error("{}: the file is corrupt", .0.display())]
     Corrupt(PathBuf),
-    /// The signer changes do not follow from the anchor.
+    /// The changes to the signer set do not form a valid chain from the anchor certificate.
     #[error("{SIGNERS}: {0}")]
     Signers(#[from] SignersError),
-    /// The signers have not signed the image.
+    /// The policy signers have not signed the boot policy's image.
     #[error("{SIGNATURE}: {0}")]
     Signature(#[from] SignatureError),
-    /// The image is invalid.
+    /// The boot policy's image is invalid.
     #[error("{IMAGE}: {0}")]
     Image(ImageError),
-    /// The image is a cluster policy.
+    /// The image's version is not 0, so it is a cluster's policy and not a boot policy.
     #[error("{IMAGE} has version {0}, but a boot policy has version 0")]
     Version(u64),
     /// The image was compiled for another cluster.
@@ -51,7 +51,7 @@ pub enum BootPolicyError {
     ForeignCluster {
         /// The cluster in the image's header.
         found: Uuid,
-        /// The cluster that the directory names.
+        /// The cluster that the boot policy's directory names.
         expected: Uuid,
     },
 }
@@ -61,7 +61,7 @@ pub enum BootPolicyError {
 pub struct BootPolicy {
     /// The cluster that the policy is for.
     pub cluster: Uuid,
-    /// The first signer's certificate.
+    /// The anchor: the certificate of the cluster's first policy signer, DER.
     pub anchor_der: Vec<u8>,
     /// All signer changes since the anchor.
     pub changes: Vec<SignerChange>,
@@ -69,7 +69,7 @@ pub struct BootPolicy {
     pub image: Vec<u8>,
     /// The signatures over the image.
     pub signature: Vec<u8>,
-    /// The policy's source, for further signers.
+    /// The policy's XML source, for other signers who add their signatures.
     pub source: Vec<u8>,
 }
 
@@ -108,7 +108,7 @@ impl BootPolicy {
         write(SIGNATURE, &self.signature)
     }
 
-    /// Checks what a kernel checks, and returns the image's header.
+    /// Verifies the boot policy as a kernel would, and returns its image's header.
     ///
     /// # Errors
     /// The first inconsistency.

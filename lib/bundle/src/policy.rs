@@ -51,7 +51,7 @@ pub enum PolicyError {
     /// The version in the message differs from the version in the image.
     #[error("the policy was submitted as version {claimed}, but its image has version {signed}")]
     VersionMismatch {
-        /// Version of the message.
+        /// The policy version that the bundle's message claims.
         claimed: u64,
         /// Version in the image's header.
         signed: u64,
@@ -80,8 +80,8 @@ impl PolicyError {
 ///
 /// # Invariants
 ///
-/// Made by [`verify`] and [`verify_former`] only: the image is sound, signed by the signers it was checked against, for
-/// the cluster it was checked for, and made from the source.
+/// Made by [`verify`] and [`verify_former`] only: the image is valid, is signed by the given signers, is for the given
+/// cluster, and was compiled from the bundle's source.
 #[derive(Clone)]
 pub struct VerifiedPolicy {
     bundle: PolicyBundle,

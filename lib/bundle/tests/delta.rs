@@ -73,7 +73,7 @@ proptest! {
         moved in 0_usize..60,
         permissive: bool,
     ) {
-        // Most rules are in both policies.
+        // Most of the generated rules are in both the old and the new policy.
         let of = |without: u8| -> Vec<String> {
             let of = rules.iter().filter(|(_, place)| *place != without);
             of.map(|(rule, _)| rule.clone()).collect()
@@ -164,7 +164,7 @@ fn changing_every_second_rule_sends_only_the_changed_rules() {
 
 #[test]
 fn tables_grow_and_shrink_with_the_number_of_their_buckets() {
-    // 1024 entries have twice the buckets that 1023 have.
+    // A table of 1024 entries has twice as many hash buckets as one of 1023.
     let rules = pairs(1030);
     let (fewer, more) = (
         policy(1, &with_zones(&rules[..1020])),
@@ -324,7 +324,7 @@ fn oversized_or_malformed_delta_is_refused() {
         (|delta| delta.rules.push(1), false),
         (|delta| delta.rules = vec![u32::MAX, 1, 1], false),
         (|delta| delta.source = vec![u32::MAX, 0, 0], false),
-        // An image of 4 GB, buckets that do not fit, and a section that is longer than the image.
+        // Corrupt headers: an image of 4 GB, hash buckets that do not fit, and a section that is longer than the image.
         (
             |delta| in_header(delta, |header| header[header::TOTAL_LEN..][..4].fill(0xFF)),
             true,
@@ -344,7 +344,7 @@ fn oversized_or_malformed_delta_is_refused() {
     assert!(Image::validate(&apply(Parts::from(&base), &good).unwrap().image).is_ok());
 }
 
-/// Each repeated section would cause the base's entries to be read again.
+/// A repeated section in a delta would cause the base policy's entries to be read again.
 #[test]
 fn repeated_or_out_of_order_section_is_refused() {
     let base = policy(1, &with_zones(&pairs(100)));

@@ -34,7 +34,7 @@ pub enum ConfigError {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged, expecting = "expected an address and port, or false")]
 pub enum MetricsSetting {
-    /// Serve metrics here.
+    /// Serve metrics at this address.
     At(SocketAddr),
     /// Do not serve metrics.
     Off(Off),
@@ -67,7 +67,7 @@ impl MetricsSetting {
     }
 }
 
-/// The places of a daemon's configuration.
+/// The places where a daemon looks for its configuration files.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
     name: &'a str,
@@ -104,7 +104,7 @@ impl<'a> Sources<'a> {
                 Err(error) if error.is_not_found() && file.is_none() => continue,
                 bytes => String::from_utf8(bytes?).map_err(|_| ConfigError::Text(path.clone()))?,
             };
-            // Each file is checked alone, because the merged table has no line numbers.
+            // Each configuration file is checked separately, because the merged table has no line numbers for errors.
             match toml::from_str::<T>(&text).and_then(|_| toml::from_str(&text)) {
                 Ok(table) => merge(&mut merged, table),
                 Err(source) => return Err(ConfigError::Syntax { path, source }),

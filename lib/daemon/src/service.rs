@@ -23,7 +23,8 @@ pub fn status(status: &str) {
     notify(&[NotifyState::Status(status)]);
 }
 
-/// Feeds systemd's watchdog while the runtime runs. Kept for released programs; a [`Watchdog`] also watches their work.
+/// Feeds systemd's watchdog as long as the tokio runtime runs. It is kept for programs of earlier releases; a
+/// [`Watchdog`] also checks that the daemon makes progress.
 pub async fn watchdog(shutdown: CancellationToken) {
     Watchdog::default().run(shutdown).await;
 }

@@ -12,16 +12,17 @@ use crate::service::notify;
 /// The number of checks in each watchdog timeout. The stalled parts are logged after half of the checks have failed.
 const CHECKS: u32 = 12;
 
-/// The parts of a daemon that must make progress. Clones share them.
+/// The parts of a daemon that must make progress. All clones watch the same parts.
 #[derive(Clone, Debug, Default)]
 pub struct Watchdog(Arc<Mutex<Vec<(&'static str, Progress)>>>);
 
-/// One part's handle. A part that drops it counts as stalled. The default handle belongs to no watchdog.
+/// The handle with which one part of a daemon reports progress. A part that drops its handle counts as stalled. The
+/// default handle belongs to no watchdog.
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<AtomicBool>);
 
 impl Progress {
-    /// Reports progress. A part must do so every few seconds, also when it is idle.
+    /// Reports progress to the watchdog. Each watched part of the daemon must do so every few seconds, even when idle.
     pub fn report(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -39,7 +40,7 @@ impl Watchdog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Succeeds if every part has reported progress since the last success.
+    /// Succeeds if every watched part of the daemon has reported progress since the last successful check.
     ///
     /// # Errors
     /// The names of the parts that have not.

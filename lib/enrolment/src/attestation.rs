@@ -51,7 +51,7 @@ pub enum AttestationError {
     /// The signature is not by the certificate's key, or not over the challenge.
     #[error("the request is not signed with the key of the machine's certificate")]
     NotPossessed,
-    /// The key cannot sign.
+    /// The machine's private key cannot sign the challenge.
     #[error("the machine's key cannot be used: {0}")]
     Key(String),
     /// A certificate cannot be read, or was not issued by the CA.
@@ -68,7 +68,7 @@ impl Challenge {
         Self([PURPOSE, secret.as_bytes(), csr_der].concat())
     }
 
-    /// The qualifying data of a quote.
+    /// The challenge's SHA-256 digest, which a TPM quote carries as its qualifying data.
     pub fn digest(&self) -> [u8; 32] {
         Sha256::digest(&self.0).into()
     }

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 /// The kind of member that joins with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Joining {
-    /// A node, by its manager.
+    /// A node, whose manager uses the token to join.
     Node,
     /// Another security server.
     Server,
@@ -86,12 +86,12 @@ impl TokenSecret {
         Self(bytes)
     }
 
-    /// The bytes, for hashing.
+    /// The secret's bytes, for hashing.
     pub fn as_bytes(&self) -> &[u8; SECRET_LEN] {
         &self.0
     }
 
-    /// The text form, as it travels in `JoinRequest.token`.
+    /// The secret as text, as it is sent in `JoinRequest.token`.
     pub fn to_text(&self) -> Zeroizing<String> {
         Zeroizing::new(URL_SAFE_NO_PAD.encode(self.as_bytes()))
     }
@@ -136,7 +136,7 @@ pub enum TokenError {
     /// The text is longer than any token.
     #[error("not a join token: it is longer than {MAX_LENGTH} characters")]
     Length,
-    /// Characters are missing or wrong.
+    /// Characters of the join token are missing or wrong.
     #[error("the join token is damaged or incomplete; copy the whole token again, on one line")]
     Damaged,
     /// The secret is not 32 bytes of base64url.

@@ -29,7 +29,7 @@ const OPERATION: &str = "audit";
 pub struct Event {
     /// Serial of the event since the module was loaded.
     pub id: u64,
-    /// Nanoseconds of the realtime clock.
+    /// The time of the denial, in nanoseconds since 1970.
     pub time_ns: u64,
     /// Whether the access was blocked, and not only logged.
     pub enforced: bool,
@@ -61,7 +61,7 @@ pub struct Event {
     pub pid: u32,
     /// The command name of the process `pid`.
     pub comm: String,
-    /// Rule that decided; 0 is the policy's default.
+    /// The number of the deciding rule; 0 if the policy's default decided.
     pub rule: u32,
     /// The version of the policy that made the decision.
     pub policy_version: u64,
@@ -86,9 +86,9 @@ pub enum Notice {
     UnixDenial(Box<Event>, String),
     /// A policy was installed.
     PolicyChanged {
-        /// Serial of the event.
+        /// The event's serial number since the module was loaded.
         id: u64,
-        /// Nanoseconds of the realtime clock.
+        /// The time of the policy's installation, in nanoseconds since 1970.
         time_ns: u64,
         /// The new policy's mode.
         mode: Mode,
@@ -123,7 +123,8 @@ impl AuditSubscription {
 
     fn on(channel: Channel, buffer: i32) -> std::io::Result<Self> {
         channel.socket().set_rx_buf_sz(buffer)?;
-        // The module then learns of every drop, even if another subscriber received the event.
+        // With `NETLINK_BROADCAST_ERROR`, the module learns of every event that this socket drops, even if another
+        // subscriber received the event.
         channel.socket().set_broadcast_error(true)?;
         Ok(Self {
             channel,
@@ -220,7 +221,7 @@ pub(crate) fn decode(datagram: &[u8]) -> Result<Vec<Notice>, NetlinkError> {
     Ok(notices)
 }
 
-/// Reads one message of the group; an operation that this build does not know is skipped.
+/// Decodes one message of the audit multicast group; an operation that this build does not know is skipped.
 pub(crate) fn notice(payload: &Payload) -> Result<Option<Notice>, DecodeError> {
     let a = payload.attributes();
     Ok(match payload.command {

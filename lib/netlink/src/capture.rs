@@ -25,7 +25,7 @@ const OPERATION: &str = "capture-start";
 /// A packet that a TCP or UDP socket of the zone has sent, or that was delivered to one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CapturedPacket {
-    /// Nanoseconds of the realtime clock.
+    /// The time at which the packet was captured, in nanoseconds since 1970.
     pub time_ns: u64,
     /// Whether the zone sent the packet, rather than received it.
     pub outgoing: bool,
@@ -40,7 +40,7 @@ pub struct Capture {
     /// The socket that started the capture. Closing it ends the capture, so it is dropped first.
     status: Netlink,
     packets: Channel,
-    /// The module's instance, and its count of lost packets, at the start.
+    /// The module's instance number and its count of lost packets when the capture started.
     start: (u64, u64),
 }
 
@@ -75,7 +75,8 @@ impl Capture {
         let socket = self.packets.socket();
         while channel::readable(socket, deadline).map_err(fail)? {
             let datagram = match channel::receive(socket) {
-                // The module has already counted the packets that did not fit as lost.
+                // Ignore an overrun: the module has already counted the packets that did not fit into the socket's
+                // buffer as lost.
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {
                     continue;
                 }

@@ -37,12 +37,12 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const EXTACK_MESSAGE: u16 = 1;
 /// Bytes of a netlink message header; what an extended acknowledgement echoes when capped.
 const HEADER: usize = 16;
-/// Exists while the module is being replaced (docs/internals/module-replacement.md).
+/// A directory that exists while the module is being replaced (docs/internals/module-replacement.md).
 const REPLACEMENT: &str = "/sys/module/dsm_next";
-/// How long a request waits for a replacement to end, and how often it is repeated meanwhile.
+/// How long a request waits for a module replacement to end, and how often it is repeated meanwhile.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_millis(20);
-/// The number of the controller's family, and of its multicast group `notify`.
+/// The number of the generic netlink controller's family, and of its multicast group `notify`.
 const CONTROLLER: u16 = 0x10;
 
 /// The numbers that the kernel has assigned to the family and its multicast groups.
@@ -65,7 +65,8 @@ pub(crate) struct Channel {
     socket: Socket,
     sequence: u32,
     group: Option<Group>,
-    /// Another module may have registered the family, which ends all subscriptions.
+    /// Whether the multicast group must be joined again. A new module may have registered the netlink family, which
+    /// ends all subscriptions.
     must_join: AtomicBool,
 }
 
@@ -169,13 +170,15 @@ impl Channel {
                 std::mem::take(datagram).get(HEADER) == Some(&GenlCtrlCmd::NewFamily.into())
             }
             Ok(_) => false,
-            // The kernel drops messages until the queue is empty, and the controller's may be among them.
+            // After an overrun the kernel drops messages until the queue is empty, so the announcement of a new module
+            // may be lost.
             Err(error) => Errno::from_io_error(error) == Some(Errno::NOBUFS),
         };
         let must_join = self.must_join.fetch_or(may_be_new, Ordering::Relaxed) || may_be_new;
         if must_join && !readable(&self.socket, Some(Instant::now()))? {
             self.must_join.store(false, Ordering::Relaxed);
-            // The module may not be loaded. Its registration then brings another message.
+            // The module may not be loaded now. The netlink controller then sends another message when the module
+            // registers.
             if let Ok(family) = Self::open().and_then(|mut it| it.get_family())
                 && let Some(group) = self.group.and_then(|group| group(family))
             {

@@ -51,9 +51,9 @@ const LONGEST_VALUE: usize = 0xFFFF - 4;
 /// The pair key with which this node labels packets to another node.
 #[derive(Clone, Copy)]
 pub struct TxKey<'a> {
-    /// Epoch of the key.
+    /// The key epoch that the pair key belongs to.
     pub epoch: u32,
-    /// K(self → node).
+    /// The pair key for packets from this node to the other: K(self → node).
     pub key: &'a [u8; 16],
 }
 
@@ -164,11 +164,12 @@ impl Netlink {
         })?;
         self.order(Payload::new(operation::POLICY_BEGIN).u32(policy::SIZE, size))?;
         if let Err(error) = self.send_image(image) {
-            // Report the first error, not the abort's. A transaction that stays open is dropped with the socket.
+            // Report the error from sending the image, not one from the abort. The module drops an open policy
+            // transaction when the socket closes.
             let _ = self.order(Payload::new(operation::POLICY_ABORT));
             return Err(error);
         }
-        // The commit ends the transaction, whether or not it succeeds.
+        // The commit ends the policy transaction, whether or not it succeeds.
         let commit = Payload::new(operation::POLICY_COMMIT).bytes(policy::SIGNATURE, signature);
         self.one(commit, |a| required(a.u64(policy::VERSION)?, "version"))
     }
@@ -345,7 +346,7 @@ impl Netlink {
         self.order(request.u8(task::ADOPT, 1))
     }
 
-    /// The ScIDs of the processes that have one of their own.
+    /// Lists the processes that have a ScID of their own, with their ScIDs.
     ///
     /// # Errors
     /// See [`NetlinkError`].
@@ -369,7 +370,8 @@ impl Netlink {
         self.words(operation::SOCKET_GET, read_sockets)
     }
 
-    /// Sets which flows are recorded. A flow has the highest level of its ends that `zones` names by ScID, or else `level`.
+    /// Sets the audit levels, which decide what flows are recorded. A flow gets the highest level that `zones` gives
+    /// the ScID of either end, or `level` if `zones` names neither.
     ///
     /// # Errors
     /// As for [`Self::records_take`]; refused if there are more than [`crate::MAX_ZONE_LEVELS`] zones.
@@ -394,7 +396,7 @@ impl Netlink {
         Capture::start(scid, snap_length)
     }
 
-    /// A request for records, which the module sends in pieces.
+    /// Sends a request for records, which the module returns in several replies.
     fn words<R>(
         &mut self,
         command: u8,

@@ -20,7 +20,7 @@ pub struct ContainerQuestion {
     pub id: u64,
     /// The process, in the initial PID namespace.
     pub pid: u32,
-    /// The path of its cgroup in the unified hierarchy.
+    /// The path of the process's cgroup in the unified hierarchy.
     pub cgroup: String,
 }
 

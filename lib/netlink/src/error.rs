@@ -13,7 +13,7 @@ pub enum NetlinkError {
     /// The kernel has no family `dsi`.
     #[error("the kernel module dsm is not loaded: load it with `modprobe dsm` or `insmod dsm.ko`")]
     ModuleNotLoaded,
-    /// The caller lacks the capability.
+    /// The caller lacks the capability that the request needs.
     #[error("{operation}: not permitted: {}", .message.as_deref().unwrap_or(NEEDS))]
     Permission {
         /// The name of the netlink operation that failed.

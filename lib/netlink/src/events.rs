@@ -16,7 +16,7 @@ use crate::{
 /// Reads the attributes of one event.
 type Reader<T> = fn(Attributes<'_>) -> Result<T, DecodeError>;
 
-/// The events of one command, on a socket of their own.
+/// A subscription to the module's events of one netlink command, on a socket of its own.
 pub(crate) struct Repeated<T> {
     channel: Channel,
     command: u8,

@@ -41,7 +41,7 @@ impl<T: AsRef<[u8]> + ?Sized> Parseable<NlaBuffer<&T>> for Attribute {
     }
 }
 
-/// Body of a message of the family.
+/// The body of a message of the `dsi` netlink family: a command and its attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Payload {
     pub(crate) command: u8,

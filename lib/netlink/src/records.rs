@@ -12,7 +12,7 @@ use crate::spec::Reason;
 pub struct Records {
     /// The recorded flows. The same flow may occur more than once.
     pub flows: Vec<FlowRecord>,
-    /// New flows that the module had no room for.
+    /// The number of new flows that the module had no room to record.
     pub lost_flows: u64,
     /// The policy version and number of each rule that has decided something.
     pub rules: Vec<(u64, u32)>,
@@ -21,11 +21,11 @@ pub struct Records {
     /// The processes that have used a socket or were denied an access. Each is reported again once a minute while
     /// that continues.
     pub processes: Vec<ProcessRecord>,
-    /// Rules, ports, processes and older flows that the module had no room for.
+    /// The number of rule uses, ports, processes and older flows that the module had no room to record.
     pub lost_details: u64,
 }
 
-/// The flows of one kind.
+/// A count of the flows that share their zones, nodes, ports and verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FlowRecord {
     /// The sender's ScID; outside unless its label was verified.
@@ -44,7 +44,7 @@ pub struct FlowRecord {
     pub client_port: u16,
     /// The module's verdict on the flows.
     pub verdict: Verdict,
-    /// The reason, for a denial or a staged rule.
+    /// The denial reason, if the flows were denied or matched a staged rule.
     pub reason: Reason,
     /// The deciding rule; 0 if none.
     pub rule: u32,
@@ -54,9 +54,10 @@ pub struct FlowRecord {
     pub reply: bool,
     /// Whether the packets go to a multicast or broadcast address.
     pub multicast: bool,
-    /// The address of the end that is outside, if there was room; at [`Level::Connections`], of any remote end.
+    /// The address of the end that is outside, if the module had room for it; at [`Level::Connections`], of any remote
+    /// end.
     pub address: Option<IpAddr>,
-    /// The number of new flows; 0 if only older ones were still active.
+    /// The number of new flows; 0 if only flows that began earlier were still active.
     pub count: u64,
 }
 

@@ -36,7 +36,7 @@ pub struct Status {
     pub tasks: u64,
     /// The number of sockets that the module tracks.
     pub sockets: u64,
-    /// A policy anchor is loaded.
+    /// Whether the module has the policy signers' anchor certificate.
     pub anchor: bool,
     /// Each claimed LSM hook and its slot, as `hook:slot`.
     pub hooks: Vec<String>,

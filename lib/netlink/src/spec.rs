@@ -67,11 +67,11 @@ enumeration! {
     Mode {
         /// No policy is installed and the node is not enrolled: everything passes.
         NoPolicy = 0 "no-policy",
-        /// Refusals are only audited.
+        /// Denials are logged, but not enforced.
         Permissive = 1 "permissive",
-        /// Refusals are enforced.
+        /// Denials are enforced.
         Enforcing = 2 "enforcing",
-        /// Enrolled, but without a policy: everything but management is refused.
+        /// The node is enrolled but has no policy: everything except management is denied.
         Closed = 3 "closed",
     }
 }
@@ -101,17 +101,18 @@ enumeration! {
         NotHosted = 9 "not-hosted",
         /// No transition from the parent's ScID to the binary's.
         NoTransition = 10 "no-transition",
-        /// The kernel's own ScID on a packet that is more than a payload-less reset or acknowledgement.
+        /// A packet is labelled with the kernel's own ScID, which is valid only on a reset or acknowledgement without
+        /// payload.
         KernelLabel = 11 "kernel-label",
         /// The node is enrolled and has no policy yet.
         NoPolicy = 12 "no-policy",
         /// The kernel could not keep the state that a check needs.
         NoMemory = 13 "no-memory",
-        /// A segment of a flow whose handshake was not seen.
+        /// A TCP segment belongs to a connection whose handshake the module has not seen.
         NotBound = 14 "not-bound",
         /// An exec that would change the ScID of a process that is traced, shares state, or has `no_new_privs`.
         UnsafeExec = 15 "unsafe-exec",
-        /// A packet of a zone with a source route.
+        /// A zone's packet has an IP source route.
         SourceRoute = 16 "source-route",
         /// The access was allowed, but a staged rule would deny it.
         StagedDeny = 17 "staged-deny",
@@ -143,7 +144,7 @@ enumeration! {
 }
 
 numbers! {
-    /// Operations, requests and events alike (`enum-model: unified`).
+    /// The netlink operations. Requests and events share one numbering (`enum-model: unified`).
     operation: u8 {
         STATUS_GET = 1 "status-get",
         CONFIG_SET = 2 "config-set",
@@ -388,7 +389,8 @@ mod tests {
             .expect("dsi.yaml is a netlink specification")
     }
 
-    /// Numbers a list as the specification language does: from `first`, an explicit value restarting the count.
+    /// Numbers a list as netlink YAML specifications do: counting starts at `first`, and continues from any explicit
+    /// value.
     fn numbered(list: &[NamedItem], first: u64) -> Vec<(&str, u64)> {
         let mut next = first;
         list.iter()

@@ -48,7 +48,7 @@ impl SubjectKey for PrivateKey {
 }
 
 /// A private key (ECDSA P-256) that cannot be copied or exported, and is wiped when dropped.
-// The box keeps moves from leaving copies behind.
+// The key is boxed, so that moving it leaves no copy in memory.
 #[derive(Debug)]
 pub struct DigestKey(Box<SigningKey>);
 
@@ -59,7 +59,7 @@ impl DigestKey {
             let mut bytes = Zeroizing::new([0; 32]);
             loop {
                 getrandom::fill(bytes.as_mut())?;
-                // One value in 2^32 is out of range.
+                // About one random value in 2^32 is not a valid P-256 key, so try again then.
                 if let Ok(key) = SigningKey::from_slice(bytes.as_ref()) {
                     return Ok(Self(Box::new(key)));
                 }

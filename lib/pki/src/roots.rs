@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::certificate::{parse, split};
 use crate::error::PkiError;
 
-/// Identifies one of a cluster's roots by a hash of its name. It authenticates nothing.
+/// Identifies one of a cluster's root certificates by a hash of its name. It authenticates nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootId([u8; 8]);
 

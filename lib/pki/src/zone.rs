@@ -35,16 +35,17 @@ pub const CA_VALIDITY: Duration = DAY.saturating_mul(28);
 /// The serial number of a node's CA.
 pub type Serial = [u8; 16];
 
-/// A node's verified request for CAs. Each of them has another issuer, so they share one serial number.
+/// A node's verified request for its zones' CA certificates. Each has a different issuer, so they can share one serial
+/// number.
 #[derive(Debug)]
 pub struct CaRequest {
     key: rcgen::PublicKey,
     snid: u32,
-    /// The serial number of the CAs.
+    /// The serial number that all of the node's zone CA certificates share.
     pub serial: Serial,
-    /// How long the CAs are valid: [`CA_VALIDITY`] unless changed.
+    /// How long the node's zone CAs are valid: [`CA_VALIDITY`] unless changed.
     pub valid_for: Duration,
-    /// Whether the CAs also constrain URIs, which some verifiers reject. Off unless changed.
+    /// Whether the node's zone CAs also have name constraints on URIs, which some verifiers reject. Off unless changed.
     pub uri_constraints: bool,
 }
 
@@ -93,7 +94,8 @@ impl Authority {
         request: &CaRequest,
         now: SystemTime,
     ) -> Result<Vec<u8>, PkiError> {
-        // The name is unique to root and key, because verifiers that merge bundles find issuers by name.
+        // The CA's subject name is unique to the zone's root and the node's key, because verifiers that merge trust
+        // bundles find issuers by name.
         let unique = [self.certificate_der(), request.key.der_bytes()].concat();
         let unique = u64::from_be_bytes(short(&unique));
         let name = format!("DSI node {} zone CA {unique:016x}", request.snid);

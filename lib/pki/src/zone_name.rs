@@ -17,8 +17,9 @@ pub fn trust_domain_of(spiffe_id: &str) -> Option<&str> {
     domain.filter(|domain| !domain.is_empty())
 }
 
-/// One DNS label, so that no zone's domain is below another's. A name of lower-case words joined by single hyphens is
-/// kept. Any other is rewritten to that form and followed by `--` and a hash, so it collides with no other name.
+/// Converts a zone's name to one DNS label, so that no zone's domain is below another's. A name of lower-case words
+/// joined by single hyphens is kept. Any other is rewritten to that form and followed by `--` and a hash, so it
+/// collides with no other name.
 fn label(name: &str) -> String {
     let words = name.split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();

@@ -47,7 +47,7 @@ impl TokenKey {
         Self::from_pkcs8(PrivateKey::generate()?.secret())
     }
 
-    /// Reads what [`secret`](Self::secret) returned.
+    /// Reads a token key from the PKCS #8 bytes that [`secret`](Self::secret) returned.
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, PkiError> {
         let key = PrivateKey::from_pkcs8(der)?;
         let public_key = key.pair()?.public_key_raw().to_vec();
@@ -64,7 +64,7 @@ impl TokenKey {
         &self.public_key
     }
 
-    /// The `kid` of its tokens, derived from the public key.
+    /// The key ID (`kid`) in the tokens that this key signs, derived from the public key.
     pub fn id(&self) -> String {
         format!("{:016x}", u64::from_be_bytes(short(&self.public_key)))
     }

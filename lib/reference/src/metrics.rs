@@ -81,7 +81,7 @@ impl Visit<'_> for Registrations {
     }
 }
 
-/// The strings and names found in a piece of syntax.
+/// The strings and names found in a piece of Rust source.
 #[derive(Default)]
 struct Words {
     strings: Vec<String>,

@@ -30,10 +30,10 @@ pub enum FileError {
         /// The maximum size, in bytes.
         limit: u64,
     },
-    /// A seal cannot be made or opened.
+    /// The machine's seal, which encrypts key files, cannot be created or used.
     #[error("{}: machine seal error: {why}; see \"Keys at rest\" in docs/getting-started/install.md", path.display())]
     Sealed {
-        /// The seal, or the sealed file.
+        /// The path of the seal's file, or of the file that it encrypts.
         path: PathBuf,
         /// Why sealing or unsealing failed.
         why: String,
@@ -112,7 +112,8 @@ impl AtomicFile {
                 .mode(mode)
                 .open(&temporary)
                 .map_err(|error| FileError::io("creating", &temporary, error))?;
-            // The lock shows that the writer is running. If the file system has no locks, the cleanup skips the file.
+            // The lock tells the cleanup of temporary files that the writer is still running. If the file system has no
+            // locks, the cleanup skips the file.
             let _ = file.lock();
             // Another process may have removed the temporary file before it was locked.
             if !file.metadata().is_ok_and(|it| it.nlink() == 0) {
@@ -149,7 +150,8 @@ impl AtomicFile {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // The file was renamed, or the caller already has an error. If this removal fails, the next write cleans up.
+        // The temporary file was already renamed, or the caller already has an error. If this removal fails, the next
+        // write removes the file.
         let _ = fs::remove_file(&self.temporary);
     }
 }

@@ -41,7 +41,7 @@ fn creds(words: &[&str], input: &[u8]) -> Result<Secret, String> {
         let mut child = Command::new("systemd-creds")
             .args(words)
             .args(["--name=dsi-seal", "--newline=no", "-", "-"])
-            // The child must not send notifications in the service's name.
+            // systemd-creds must not send notifications to systemd in the service's name.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

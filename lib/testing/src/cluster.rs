@@ -31,7 +31,7 @@ pub struct Cluster {
     pub profile_directory: PathBuf,
     /// The cluster's first policy signer.
     pub signer: Signer,
-    /// Holds the members' directories, and has room for a test's files.
+    /// The temporary directory that holds the cluster members' directories. A test may put its own files there.
     pub directory: TempDir,
     known: Mutex<Vec<ServerAddress>>,
     offset: Arc<Mutex<Duration>>,
@@ -159,12 +159,12 @@ impl Cluster {
         until_ok(what, async || request(self.admin().await).await).await
     }
 
-    /// A token for a new node.
+    /// Creates a join token for a new node.
     pub async fn token(&self, name: &str) -> JoinToken {
         self.make_token(name, false).await
     }
 
-    /// A token for a new node, or `again` for one that is a member.
+    /// Creates a join token for a new node or, with `again`, for a node that is already a member.
     pub async fn make_token(&self, name: &str, again: bool) -> JoinToken {
         let request = v1::CreateJoinTokenRequest {
             name: name.into(),
@@ -174,7 +174,7 @@ impl Cluster {
         self.token_by(request).await
     }
 
-    /// A token for a node, as requested.
+    /// Creates a node's join token from a complete request.
     pub async fn token_by(&self, request: v1::CreateJoinTokenRequest) -> JoinToken {
         let made = self.administer("a node's token", async |mut admin| {
             admin.create_join_token(request.clone()).await

@@ -22,7 +22,7 @@ pub struct Member {
     pub address: SocketAddr,
     /// The member's metrics address. For a member in this process, it changes with each start.
     pub metrics: SocketAddr,
-    /// The member's clock from the next start on. A child process uses the system's clock.
+    /// The clock that the server uses from its next start on. A server in a child process uses the system's clock.
     pub clock: Clock,
     /// Adjusts the member's configuration at each start in this process. The default clears the fail-safe ports.
     pub configure: fn(&mut Config),
@@ -81,7 +81,7 @@ impl Member {
         };
         let mut config = Config::load(&self.directory, None, &overrides).unwrap();
         (self.configure)(&mut config);
-        // The store's previous user may not have released it yet.
+        // Retry, because the server's previous run may not have released its store yet.
         let build = async || Server::build(&config, self.clock.clone()).await;
         let server = until_ok("the server starts", build).await;
         let server = server.with_delta_limit(DEADLINE);

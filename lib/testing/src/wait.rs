@@ -9,7 +9,8 @@ pub const DEADLINE: Duration = Duration::from_secs(300);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-/// The pause grows with the time waited, so that polling does not starve what it waits for.
+/// The pause between two polls. It grows with the time waited, so that polling does not starve the work that the test
+/// waits for.
 fn pause(start: Instant, longest: Duration) -> Duration {
     (start.elapsed() / 5).clamp(SHORTEST_PAUSE, longest)
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address::ServerAddress;
 
-/// Name of the file in a daemon's directory.
+/// The name of the file, in a daemon's directory, that caches the servers' resolved addresses.
 const FILE: &str = "resolved.json";
 const MAX_FILE: u64 = 256 << 10;
 const MAX_NAMES: usize = 256;
@@ -27,7 +27,7 @@ const MAX_ADDRESSES: usize = 16;
 /// How long to wait for the resolver before the remembered addresses are tried.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to try one set of addresses while another one remains to be tried.
+/// How long to try one set of a server's addresses, resolved or cached, while the other set remains to be tried.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How long an address may be silent before the next one is tried as well, as in RFC 8305.
@@ -89,7 +89,8 @@ where
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;
             let turn = timeout_at(until, turn.lock_owned()).await;
-            // Return the lock guard with the result, so that no waiting attempt starts after a success.
+            // Return the lock guard with the result, so that no other connection attempt starts its handshake after a
+            // success.
             Ok((handshake(tcp).await?, turn))
         }
     };
@@ -179,7 +180,8 @@ impl Cache {
 
     fn remember(&self, name: &str, addresses: Vec<IpAddr>) {
         let mut remembered = self.lock();
-        // Resolvers rotate their answers; that is no reason to write to the disk.
+        // Ignore the order of the addresses: resolvers rotate their answers, which is no reason to rewrite the cache
+        // file.
         let is_same = |known: &Vec<IpAddr>| {
             known.len() == addresses.len() && addresses.iter().all(|it| known.contains(it))
         };
@@ -237,7 +239,8 @@ impl Cache {
                 let first = fall_back("name resolution timed out");
                 match timeout(FIRST_ATTEMPT_TIMEOUT, first).await {
                     Ok(Ok(connected)) => Ok(connected),
-                    // The server may have moved, and the resolver may only be slow.
+                    // The cached addresses failed, so wait for the resolver: the server may have moved, and the
+                    // resolver may only be slow.
                     _ => resolved(lookup.await?).await,
                 }
             }
@@ -259,7 +262,8 @@ mod tests {
         ready(Err(io::Error::other("temporary failure")))
     }
 
-    /// Whether a server that answers only at one address is reached.
+    /// Whether a client with this cache and this resolver result reaches a server that answers only at the address
+    /// `server`.
     async fn reaches(
         cache: &Cache,
         server: IpAddr,

@@ -30,7 +30,8 @@ pub const ELECTION: Duration = Duration::from_secs(30);
 /// The first and the longest pause before a server is queried again. The pause doubles each time.
 const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(4)];
 
-/// The pauses for an administrator's client. Thousands of managers polling at this rate would delay the election.
+/// The pauses between leader queries for an administrator's client. Thousands of managers polling at this rate would
+/// delay the election.
 const SHORT_PAUSE: [Duration; 2] = [Duration::from_millis(100); 2];
 
 /// The maximum number of addresses that are kept and queried, because the list that a server sends is untrusted input.
@@ -41,7 +42,8 @@ const MAX_SERVERS: usize = 32;
 pub struct Leader {
     /// The gRPC channel to the leader.
     pub channel: Channel,
-    /// Where to look for a leader the next time: the given addresses, and those that the servers have now.
+    /// Where to look for a leader the next time: the addresses that the caller gave, and those that the servers report
+    /// now.
     pub servers: Vec<ServerAddress>,
     /// Whether a request with a [`dsi_api::REQUEST_ID`] can safely be sent again.
     pub takes_request_ids: bool,
@@ -210,7 +212,8 @@ async fn search(
         if one.answer.is_none() {
             stagger = Instant::now();
         }
-        // The connection is kept: servers that hold an election have no time for thousands of handshakes.
+        // Keep the connection to a follower for the next query: servers that hold an election have no time for
+        // thousands of handshakes.
         let channel = match reply {
             Ok(LeaderReply::Leads(mut leader)) => {
                 leader.servers = merged(servers, leader.servers);
@@ -259,7 +262,8 @@ async fn ask(
     let answer = timeout(ANSWER, client.find_leader(FindLeaderRequest {})).await;
     let answer = match answer.map_err(|_| "timed out asking whether it is the leader".to_owned())? {
         Ok(answer) => answer.into_inner(),
-        // A server of an earlier release lacks this call, and is its cluster's only server.
+        // A server of an earlier release lacks the leader query. It is its cluster's only server, and so counts as the
+        // leader.
         Err(status) if status.code() == Code::Unimplemented => {
             let servers = Vec::new();
             return Ok(LeaderReply::Leads(Leader {

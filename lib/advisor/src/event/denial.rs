@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::process::Process;
 use crate::text::printable;
 
-/// A denial, or what permissive mode would have denied. The numbers are those of the kernel's event.
+/// A denial, or what permissive mode would have denied. The numeric fields keep the values of the kernel's event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Denial {
-    /// The event's ID: `<snid>-<load of dsm>-<serial>`.
+    /// The event's ID: `<snid>-<load of dsm>-<serial>`. The middle part differs each time the module is loaded.
     pub id: String,
     /// Nanoseconds since 1970; 0 if unknown.
     pub time_unix_ns: i64,
@@ -81,7 +81,7 @@ pub enum EventError {
         "not a denial: expected an event id, a dsm line from the kernel log, or a line of `audit tail --json`"
     )]
     Neither,
-    /// The text is not JSON, and only JSON is accepted.
+    /// The line is not JSON, and the caller accepts only events in JSON.
     #[error(
         "expected a line of `audit tail --json`; log lines are not accepted because anyone can forge them"
     )]
@@ -109,7 +109,7 @@ impl Denial {
         matches!(self.cause(), Some(Reason::StagedDeny | Reason::StagedGrant))
     }
 
-    /// The node's phase as text; `None` for the default phase.
+    /// The node's phase as text; `None` for the default phase, execution, or an unknown one.
     pub fn odd_phase(&self) -> Option<String> {
         let usual = ["", Phase::Execution.name()].contains(&self.phase.as_str());
         (!usual).then(|| format!("in phase {}", printable(&self.phase)))
@@ -175,7 +175,8 @@ impl Denial {
     /// Parses a line that dsm wrote to the kernel log, ignoring any prefix that the log added. This does not verify
     /// who wrote the line: that depends on the log that the line comes from.
     fn of_kernel(text: &str) -> Result<Self, EventError> {
-        // `dsm:` must be a separate word. The first match counts, because a later one may be inside a field's value.
+        // In the log line, `dsm:` must be a separate word. The first match counts, because a later one may be inside a
+        // field's value.
         let (_, words) = text
             .match_indices("dsm: ")
             .find(|(at, _)| *at == 0 || text[..*at].ends_with(' '))
@@ -235,7 +236,7 @@ impl Denial {
             None => 0,
         };
         event.path = text("path").unwrap_or_default().to_owned();
-        // The kernel logs the phase only if it is not the default.
+        // The kernel logs the node's phase only if it is not the default, execution.
         let phase = fields.get("phase").copied();
         event.phase = phase.unwrap_or(Phase::Execution.name()).to_owned();
         if let Some(protocol) = place.first() {
@@ -370,7 +371,8 @@ mod tests {
 
     #[test]
     fn process_name_cannot_inject_another_field() {
-        // The kernel escapes spaces. If one got through, the first of two fields with the same name would win.
+        // The kernel escapes spaces in a process name. An unescaped space could inject a field into the log line, and
+        // the first of two fields with the same name would win.
         let line = LINE.replace("comm=", r"comm=x\x20rule=9");
         let event = Denial::read(&line).unwrap();
         assert_eq!((event.rule, event.comm.as_str()), (0, r"x\x20rule=9"));

@@ -27,8 +27,8 @@ pub struct Query {
 }
 
 impl Query {
-    /// The assumption behind the query, if it still matters after `question` was translated into a policy's terms.
-    /// Without ports, a reply is an ordinary datagram.
+    /// The assumption behind the policy query, if it still matters after `question` was translated into a policy's
+    /// terms. Without ports, a reply is an ordinary datagram.
     pub fn taken_in(&self, question: &Question) -> Option<&'static str> {
         let is_plain = matches!(
             question,
@@ -116,7 +116,8 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
                         }
                         _ => None,
                     };
-                    // The manager owns the workload socket, and rules treat it as the default zone's.
+                    // The manager owns the SPIFFE Workload API socket, but rules treat that socket as the default
+                    // zone's.
                     let is_identity = target == ScId::MANAGEMENT
                         && permission == ProcessPermission::UnixConnect
                         && path.as_str().as_bytes() == WORKLOAD_SOCKET;
@@ -158,7 +159,7 @@ fn question(refusal: &Denial, direction: Direction<'_>) -> Option<Query> {
             }
             match NetworkPermission::from_name(&refusal.permission)? {
                 NetworkPermission::Connect => connection(refusal, ends, direction),
-                // A labelled packet to a group is a datagram like any other.
+                // A labelled packet to a multicast group is checked like any other datagram.
                 NetworkPermission::Multicast
                     if source == ScId::OUTSIDE || target == ScId::OUTSIDE =>
                 {
@@ -348,7 +349,7 @@ fn connection(
         question: forth,
         taken: None,
     };
-    // Only an arriving packet can be a reply. A check made before a process sends anything cannot.
+    // Only an arriving packet can be a reply. A check made before a process sends is never about a reply.
     let back = match refusal.is_arrival() {
         true => question(target, source, refusal.source_port),
         false => None,
@@ -438,7 +439,7 @@ mod tests {
                 becomes: None
             }
         );
-        // This permission is internal to the kernel, and no rule covers it.
+        // The permission `use_credentials` is internal to the kernel, and no rule covers it.
         assert_eq!(asked(&refusal("process", "use_credentials"), None), None);
     }
 

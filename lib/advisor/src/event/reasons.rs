@@ -8,9 +8,9 @@ use super::{denial::Denial, query::is_for_the_rules};
 /// The explanation of a denial reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meaning {
-    /// What happened.
+    /// What happened, as text for the administrator.
     pub says: &'static str,
-    /// What the administrator should check; `None` if a rule decides.
+    /// What the administrator should check; `None` if the denial simply follows from the policy's rules.
     pub check: Option<&'static str>,
 }
 

@@ -83,7 +83,7 @@ fn unselected(container: &Container, newest: Option<&NamedPolicy>) -> String {
     if let Some(NamedPolicy { name, policy, .. }) = newest
         && let Placement::Zone { zone, .. } = container.placement(policy)
     {
-        // A selector with labels or a digest may take precedence.
+        // The zone's selector may have lost to a selector with labels or a digest, which audit events do not include.
         let zone = policy.names().spell_context(zone.0);
         return format!(
             "{kind} {label} ran in default, but a selector of {zone} in {name} matches it; {restart} it if it is older \

@@ -79,7 +79,7 @@ pub(super) struct Decision {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rule: Option<RuleReport>,
     pub(super) text: String,
-    /// Whether the access is allowed only as a reply.
+    /// Whether the access is allowed only as a reply to an allowed request.
     #[serde(skip)]
     pub(super) is_reply: bool,
 }
@@ -98,12 +98,13 @@ pub(super) struct Why {
 /// Rules that were tested and would allow the access.
 #[derive(Serialize)]
 pub(super) struct ProposedRules {
-    /// The policy to add the rules to.
+    /// The policy to add the proposed rules to.
     pub(super) policy: String,
     pub(super) rules: Vec<String>,
-    /// The assumptions made, and what the rules allow in addition because the language cannot be more specific.
+    /// The assumptions behind the proposed rules, and what else they allow because the policy language cannot be more
+    /// specific.
     pub(super) remarks: Vec<&'static str>,
-    /// Why the rules would undo the zone's confinement.
+    /// Why the proposed rules would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) warning: Option<&'static str>,
 }
@@ -126,7 +127,7 @@ pub struct Explanation {
     /// The decision of the policy that was active at the time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) decided_by: Option<Decision>,
-    /// Why the original policy is not shown, or why it disagrees with the kernel.
+    /// Why the policy that was active at the time of the denial is not shown, or why it disagrees with the kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) remark: Option<String>,
     /// The decision of the newest policy, or of the policy given in its place.

@@ -18,7 +18,7 @@ use crate::{
     time::moment_ms,
 };
 
-/// The maximum number of entries in the text output. The JSON output has all of them.
+/// The maximum number of cut-off flows in the text output. The JSON output has all of them.
 const SHOWN: usize = 20;
 
 /// Why the new policy denies a flow.
@@ -59,7 +59,7 @@ struct Places {
     addresses: BTreeSet<String>,
 }
 
-/// Flows that a change would cut off.
+/// The flows to one service that a policy change would cut off.
 #[derive(Serialize)]
 struct CutFlow {
     #[serde(flatten)]
@@ -81,7 +81,7 @@ struct CutFlow {
 pub struct CutOffReport {
     /// Whether the new policy is enforcing. Otherwise it only logs these flows.
     pub enforcing: bool,
-    /// The number of distinct flows that were evaluated.
+    /// The number of distinct flows that were evaluated under the old and the new policy.
     pub checked: usize,
     cut_off: Vec<CutFlow>,
     /// The period that was checked, and the gaps in its history.
@@ -117,7 +117,7 @@ impl CutOffReport {
             all.add(*seen);
             places.add(flow, live);
         }
-        // A reply is not listed beside the request that it depends on.
+        // The report omits a cut-off reply if it already lists the request that the reply depends on.
         let certain = found.keys().filter(|(_, cause)| !cause.uncertain);
         let requests = certain.filter(|(service, _)| !service.reply);
         let replies: BTreeSet<Service> = requests.map(|(service, _)| service.reply()).collect();
@@ -141,7 +141,7 @@ impl CutOffReport {
         }
     }
 
-    /// Whether no flow is listed.
+    /// Whether the report lists no flow as cut off.
     pub fn is_empty(&self) -> bool {
         self.cut_off.is_empty()
     }
@@ -177,7 +177,7 @@ impl CutOffReport {
     }
 }
 
-/// Two consecutive policies.
+/// The policies before and after a change.
 struct Change<'p> {
     before: &'p NamedPolicy,
     after: &'p NamedPolicy,
@@ -210,7 +210,8 @@ impl Change<'_> {
         self.before.is_permissive() && !self.after.is_permissive()
     }
 
-    /// Why the new policy denies `next` where the old one passes `flow`.
+    /// Why the new policy denies a flow that the old policy allows. `flow` has the old policy's ScIDs, and `next` the
+    /// new one's.
     fn denial(&self, flow: &LiveFlow, next: &LiveFlow, when: &When) -> Option<Cause> {
         let after = Evaluation::of(next, &self.after.policy, when);
         if after.denied.is_empty() {
@@ -264,7 +265,7 @@ impl Service {
         }
     }
 
-    /// The entry for the replies to this service's requests.
+    /// The same service in the reverse direction, under which the replies to its requests are listed.
     fn reply(&self) -> Self {
         Self {
             source: self.target.clone(),
@@ -305,7 +306,7 @@ impl Places {
 }
 
 impl CutFlow {
-    /// The entry as text, each line preceded by a newline.
+    /// This group of cut-off flows as text, each line preceded by a newline.
     fn text(&self) -> String {
         let (service, places, cause) = (&self.service, &self.places, &self.cause);
         let source = places.end(&service.source, service.sscid, &places.source_nodes);

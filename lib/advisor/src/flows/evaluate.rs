@@ -38,7 +38,7 @@ impl Region {
         (!sets.iter().any(Set::is_empty)).then_some(Self(sets))
     }
 
-    /// The names of the dimensions in which this region differs from another.
+    /// The names of the flow details, such as the source node, in which this region differs from another.
     pub(crate) fn differs_in(&self, other: &Self) -> impl Iterator<Item = &'static str> {
         let differing = (0..DIMENSIONS.len()).filter(|n| self.0[*n] != other.0[*n]);
         differing.map(|n| DIMENSIONS[n])
@@ -47,7 +47,7 @@ impl Region {
 
 /// The regions in which a policy would allow a flow, and those in which it would deny the flow, if it were enforcing.
 pub(crate) struct Evaluation {
-    /// All possible values of the details that the record omits.
+    /// All possible values of the details that the flow record omits.
     pub(crate) whole: Region,
     pub(crate) allowed: Vec<Region>,
     pub(crate) denied: Vec<(Region, Question, Finding)>,
@@ -62,7 +62,7 @@ impl Evaluation {
         let whole = Region::of(&answers[0].1.asked);
         let (mut allowed, mut denied) = (vec![whole.clone()], Vec::new());
         for (n, (question, answer)) in answers.iter().enumerate() {
-            // Hosting is checked for the socket's owner only, not for the socket's label.
+            // Hosting rules are checked only for the zone that owns the socket, not for the socket's label.
             let denies =
                 |it: &&Finding| !it.is_allowed() && (n == 0 || it.step == Step::Permission);
             let before = std::mem::take(&mut allowed);

@@ -19,11 +19,11 @@ pub struct Gaps {
     /// The start of the history, in RFC 3339; absent if it is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete_since: Option<String>,
-    /// Flows that happened and were not recorded.
+    /// The number of flows that happened but are missing from the history.
     pub lost: u64,
-    /// Records that did not fit into the server's answer.
+    /// The number of history records that did not fit into the server's answer.
     pub omitted: u64,
-    /// Whether an audit level currently stops the recording of allowed flows somewhere.
+    /// Whether an audit level currently stops the recording of allowed flows in some part of the cluster.
     pub reduced_level: bool,
 }
 
@@ -48,12 +48,12 @@ impl Gaps {
         }
     }
 
-    /// Whether the history was read, and no node has ever reported to it.
+    /// Whether the history was read, and no node has ever reported a flow to it.
     pub fn is_blank(&self) -> bool {
         self.unavailable.is_none() && self.complete_since.is_none() && self.lost == 0
     }
 
-    /// All gaps in one line; `None` if there are none.
+    /// All gaps of the history as one line of text; `None` if there are none.
     pub fn line(&self) -> Option<String> {
         if let Some(why) = &self.unavailable {
             return Some(format!("live flows were not checked: {why}"));

@@ -40,7 +40,7 @@ impl Renumbering {
     }
 }
 
-/// A kind of flow, in the direction of its packets.
+/// A group of recorded flows that a policy cannot tell apart. The source is the end that sends the packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LiveFlow {
     /// The sender. A node, address or port that was not recorded is left open.
@@ -58,7 +58,7 @@ pub struct LiveFlow {
 /// How often a flow was seen, and when last.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
-    /// The number of new flows; 0 if only older ones were still active.
+    /// The number of new flows; 0 if only flows that began earlier were still active.
     pub(crate) count: u64,
     pub(crate) last_ms: i64,
 }
@@ -107,7 +107,7 @@ impl LiveFlow {
         (deed, source.ports, target.ports) = match protocol {
             TCP if port == 0 => return None,
             TCP => (Operation::Connection, None, server),
-            // A labelled packet to a group is a datagram like any other.
+            // A labelled packet to a multicast group is checked like any other datagram.
             _ if flow.multicast && outside.contains(&true) => (Operation::Multicast, None, server),
             _ if flow.reply => (Operation::Reply, server, client),
             _ => (Operation::Datagram, client, server),
@@ -137,7 +137,7 @@ impl LiveFlow {
         flow
     }
 
-    /// Whether one end is outside, at an address that was not recorded.
+    /// Whether one end of the flow is `outside`, at an address that was not recorded.
     pub(crate) fn lacks_address(&self) -> bool {
         let lacks = |end: &End| end.scid == ScId::OUTSIDE && end.network.is_none();
         lacks(&self.source) || lacks(&self.target)

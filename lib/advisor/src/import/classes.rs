@@ -12,20 +12,21 @@ use super::{
     some_of,
 };
 
-/// Stands for every namespace that needs no zones of its own.
+/// The placeholder name for all Kubernetes namespaces that need no zones of their own.
 pub(super) const OTHERS: &str = "*";
-/// Every cluster has this namespace. It always gets its own zones, because its pods need system permissions.
+/// The system namespace, which every Kubernetes cluster has. It always gets its own zones, because its pods need system
+/// permissions.
 pub(super) const SYSTEM: &str = "kube-system";
-/// The maximum number of cells in all namespaces together.
+/// The maximum number of cells (sets of pods that no selector tells apart) in all namespaces together.
 const MAX_CELLS: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Class<'a> {
     pub namespace: &'a str,
     pub cells: Vec<Cell<'a>>,
-    /// The policies that select the class's pods.
+    /// The NetworkPolicies that select the pods of this class.
     pub policies: Vec<usize>,
-    /// The rules whose selectors name the class's pods as peers.
+    /// The NetworkPolicy rules whose selectors name the class's pods as peers.
     pub peer_of: Vec<usize>,
 }
 
@@ -119,7 +120,8 @@ fn predicates<'a>(input: &'a Input, namespace: &str) -> Vec<Predicate<'a>> {
     predicates
 }
 
-/// Peers only ever add traffic, so a namespace that may or may not match is left out.
+/// Whether a selector certainly matches a namespace. A rule's peers only ever allow more traffic, so an uncertain match
+/// counts as none.
 fn selects(input: &Input, selector: &Selector, namespace: &str) -> bool {
     evaluate(input, selector, namespace) == Some(true)
 }
@@ -144,7 +146,7 @@ fn evaluate(input: &Input, selector: &Selector, namespace: &str) -> Option<bool>
 }
 
 fn report_unknown_labels(input: &Input, names: &BTreeSet<&str>, remarks: &mut Remarks) {
-    // Nobody writes a manifest for this namespace, so the input is an export of all of them.
+    // Nobody writes a manifest for `kube-system`, so an input that has one is an export of all namespaces.
     let is_complete = input.namespaces.contains_key(SYSTEM);
     let mut uses_labels = false;
     for rule in &input.rules {

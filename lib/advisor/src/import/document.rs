@@ -163,7 +163,7 @@ struct Lists<'a> {
 impl Lists<'_> {
     fn text(&mut self, mut peers: &[Peer]) -> String {
         let mut items = Vec::new();
-        // The list is sorted, with the zones first.
+        // The list of peers is sorted with the zones first, so one position shows whether it has all zones.
         let last = self.zones.len() - 1;
         if peers.get(last) == Some(&Peer::Zone(last)) {
             self.uses_group = true;

@@ -14,7 +14,8 @@ pub enum ImportError {
         /// What is wrong with the input.
         message: String,
     },
-    /// There is nothing to translate. A policy that allows everything would be the wrong answer to a wrong file.
+    /// The input has no NetworkPolicy to translate. A policy that allows everything would be the wrong answer to a
+    /// wrong file.
     #[error("the input has no NetworkPolicy")]
     NoPolicy,
     /// The selectors of a namespace combine in too many ways.
@@ -27,7 +28,7 @@ pub enum ImportError {
         /// The maximum number of label combinations.
         limit: usize,
     },
-    /// The input exceeds another limit.
+    /// The input exceeds a limit of the import other than that on label combinations.
     #[error("the policies need more than {limit} {what}")]
     TooLarge {
         /// The kind of item that exceeds the limit.
@@ -58,13 +59,14 @@ impl ImportError {
     }
 }
 
-/// Counts the elementary steps of an import, because selectors, namespaces and rules multiply.
+/// Counts the elementary steps of an import against a limit, because the work grows with the product of selectors,
+/// namespaces and rules.
 #[derive(Debug, Default)]
 pub(super) struct Budget(usize);
 
 impl Budget {
     const LIMIT: usize = 100_000_000;
-    /// The cost of a step that allocates memory.
+    /// The cost of an import step that allocates memory, in elementary steps.
     pub const ALLOCATION: usize = 20;
 
     pub fn spend(&mut self, steps: usize) -> Result<(), ImportError> {

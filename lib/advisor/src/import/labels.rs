@@ -12,7 +12,7 @@ use super::{
 /// The label that holds a namespace's name.
 pub(super) const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// Requirements that must all be met.
+/// A Kubernetes label selector: requirements on labels that must all be met.
 pub(super) type Selector = Vec<Requirement>;
 
 #[derive(Debug)]

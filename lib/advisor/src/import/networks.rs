@@ -61,7 +61,7 @@ fn network(field: Field<'_>) -> Result<IpNet, ImportError> {
     // The standard library rejects leading zeros, which some programs read as octal.
     let is_plain = |(address, _): (&str, &str)| address.parse::<std::net::IpAddr>().is_ok();
     match text.parse::<IpNet>() {
-        // Kubernetes ignores host bits.
+        // Kubernetes ignores the host bits of a CIDR, so clear them.
         Ok(network) if text.split_once('/').is_some_and(is_plain) && !is_ipv4_mapped(network) => {
             Ok(network.trunc())
         }

@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
         }
         let group = version.split('/').next().unwrap_or_default();
         let has = |name| (object.get("spec")).is_some_and(|spec| spec.get(name).is_some());
-        // Other APIs use the same kind, but not this field.
+        // Other API groups also have a kind `NetworkPolicy`, but only Kubernetes' own has `podSelector`.
         let is_misspelt = kind == "NetworkPolicy" && has("podSelector");
         let is_builtin = group == "networking.k8s.io" || !group.contains('.') || is_misspelt;
         let is_policy = kind.to_ascii_lowercase().contains("networkpolic")
@@ -197,7 +197,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A cluster keeps only one object of a name, so the union of two would allow more than either.
+    /// Whether an object of this kind and name was already read. Kubernetes keeps only one of them, so importing both
+    /// would allow more than either.
     fn is_repeated(
         &mut self,
         name: String,

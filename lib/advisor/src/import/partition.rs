@@ -15,7 +15,7 @@ use super::{
     labels::Requirement,
 };
 
-/// The maximum number of cells in a namespace.
+/// The maximum number of cells (sets of pods that no selector tells apart) in a namespace.
 const MAX_CELLS: usize = 1024;
 
 /// A numbered condition on a pod, which holds if the pod meets all requirements of any alternative.
@@ -28,10 +28,10 @@ pub(super) struct Predicate<'a> {
 #[derive(Clone, Debug)]
 enum Constraint<'a> {
     Is(&'a str),
-    /// The label exists, with none of these values.
+    /// The pod has the label, with a value other than the listed ones.
     Other(Rc<BTreeSet<&'a str>>),
     Absent,
-    /// The label is absent or has none of these values.
+    /// The pod lacks the label, or has a value other than the listed ones.
     Not(Rc<BTreeSet<&'a str>>),
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Cell<'a> {
     constraints: BTreeMap<&'a str, Constraint<'a>>,
     /// The labels that the cell's pods have. No two cells of a namespace have the same labels.
     pub labels: Vec<Label<'a>>,
-    /// The predicates that hold, in ascending order.
+    /// The numbers of the predicates that hold for the cell's pods, in ascending order.
     pub matched: Vec<usize>,
 }
 
@@ -77,7 +77,7 @@ pub(super) fn cells<'a>(
         for constraint in branches {
             let (value, label) = match constraint {
                 Constraint::Is(value) => (Some(value), Some((key, Some(value)))),
-                // No selector can list this value.
+                // `*` stands for any other label value, because no selector can list `*`.
                 Constraint::Other(_) => (Some("*"), Some((key, None))),
                 Constraint::Absent | Constraint::Not(_) => (None, None),
             };
@@ -98,7 +98,7 @@ fn requirements<'a>(open: &[Predicate<'a>]) -> impl Iterator<Item = &'a Requirem
     alternatives.flatten().copied()
 }
 
-/// The label that is tested most often, and the cases that the tests distinguish.
+/// The pod label that the undecided predicates test most often, and the cases of its value that they distinguish.
 fn next_label<'a>(
     open: &[Predicate<'a>],
     budget: &mut Budget,
@@ -208,7 +208,8 @@ pub(super) fn workloads(
     cells.sort_by_key(|(_, cell)| (cell.labels.len(), &cell.labels));
     let labels: usize = cells.iter().map(|(_, cell)| cell.labels.len()).sum();
     budget.spend(cells.len() * labels)?;
-    // The cells so far that have a workload without negations. Longer ones cannot overlap this cell from another zone.
+    // The cells so far that have a workload without negations. Cells with more labels cannot overlap the current cell
+    // from another zone.
     let mut short: Vec<(usize, &Cell<'_>)> = Vec::new();
     let mut workloads = Vec::new();
     for &(zone, cell) in &cells {

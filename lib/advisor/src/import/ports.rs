@@ -10,7 +10,7 @@ pub(super) type Range = (u16, u16);
 
 pub(super) const EVERY_PORT: Range = (1, u16::MAX);
 
-/// Sorted ranges that neither overlap nor touch, of TCP and then of UDP.
+/// A set of ports: sorted ranges that neither overlap nor touch, first for TCP and then for UDP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Ports(pub [Vec<Range>; 2]);
 
@@ -57,7 +57,7 @@ impl Ports {
         Self::new([0, 1].map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()))
     }
 
-    /// The set cut down to its first `most` ranges.
+    /// The set of ports cut down to its first `most` ranges.
     pub fn truncated(&self, most: usize) -> Self {
         let [mut tcp, mut udp] = self.0.clone();
         tcp.truncate(most);
@@ -97,7 +97,7 @@ impl Table {
         &self.sets[id.0 as usize]
     }
 
-    /// Numbers a set and its complement, so that their numbers differ in the lowest bit.
+    /// Adds a set of ports and its complement to the table, under numbers that differ only in the lowest bit.
     pub fn add(&mut self, ports: Ports) -> PortsId {
         if let Some(id) = self.ids.get(&ports) {
             return *id;

@@ -16,11 +16,13 @@ use super::{
     traffic::Traffic,
 };
 
-/// The maximum number of combinations of a client, a server and a port range. The servers accept an image of about this size.
+/// The maximum number of combinations of a client, a server and a port range. The cluster's servers accept a policy
+/// image with about this many entries.
 const MAX_ENTRIES: usize = 750_000;
 /// The maximum number of port ranges that the language allows between two peers.
 const MAX_RANGES: usize = 64;
-/// Within a zone, the `<deny>` of the other ports counts too, and has up to two ranges more.
+/// The maximum number of allowed port ranges within one zone. The `<deny>` of the other ports counts towards the
+/// language's limit too, and has up to two more ranges.
 const MAX_RANGES_WITHIN: usize = (MAX_RANGES - 2) / 2;
 
 /// An item of `from` or `to`.
@@ -34,7 +36,7 @@ pub(super) enum Peer {
 
 #[derive(Debug)]
 pub(super) struct Allow {
-    /// The clients, sorted like the servers in `to`.
+    /// The rule's clients, sorted in the same order as its servers in `to`.
     pub from: Vec<Peer>,
     pub to: Vec<Peer>,
     pub ports: Ports,
@@ -45,7 +47,7 @@ pub(super) struct Allow {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub allows: Vec<Allow>,
-    /// The zones that `default` may reach only because of an option.
+    /// The zones that `default` may reach only because of the option `allow_from_nodes`.
     pub from_nodes: Vec<Peer>,
     /// The ports to deny within each zone.
     pub within: Vec<(usize, Ports)>,
@@ -211,7 +213,7 @@ impl Builder<'_> {
         });
     }
 
-    /// The policies with a rule that allows some of this traffic.
+    /// The NetworkPolicies with a rule that allows some of the traffic from `from` to `to`.
     fn policies(
         &mut self,
         from: &[Peer],

@@ -34,7 +34,7 @@ pub(super) struct Rule {
     /// The index of the rule's policy.
     pub policy: usize,
     pub direction: usize,
-    /// The rule lists no peers, and so matches all of them.
+    /// The NetworkPolicy rule lists no peers, and so matches every peer.
     pub anyone: bool,
     pub pods: Vec<Pods>,
     pub networks: Vec<IpNet>,
@@ -49,7 +49,7 @@ pub(super) struct Pods {
     pub labels: Selector,
 }
 
-/// Reads one policy.
+/// Reads one NetworkPolicy.
 pub(super) struct Reader<'a> {
     pub policy: &'a mut Policy,
     pub index: usize,
@@ -58,7 +58,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Completes the policy and returns the rules that have an effect.
+    /// Completes the NetworkPolicy and returns the rules that have an effect.
     pub fn read(mut self, spec: Field<'_>) -> Result<Vec<Rule>, ImportError> {
         spec.only(&FIELDS)?;
         if let Some(field) = spec.get("podSelector") {
@@ -160,7 +160,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// A list whose items are all inexpressible allows nothing, whereas an empty one allows everything.
+    /// The ports of a NetworkPolicy rule. A list whose items DSI cannot express allows no port, whereas an empty list
+    /// allows all.
     fn ports(&mut self, items: &[Field<'_>], direction: usize) -> Result<Ports, ImportError> {
         if items.is_empty() {
             return Ok(Ports::all());

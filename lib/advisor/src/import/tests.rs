@@ -113,7 +113,7 @@ fn pods_that_behave_alike_share_a_zone_unless_that_would_connect_them() {
     );
 }
 
-/// A closed namespace, in which `web` and `admin` are the peers of one rule.
+/// NetworkPolicies that deny ingress to the namespace `shop`, except that one rule lets `web` and `admin` reach `db`.
 fn two_clients() -> String {
     let clients = "web}}}, {podSelector: {matchLabels: {app: admin";
     policy("shop/deny", "{}") + &accepts("db", clients, "{port: 5432}")

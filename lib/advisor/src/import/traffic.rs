@@ -13,12 +13,12 @@ use super::{
     spec::{EGRESS, INGRESS},
 };
 
-/// What a class may exchange, in one direction, with peers that are not pods.
+/// The traffic that a class of pods may exchange, in one direction, with peers that are not pods.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct External {
-    /// The ports allowed with any such peer, nodes included.
+    /// The ports allowed with every peer that is not a pod, nodes included.
     pub anyone: PortsId,
-    /// Further ports that are allowed with specific networks.
+    /// The ports that are allowed with specific networks, in addition to those in `anyone`.
     pub networks: BTreeMap<IpNet, PortsId>,
 }
 
@@ -28,9 +28,9 @@ pub(super) struct Traffic {
     pub external: Vec<[External; 2]>,
     /// The allowed ports, by client class and server class.
     pub between: Vec<Vec<PortsId>>,
-    /// The ports of each rule.
+    /// The ports of each NetworkPolicy rule.
     pub rule_ports: Vec<PortsId>,
-    /// The rules of each policy.
+    /// The rules of each NetworkPolicy.
     pub rules_of: Vec<Vec<usize>>,
     /// The classes that the selectors of each rule name as peers.
     pub peers: Vec<Vec<usize>>,
@@ -70,7 +70,8 @@ impl Traffic {
         Ok(traffic)
     }
 
-    /// Limits a class, in one direction, to the union of its rules. A connection needs the consent of both ends.
+    /// Limits the traffic of a class of pods, in one direction, to what any of its rules allows. A connection must be
+    /// allowed at both ends.
     fn restrict(
         &mut self,
         input: &Input,

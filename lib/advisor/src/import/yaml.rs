@@ -15,7 +15,7 @@ const MAX_NODES: usize = 1_000_000;
 /// hand-written files have aliases.
 const MAX_REPEATED: usize = 100_000;
 
-/// A value and its line. Nodes are equal if their values are.
+/// A YAML value and its line in the file. Equality ignores the line.
 #[derive(Debug)]
 pub(super) struct Node {
     line: u64,
@@ -36,7 +36,7 @@ enum Value {
     Float,
     Text(String),
     List(Vec<Node>),
-    /// Sorted by key. Each node has the line of its key.
+    /// A mapping, sorted by key. Each value has the line number of its key.
     Map(Vec<(String, Node)>),
 }
 
@@ -51,7 +51,7 @@ pub(super) fn parse(file: &File) -> Result<Vec<Node>, ImportError> {
             enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_REPEATED },
-        // Kubernetes reads YAML 1.1, in which 0443 is 291.
+        // Kubernetes reads YAML 1.1, in which a leading zero means octal: 0443 is 291.
         legacy_octal_numbers: true,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         emit_comments: false,
@@ -76,7 +76,7 @@ pub(super) fn parse(file: &File) -> Result<Vec<Node>, ImportError> {
 /// PowerShell redirects kubectl's output as UTF-16.
 fn decode(file: &File) -> Result<Cow<'_, str>, ImportError> {
     dsp_schema::input::encoding::decode(&file.name, &file.bytes).map_err(|errors| {
-        // The source of this error is the text before the bad byte.
+        // The decoding error holds the text before the invalid byte, which gives the line number.
         let line = errors.source().text().matches('\n').count() as u64 + 1;
         let message = "not text; save the file as UTF-8".to_owned();
         invalid(&file.name, line, message)
@@ -96,11 +96,11 @@ pub(super) fn quoted(text: &str) -> String {
     format!("`{}{more}`", printable(&short))
 }
 
-/// A node, with the file name and key that error messages need.
+/// A YAML node, with the file name and key that error messages need.
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
     file: &'a str,
-    /// The node's key, or the key of the list that contains it.
+    /// The YAML node's key, or the key of the list that contains it.
     pub name: &'a str,
     pub node: &'a Node,
 }
@@ -158,7 +158,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Requires a mapping without other fields than these. A misspelt field would otherwise widen its rule.
+    /// Requires a mapping with no fields other than `known`. A misspelt field would otherwise widen its rule.
     pub fn only(self, known: &[&str]) -> Result<Self, ImportError> {
         match self.entries()?.find(|field| !known.contains(&field.name)) {
             None => Ok(self),

@@ -16,7 +16,7 @@ use super::{
     traffic::Traffic,
 };
 
-/// The ScIDs of imported zones, far above those that people choose.
+/// The range of ScIDs for imported zones, far above the ScIDs that people choose by hand.
 const SCIDS: std::ops::Range<u32> = 100_000_000..1_000_000_000;
 
 /// A zone of an imported policy.
@@ -32,7 +32,7 @@ pub struct Zone {
     pub labels: Vec<String>,
     /// The policies that select any of the zone's pods, as `NAMESPACE/NAME`.
     pub policies: BTreeSet<String>,
-    /// The zone's classes. The first represents all of them.
+    /// The classes of pods in the zone. The first class represents all of them.
     #[serde(skip)]
     pub(super) classes: Vec<usize>,
 }
@@ -55,7 +55,8 @@ pub(super) fn of(
                     .flat_map(|class| &classes[*class].cells)
                     .collect();
                 cells.sort_by_key(|cell| (cell.labels.len(), &cell.labels));
-                // A class can hold several applications, such as the peers of one rule.
+                // One class of pods can hold several applications, such as the peers of one rule, so it may have to be
+                // split into several zones.
                 let size = match is_opened(group[0], traffic, options) {
                     true => 1,
                     false => cells.len(),
@@ -88,12 +89,13 @@ pub(super) fn of(
     Ok(zones)
 }
 
-/// Whether an option allows more traffic within a class's zone than the policies do. Such a zone must have one cell.
+/// Whether `allow_within_zones` allows more traffic among a class's pods than the NetworkPolicies do. The zone of such
+/// a class must have only one cell of pods.
 fn is_opened(class: usize, traffic: &Traffic, options: &Options) -> bool {
     options.allow_within_zones && traffic.between[class][class] != PortsId::ALL
 }
 
-/// Groups classes that have the same traffic with everything.
+/// Groups the classes of pods that are allowed the same traffic with every peer.
 fn merge(classes: &[usize], traffic: &Traffic, options: &Options) -> Vec<Vec<usize>> {
     let mut groups = HashMap::<_, Vec<usize>>::new();
     for &class in classes {
@@ -128,7 +130,7 @@ fn name(
         _ if namespace.starts_with(|c: char| c.is_ascii_digit()) => format!("_{namespace}.{pods}"),
         _ => format!("{namespace}.{pods}"),
     };
-    // The name is ASCII, so it can be cut anywhere. Leave room for a numeric suffix.
+    // The zone name is ASCII, so it can be cut anywhere. Leave room for a numeric suffix.
     stem.truncate(MAX_NAME - 5);
     let mut name = stem.clone();
     for number in 2.. {
@@ -140,7 +142,7 @@ fn name(
     name
 }
 
-/// The values of a cell's labels, or the key where the value says little.
+/// The words for a zone's name: the values of a cell's pod labels, or a label's key where its value says little.
 fn words(cell: &Cell<'_>) -> String {
     let mut words = Vec::new();
     for (key, value) in &cell.labels {

@@ -86,7 +86,7 @@ pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
     all.into_values().collect()
 }
 
-/// The zone of a group of containers.
+/// The zone for a group of containers: an existing zone, or a new one with its selector.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
     Known(Known),
@@ -96,7 +96,7 @@ enum Group {
 /// A container's zone, or why it stays in `default`.
 fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'static str> {
     let container = &running.container;
-    // A catch-all's zone is for unknown containers, so it must not get their ports.
+    // The zone of a catch-all selector is for unknown containers, so it must not get this container's ports.
     let catch_all = existing.and_then(|it| container.catch_all(it.compiled()));
     if let Some(existing) = existing.filter(|_| catch_all.is_none()) {
         let policy = existing.compiled();
@@ -123,7 +123,7 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
     }
     let workload = container.workload();
     let mut workload = workload.ok_or("it has neither a lasting name nor a known image")?;
-    // An image alone does not outrank `container="*"`.
+    // A selector with only an image does not outrank the catch-all `container="*"`, so the new selector includes both.
     if catch_all.is_some_and(|it| !it.name.is_empty()) {
         workload.element = (workload.element).replace(" image=", " container=\"*\" image=");
     }
@@ -181,7 +181,7 @@ pub fn propose(
         };
         let containers = members.iter().map(|it| it.container.names.clone());
         zone.containers = containers.collect();
-        // A pod's sandbox runs the same image everywhere.
+        // Leave out the image of a pod's sandbox container, which is the same in every pod.
         let images = members.iter().map(|it| &it.container);
         let images = images.filter(|it| !(it.is_pod() && it.names.name.is_empty()));
         let images = images

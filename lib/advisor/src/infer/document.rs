@@ -119,7 +119,7 @@ fn end_of(text: &str, node: Node<'_, '_>, more: &str) -> (Range<usize>, String) 
     match text[range.clone()].rfind("</") {
         Some(at) => {
             let end = range.start + at;
-            // The end tag keeps its indentation.
+            // Insert before the end tag's indentation, so that the tag stays indented.
             let line = text[..end].trim_end_matches([' ', '\t']).len();
             match text[..line].ends_with('\n') {
                 true => (line..line, more.to_owned()),

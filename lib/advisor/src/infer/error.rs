@@ -54,7 +54,7 @@ pub enum InferError {
         /// What is wrong with the file.
         detail: String,
     },
-    /// No free ScID is left above the base.
+    /// No ScID is free at or above the first one that new zones may use.
     #[error("no free ScID at or above {base}")]
     NoScid {
         /// The ScID at which the search began.

@@ -39,7 +39,7 @@ pub struct Known {
 pub enum Entered {
     /// A workload selects the service.
     ByWorkload,
-    /// A workload selects one instance of the template. Other instances may be in other zones.
+    /// A workload selects one instance of the service's systemd template unit. Other instances may be in other zones.
     ByInstance,
     /// The service's program needs a label, for which there is a transition.
     ByLabel,
@@ -86,7 +86,7 @@ impl<'a> Existing<'a> {
         self.document().rules.iter().map(|rule| &rule.body)
     }
 
-    /// The zone whose workload names the unit or the program of a service, or else its slice or user.
+    /// The zone whose workload names the unit or the program of a service, or else the service's slice or user.
     pub fn selects(&self, service: &Service) -> Option<Known> {
         let matches = self.rules().filter_map(|rule| match rule {
             RuleBody::Workload { zone, selector } => Some((self.how(selector, service)?, *zone)),
@@ -150,7 +150,7 @@ impl<'a> Existing<'a> {
         })
     }
 
-    /// Whether a label on a program would apply to its service, and to nothing else.
+    /// Whether a label on a program would apply only to the program's service.
     fn can_label(&self, program: &Path) -> bool {
         let name = program.file_name().unwrap_or_default().to_string_lossy();
         let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.' || c == '-');
@@ -233,7 +233,7 @@ impl<'a> Existing<'a> {
                 ..End::of(zone, SnId::NONE)
             },
         });
-        // The last finding is about the permission; the others are about hosting.
+        // Only the last finding of each case is about the permission; the earlier ones are about hosting rules.
         let mut findings = answer.cases.iter().filter_map(|case| case.findings.last());
         findings.any(|finding| finding.rule != 0)
     }

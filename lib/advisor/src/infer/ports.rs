@@ -48,7 +48,7 @@ impl Port {
         }
     }
 
-    /// Whether it is a TCP port.
+    /// Whether this port is a TCP port.
     pub fn is_tcp(self) -> bool {
         self.protocol == "tcp"
     }
@@ -95,7 +95,7 @@ impl Listeners {
     }
 }
 
-/// Whether the root is another system's, and its /proc shows the processes and the network of this machine.
+/// Whether the root directory belongs to another system, but its /proc shows this machine's processes and network.
 pub fn is_foreign(root: &Root) -> bool {
     root.path() != Path::new("/") && root.is_procfs(Path::new("/proc"))
 }

@@ -24,7 +24,7 @@ const MAX_NAME: usize = 40;
 /// The result of the inference.
 #[derive(Debug)]
 pub struct Proposal {
-    /// The zones of services by name, and then those of containers.
+    /// The proposed zones: first those of services, sorted by name, and then those of containers.
     pub zones: Vec<Zone>,
     /// The services that stay in the default zone.
     pub left: Vec<Left>,
@@ -33,13 +33,13 @@ pub struct Proposal {
 /// A service that stays in the default zone.
 #[derive(Clone, Debug, Serialize)]
 pub struct Left {
-    /// The service's unit, or else the container or the pods.
+    /// The name of the service's unit, or of the container or pods that stay in the default zone.
     pub unit: String,
     /// Why the service gets no zone of its own.
     pub reason: String,
 }
 
-/// The zone of a service and the template of the same name, or of containers.
+/// A proposed zone: for a service and the systemd template unit of the same name, or for containers.
 #[derive(Debug, Serialize)]
 pub struct Zone {
     /// The zone's ScID, newly assigned unless the existing policy has the zone.
@@ -63,12 +63,12 @@ pub struct Zone {
     /// The `<workload>` that selects the containers, if the zone is new.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// Why the existing policy has the zone and does not put the service in it.
+    /// Why nothing is proposed for the zone: the existing policy declares it, but does not put the service in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_back: Option<String>,
-    /// Notes for the reader.
+    /// Notes on the zone for the administrator who reviews the proposal.
     pub remarks: Vec<String>,
-    /// Socket units that have to be selected too, because their name is not the service's.
+    /// The socket units that the zone's workloads must select too, because their names differ from the service's.
     #[serde(skip)]
     pub socket_units: Vec<String>,
     /// Whether the existing policy enters the zone by a label on the program.
@@ -116,7 +116,8 @@ pub fn propose(
         }
         let known = selected.or_else(|| existing?.declares(&service, &name));
         let name = known.as_ref().map_or(name, |known| known.name.clone());
-        // A service that the policy leaves out of its zone gets a separate entry, so that a selected service cannot hide it.
+        // A service that the existing policy does not put into its zone is grouped separately, so that another service
+        // of that zone cannot hide the problem.
         let is_out = known
             .as_ref()
             .is_some_and(|it| it.entered == Entered::Never);
@@ -222,7 +223,7 @@ pub fn extend_known(
     zone.known = true;
     match known.entered {
         Entered::ByWorkload => {}
-        // The ports of all instances are known only together.
+        // The zone has only one instance of a template unit, and the ports are known only for all instances together.
         Entered::ByInstance => return,
         Entered::ByLabel => zone.labelled = true,
         Entered::Never => {
@@ -233,7 +234,8 @@ pub fn extend_known(
                 scid = zone.scid,
                 unit = selector(&zone.units[0]),
             ));
-            // A rule for this service's ports would open them for everything else in the zone.
+            // Propose no rule: the service is not in the zone, so a rule would open its ports only for the zone's other
+            // processes.
             return;
         }
     }

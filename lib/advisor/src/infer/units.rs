@@ -136,7 +136,7 @@ pub struct Service {
     pub package: Option<String>,
     /// The program that the service executes; the unit's literal text if the path is only known at run time.
     pub program: PathBuf,
-    /// The cgroup that the service runs in.
+    /// The path of the cgroup that the service runs in.
     pub cgroup: String,
     /// The uid that the service starts with; `None` if it is only known at run time.
     pub user: Option<u32>,
@@ -164,7 +164,7 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
     }
     for name in root.names(Path::new(DIRECTORIES[0]))? {
         let path = Path::new(DIRECTORIES[0]).join(&name);
-        // A link is only an alias of a unit, or enables one.
+        // Skip symbolic links: a link only aliases or enables a unit.
         if root.link(&path)?.is_none() && root.head(&path, 1)?.is_some() {
             named.entry(name).or_insert(None);
         }
@@ -351,7 +351,7 @@ fn first_word(command: &str) -> Option<String> {
     (!word.is_empty() && !word.contains(['%', '$', '\\'])).then(|| word.to_owned())
 }
 
-/// Why a service stays in the default zone.
+/// Why a service must stay in the default zone; `None` if it can have its own.
 fn stays(
     root: &Root,
     name: &str,
@@ -392,7 +392,7 @@ fn stays(
     if let Some(reason) = oneshot(unit) {
         return Ok(Some(reason));
     }
-    // The PAM configuration may come with another package, as Samba's does.
+    // A service's PAM configuration may come with another package, as Samba's does.
     let namesake = Path::new("/etc/pam.d").join(&package.name);
     for file in package.files.iter().chain([&namesake]) {
         if file.parent() == Some(Path::new("/etc/pam.d"))

@@ -17,7 +17,7 @@ use crate::event::{
     query::{FIRST_EPHEMERAL, is_answer, is_request},
 };
 
-/// The maximum number of flows that are kept until all events are read.
+/// The maximum number of flows of unknown direction that the learner keeps until it has read all events.
 pub const MAX_FLOWS: usize = 50_000;
 
 /// A zone's ScID, with an address if the peer is outside.
@@ -71,7 +71,7 @@ pub struct Flow {
 pub struct Exchanges(BTreeMap<(Service, u32, [u32; 2]), Flow>);
 
 impl Exchanges {
-    /// Whether only other events can show the direction of this one.
+    /// Whether only other events can show if this event's packet is a request or a reply.
     pub fn is_ambiguous(event: &Denial) -> bool {
         let has_ports = event.source_port != 0 && event.target_port != 0;
         event.class == "network"
@@ -81,7 +81,7 @@ impl Exchanges {
             && !is_request(event)
     }
 
-    /// Keeps an event; false if there is no room.
+    /// Keeps an event until the direction of its flow is known; returns false if too many flows are kept already.
     pub fn keep(&mut self, event: &Denial) -> bool {
         let [service, _] = Service::of(event);
         let key = (service, event.source_port, [event.ssnid, event.tsnid]);

@@ -21,7 +21,7 @@ impl Learner<'_> {
         let zones = Renumbering::between(active.policy.names(), self.policy.names());
         for (recorded, seen) in &live.flows {
             let seen = Occurrences {
-                // A flow from before the period counts once.
+                // A flow that began before the period has a count of 0, but counts as seen once.
                 count: seen.count.max(1),
                 last: seen.last_ms.saturating_mul(1_000_000),
                 ..Occurrences::default()
@@ -47,7 +47,8 @@ impl Learner<'_> {
                 None if now.allowed.is_empty() && !active.is_permissive() && !self.enforced => {
                     "the active policy denies it; --enforced includes it".to_owned()
                 }
-                // A rule for all of outside may only replace one that is as broad.
+                // If the flow's outside address is unknown, a rule would cover all of `outside`. Propose that only in
+                // place of an equally broad rule.
                 None if flow.lacks_address() && !now.denied.is_empty() => {
                     "its outside address was not recorded".to_owned()
                 }

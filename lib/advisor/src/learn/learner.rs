@@ -26,10 +26,11 @@ use crate::{
 
 /// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
 pub(super) const MAX_STRANGE_RULES: usize = 1000;
-/// The maximum number of distinct accesses that are kept: from outside, and in total.
+/// The maximum number of distinct accesses that the learner keeps: from `outside`, and in total.
 const MAX_OUTSIDE_ACCESSES: usize = 10_000;
 const MAX_WANTED: usize = 50_000;
-/// The maximum number of ports proposed for one pair of ends. An image has room for 64, including those already in the policy.
+/// The maximum number of ports proposed for one pair of client and server. A policy image has room for 64, including
+/// those already in the policy.
 const MAX_PORTS: usize = 48;
 /// The maximum number of cached query results.
 const MAX_KNOWN: usize = 100_000;
@@ -40,7 +41,7 @@ const MAX_LEFT_OUT: usize = 10_000;
 const UNASKED: &str = "the ports suggest a reply, which anyone can send unsolicited; the target's access is learned \
      only from its own requests";
 
-/// A rule, the events that it is for, and the warning about it.
+/// A proposed rule, the events that it was derived from, and any warning about the rule.
 type Draft = (Addition, Occurrences, Option<&'static str>);
 
 /// Collects events and derives rules from them.
@@ -52,7 +53,7 @@ pub struct Learner<'p> {
     pub(super) account: EventCounts,
     /// The accesses that need a rule, before any widening.
     wanted: BTreeMap<Question, Occurrences>,
-    /// The rules for traffic from outside, each with the first access that needs it.
+    /// The proposed rules for traffic from outside, each with the first access that needs it.
     outside_rules: BTreeMap<Question, Question>,
     /// The number of distinct accesses from outside that are kept.
     outside_accesses: usize,
@@ -60,7 +61,7 @@ pub struct Learner<'p> {
     exchanges: Exchanges,
     /// Replies that get no rule of their own, each with a description and a count.
     replies: BTreeMap<Question, (String, u64)>,
-    /// The ports that the proposed rules name, for each pair of ends.
+    /// The ports that the proposed rules name, for each pair of source and target.
     ports: BTreeMap<[End; 2], BTreeSet<Question>>,
     /// The number of events that get no rule, by description and reason.
     left_out: BTreeMap<(String, String), u64>,
@@ -256,7 +257,8 @@ impl<'p> Learner<'p> {
         if is_from_outside {
             let first = *self.outside_rules.entry(rule).or_insert(question);
             match self.outside_accesses >= MAX_OUTSIDE_ACCESSES {
-                // The rule for the first such access covers this access too.
+                // The limit on accesses from outside is reached, so count this access under the first one that needs
+                // the same rule.
                 true => question = first,
                 false => self.outside_accesses += 1,
             }
@@ -288,7 +290,8 @@ impl<'p> Learner<'p> {
         *self.left_out.entry(key).or_default() += times;
     }
 
-    /// One rule for all accesses between the same ends. A dangerous rule stays separate, so that it is easy to delete.
+    /// One rule for all accesses between the same source and target. A dangerous rule stays separate, so that it is
+    /// easy to delete.
     fn additions(&self) -> Result<Vec<Draft>, Obstacle> {
         let mut by_rule: BTreeMap<Question, Occurrences> = BTreeMap::new();
         for (question, seen) in &self.wanted {
@@ -299,7 +302,7 @@ impl<'p> Learner<'p> {
         for (about, seen) in by_rule {
             made.push((danger(&about), self.policy.grant(&about)?, about, seen));
         }
-        // Sort, so that rules with the same ends are adjacent.
+        // Sort, so that rules with the same source and target are adjacent.
         made.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut additions: Vec<(Addition, Occurrences, _)> = Vec::new();
         for (warning, grant, about, seen) in made {

@@ -28,7 +28,8 @@ impl Occurrences {
     pub(super) fn note(&mut self, refusal: &Denial) {
         self.count += 1;
         self.last = self.last.max(refusal.time_unix_ns);
-        // A packet arrives in the context of whatever process is running.
+        // An arriving packet is checked in the context of an unrelated process, so use the sender's name, if it is
+        // known.
         let comm = match (refusal.is_arrival(), &refusal.source_process) {
             (false, _) => refusal.comm.as_str(),
             (true, Some(sender)) => sender.comm.as_str(),

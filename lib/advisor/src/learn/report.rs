@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{occurrences::Occurrences, widening::Widening};
 use crate::{event::coverage::Coverage, flows::gaps::Gaps, time::moment_ns};
 
-/// The maximum number of left-out accesses in the text output. The JSON output has all of them.
+/// The maximum number of accesses without a proposed rule that the text output lists. The JSON output has all of them.
 const SHOWN: usize = 12;
 
 /// The tested rules, and the events behind them.
@@ -60,7 +60,7 @@ pub(super) struct EventCounts {
     pub(super) enforced: u64,
     /// Events whose access the policy already allows.
     pub(super) allowed: u64,
-    /// Replies that the rules for their requests cover.
+    /// The number of replies that need no rule, because the rules for their requests cover them.
     pub(super) replies: u64,
     /// The period of the flows, if flows were read instead of events.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,7 +109,7 @@ impl LearnReport {
     }
 }
 
-/// The remarks to show beside the rules.
+/// The remarks to show beside the learned rules.
 pub fn remarks(report: &LearnReport) -> Vec<String> {
     let seen = &report.seen;
     let (noun, period) = match &seen.flow_history {

@@ -100,7 +100,7 @@ fn permissions_of_one_pair_become_one_rule_with_count_time_and_programs() {
               <grant>connect send</grant></socket_permission>"
         ]
     );
-    // Nothing else of the document changes.
+    // The policy document is unchanged except for the added rule.
     let text = String::from_utf8(made.proposal.source).unwrap();
     let line = format!("    {}\n", made.proposal.rules[0]);
     assert_eq!(text.replacen(&line, "", 1), POLICY);
@@ -232,7 +232,8 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
     let some = of(" unit=\"shop.service\"", 10);
     for (rules, why) in [
         (some.clone(), "unit, cgroup or user"),
-        // Now every process may execute the program, but the new zone depends on the unit.
+        // With a transition from every zone, any process may execute the program, although the new zone depends on the
+        // unit.
         (some + &of("", 20), ""),
     ] {
         let text = POLICY.replacen("</rules>", &format!("{rules}</rules>"), 1);
@@ -243,7 +244,7 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
             .iter()
             .for_each(|refusal| learner.take(refusal));
         let made = learner.make(text.as_bytes()).unwrap();
-        // The control event is for another program, and gets the only rule.
+        // The control event, which executes another program, is the only one that gets a rule.
         assert_eq!(made.proposal.rules.len(), 1, "{:?}", made.proposal.rules);
         assert!(made.proposal.rules[0].contains("<binary_ScID>till</binary_ScID>"));
         let left_out: Vec<&str> = made.left_out.iter().map(|left| left.why.as_str()).collect();
@@ -279,7 +280,7 @@ fn fake_reply_from_outside_gives_a_zone_no_outbound_rule() {
     for left in &made.left_out {
         assert!(left.why.contains("send unsolicited"), "{}", left.why);
     }
-    // Nor does an outside sender add to the rule that is proposed for the zone's own request.
+    // An apparent reply from outside adds nothing to the rule that is proposed for the zone's own request.
     let own = fetch("192.0.2.66", 443);
     let made = learned(&[own, answers[0].clone()], Widening::default());
     assert_eq!(made.proposal.rules.len(), 1);
@@ -399,7 +400,7 @@ fn noted() -> impl Strategy<Value = Denial> {
             "2001:db8:0:1::1",
         ])
     };
-    // No event is the reverse of another.
+    // The source and target ports are chosen so that no event looks like the reply to another.
     let from = prop::sample::select(vec![0_u32, 53, 40000]);
     let to = prop::sample::select(vec![0_u32, 443, 50000]);
     (
@@ -524,7 +525,7 @@ proptest! {
         let mut learned_of = Vec::new();
         for refusal in &seen {
             let Some(asked) = asked(refusal, Some(&before)) else { continue };
-            // An apparent reply from outside is left out, unless another event has the same query.
+            // Skip an apparent reply from outside: it gets no rule unless another event has the same query.
             if refusal.sscid == u32::MAX && asked.taken.is_some() {
                 continue;
             }

@@ -11,7 +11,7 @@ use dsp_schema::RuleBody;
 use super::Warning;
 use crate::policy::NamedPolicy;
 
-/// The maximum number of rules that are reported individually; the rest are counted.
+/// The maximum number of rules covering a node's address that are reported individually; the rest are counted.
 const SHOWN: usize = 10;
 
 type Network = (IpAddr, u8);
@@ -35,14 +35,14 @@ fn contains((first, bits): Network, address: IpAddr) -> bool {
     address.is_ipv4() == first.is_ipv4() && Address::of(address).first(prefix) == Address::of(first)
 }
 
-/// The first node whose routed network overlaps a network, in words.
+/// Names the first node with a routed network that overlaps `network`, for a warning.
 fn overlapped(network: Network, routed: &[(Network, &str)]) -> Option<String> {
     let overlaps = |own: Network| contains(own, network.0) || contains(network, own.0);
     let ((first, bits), name) = routed.iter().find(|(own, _)| overlaps(*own))?;
     Some(format!("node {name} ({first}/{bits})"))
 }
 
-/// The first node in a network, in words. `nodes` is sorted.
+/// Names the first node with an address in a network, for a warning. `nodes` is sorted by address.
 fn covered((first, bits): Network, nodes: &[(IpAddr, &str)]) -> Option<String> {
     if first.is_loopback() {
         return Some("the loopback address of every node".to_owned());

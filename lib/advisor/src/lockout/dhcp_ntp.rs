@@ -2,7 +2,8 @@
 //! Checks whether a policy would cut off DHCP, DHCPv6 or NTP. Nobody notices that at once: a node loses its address only
 //! when its lease expires, and its clock drifts slowly.
 //!
-//! The servers are assumed to be outside the cluster. As for fail-safe ports, narrowing them is not a cut.
+//! The DHCP and NTP servers are assumed to be outside the cluster. As with fail-safe ports, a policy that allows only
+//! some server addresses does not count as cutting the protocol off.
 
 use std::{
     collections::BTreeSet,
@@ -37,7 +38,7 @@ struct Protocol {
     /// The systemd units of the protocol's clients.
     clients: &'static [&'static str],
     server_port: u16,
-    /// What a client has to send, and where to.
+    /// The datagrams that a client of the protocol must be able to send: the operation and the destination network.
     requests: &'static [(Operation, Network)],
     /// The port on which a client receives, and from where. DHCP clients do not receive on the socket that they send
     /// from, so answers need a rule of their own. `None` if answers are ordinary replies.
@@ -100,7 +101,7 @@ fn every_node() -> Set {
 }
 
 impl Protocol {
-    /// The zones whose workloads select a client; `default` if there are none.
+    /// The zones whose workloads select a unit of the protocol's clients; `default` if there are none.
     fn zones(&self, policy: &Compiled) -> BTreeSet<ScId> {
         let zone = |unit: &&str| {
             let cgroup = format!("/system.slice/{unit}");

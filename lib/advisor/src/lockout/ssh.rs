@@ -34,7 +34,7 @@ impl Connection {
         }
         let mut pid = std::os::unix::process::parent_id();
         for _ in 0..MAX_PARENTS {
-            // Another user's environment is unreadable, so a session that only it shows stays unknown.
+            // Another user's process environment is unreadable, so an SSH session that appears only there is not found.
             let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             if let Some(text) = variable(&environment) {
                 return Self::read(&text);
@@ -133,7 +133,7 @@ impl SshSession {
         })
     }
 
-    /// The same session in a cluster with these fail-safe ports.
+    /// Returns the session, marked with whether its server port is one of the cluster's fail-safe ports.
     #[must_use]
     pub fn with_fail_safe_ports(self, ports: &[u16]) -> Self {
         let is_fail_safe = ports.contains(&self.connection.port);
@@ -143,8 +143,8 @@ impl SshSession {
         }
     }
 
-    /// The access that the session lacks at a closed perimeter, which only a rule opens. `connection` is the query
-    /// for its connection.
+    /// The access that the SSH session lacks if the policy closes the perimeter, which outside clients then pass only
+    /// by a rule. `connection` is the query for the session's connection.
     fn at_perimeter(
         &self,
         asked: &NamedPolicy,
@@ -210,7 +210,7 @@ impl SshSession {
             let answer = policy.answer_at(&question, &now);
             let refusal = answer.cases.iter().find(|case| !case.is_allowed())?;
             let finding = refusal.findings.iter().find(|f| !f.is_allowed())?;
-            // Another rule helps if no rule grants the access, but not if a rule denies it.
+            // Propose a rule only if no rule matched: an added rule cannot override one that denies the access.
             let remedy = (finding.rule == 0)
                 .then(|| policy.remedy(&question))
                 .flatten();
@@ -392,7 +392,7 @@ mod tests {
             lacks("::ffff:127.0.0.1 1 ::ffff:192.0.2.1 22", 2, "").len(),
             1
         );
-        // The client's node may no longer host the zone.
+        // This hosting rule lets only node 1 host `default`, which excludes the SSH client's node.
         let hosted = format!("{among}<hosting><SnID>1</SnID><ScID>default</ScID></hosting>");
         assert_eq!(lacks(FROM_COLBY, 2, &hosted).len(), 1);
     }
@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(classes, ["socket:receive", "socket:send"]);
         let remedies: String = lacking.iter().flat_map(|(_, rule)| rule.clone()).collect();
         assert_eq!(lacks(FROM_OUTSIDE, 10, &format!("{to_shop}{remedies}")), []);
-        // A port with a label of its own.
+        // A `<socket_label>` rule gives the SSH port a label of its own.
         let label = "<socket_label><protocol>tcp</protocol><port>22</port><new_ScID>shop</new_ScID></socket_label>";
         let labelled = lacks(FROM_OUTSIDE, 2, &format!("{OUTSIDE_TO_22}{label}"));
         assert_eq!(labelled.len(), 3, "{labelled:?}");

@@ -128,7 +128,7 @@ impl Descriptor {
         kind.filter(|kind| *kind != Kind::Instance)
     }
 
-    /// The size of the bucket index, in bytes.
+    /// The size of the section's index of hash buckets, in bytes.
     fn index_len(&self) -> Option<usize> {
         (self.bits <= MAX_BUCKET_BITS).then(|| 4 * ((1 << self.bits) + 1))
     }
@@ -152,7 +152,7 @@ impl Descriptor {
         const NOT_WHOLE: DeltaError =
             DeltaError::Malformed("sections of kinds unknown to this release to be sent whole");
         let Some(kind) = self.kind() else {
-            // A section that is sent whole can be empty, like that of instance names.
+            // An image section that is sent whole, such as that of instance names, can be empty, which is no error.
             return if self.count == 0 {
                 Ok(())
             } else {
@@ -169,7 +169,7 @@ impl Descriptor {
         let mut entries =
             Vec::with_capacity(old.map_or(0, <[u8]>::len).saturating_add(delta.added.len()));
         for entry in old.unwrap_or_default().chunks_exact(len) {
-            // The rule's id is last in an entry of any kind.
+            // Every kind of section entry ends with the id of its rule.
             if let Some((rest, rule)) = entry.split_last_chunk()
                 && let Some(rule) = rules.now(u32::from_le_bytes(*rule))
             {
@@ -205,15 +205,15 @@ impl Descriptor {
     }
 }
 
-/// Which rules are kept, and their new ids.
+/// Which rules of the base policy are kept, and their ids in the new policy.
 struct Renumbering(Vec<Stay>);
 
 /// A run of consecutive rules that are kept.
 struct Stay {
     first: u32,
-    /// The old id of the first rule after the run.
+    /// The id, in the base policy, of the first rule after this run of kept rules.
     end: u32,
-    /// The new id of the run's first rule.
+    /// The id, in the new policy, of the first rule in this run of kept rules.
     now: u32,
 }
 

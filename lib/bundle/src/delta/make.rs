@@ -12,10 +12,10 @@ use super::apply::{Descriptor, apply, word};
 use super::parts::Parts;
 use crate::limits::MAX_SOURCE;
 
-/// Sources with longer lines than this, on average, are compared tag by tag.
+/// A policy source whose average line has more bytes than this is compared tag by tag, not line by line.
 const LONG_LINE: usize = 1024;
 
-/// The maximum number of rules, or of pieces of a source, that are compared.
+/// The maximum number of rules, or of lines or tags of a policy source, that are compared for a delta.
 const MAX_PIECES: usize = 1 << 20;
 
 /// The diff algorithm: Myers' with git's heuristics, which give up on a minimal diff where it is expensive. For n
@@ -75,7 +75,7 @@ fn rules_of(policy: Parts<'_>) -> Option<Vec<u64>> {
             let mut hasher = DefaultHasher::new();
             (section.kind, rest, rule & CONDITIONAL).hash(&mut hasher);
             let number = numbers.get_mut(index(rule)?)?;
-            // Sum the hashes, because the order of a rule's entries depends on the seed.
+            // Sum the hashes, because the order of a rule's entries depends on the image's hash seed.
             *number = number.wrapping_add(hasher.finish());
         }
     }
@@ -150,12 +150,12 @@ fn edits_of_source(base: &[u8], new: &[u8]) -> Option<(Vec<u32>, Vec<u8>)> {
         let (gone, rest) = old[same..].split_at(len(&input.before[before]));
         let (come, rest_now) = now[same..].split_at(len(&input.after[after]));
         (old, now) = (rest, rest_now);
-        // Most of a changed piece is usually the same, so trim the common prefix and suffix.
+        // Most of a changed line or tag is usually the same, so trim the common prefix and suffix.
         let first = alike(gone.iter(), come.iter());
         let last = alike(gone[first..].iter().rev(), come[first..].iter().rev());
         let come = &come[first..come.len() - last];
         let gone = gone.len() - first - last;
-        // The length of a source fits into 32 bits.
+        // The casts are lossless, because the length of a policy source fits into 32 bits.
         edits.extend([stay + same + first, gone, come.len()].map(|number| number as u32));
         added.extend_from_slice(come);
         stay = last;

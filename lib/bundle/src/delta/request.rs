@@ -53,10 +53,10 @@ pub async fn shortened_within(
             let delta = make((&base).into(), policy.into())?;
             is_worth_it(&delta, policy.into()).then_some(delta)
         };
-        // The receiver may have timed out.
+        // Sending fails only if the caller has stopped waiting for the deltas.
         let _ = sender.send(policies.iter().flatten().map(delta).collect::<Option<_>>());
     };
-    // Use a plain thread, because the program would wait for a runtime thread before it exits.
+    // Compute the deltas on a plain thread, because the program could not exit while a tokio blocking thread is busy.
     thread::Builder::new().spawn(compare).ok()?;
     request.deltas = timeout_at(given_up, found).await.ok()?.ok()??;
     Some(request)

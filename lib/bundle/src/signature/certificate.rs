@@ -31,7 +31,7 @@ const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
 /// The subject and serial number of a signer's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignerInfo {
-    /// Subject of the anchor.
+    /// The subject of the signer's certificate.
     pub subject: String,
     /// The certificate's serial number, in hexadecimal digits.
     pub serial: String,
@@ -130,7 +130,8 @@ pub(crate) fn signer_certificate(der: &[u8]) -> Result<SignerCertificate, Signat
 fn flaw(certificate: &Certificate, der: &[u8], key: &[u8]) -> Option<&'static str> {
     let tbs = &certificate.tbs_certificate;
     let by = |algorithm: &AlgorithmIdentifierOwned| algorithm.oid == ECDSA_WITH_SHA_256;
-    // Re-encoding must give the original bytes; otherwise the signed data is unknown.
+    // Re-encoding the certificate must give the original bytes; otherwise the bytes that its signature covers are
+    // unknown.
     let signed = tbs.to_der().ok();
     let signed = signed.filter(|_| certificate.to_der().is_ok_and(|again| again == der));
     let is_good = |signed: Vec<u8>| {

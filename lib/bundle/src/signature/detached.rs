@@ -142,7 +142,7 @@ fn signed_data(signature: &[u8]) -> Result<SignedData, SignatureError> {
         });
     }
     for info in signed.signer_infos.0.iter() {
-        // The kernel requires the version that matches the kind of signer identifier.
+        // The kernel requires the CMS version that matches the kind of signer identifier.
         let version = match info.sid {
             SignerIdentifier::IssuerAndSerialNumber(_) => CmsVersion::V1,
             SignerIdentifier::SubjectKeyIdentifier(_) => CmsVersion::V3,

@@ -46,14 +46,14 @@ pub enum SignatureError {
         /// How many signatures are needed.
         needed: usize,
     },
-    /// An algorithm or form that is not used here.
+    /// The signature or certificate uses an algorithm or form that DSI does not support.
     #[error("the {what} is {found}; only {expected} is supported")]
     Unsupported {
-        /// What is unsupported.
+        /// The name of the property that has an unsupported value.
         what: &'static str,
-        /// The value that was found.
+        /// The unsupported value that was found.
         found: String,
-        /// The only supported value.
+        /// The only value that DSI supports for the property.
         expected: &'static str,
     },
     /// The anchor is not a usable certificate.

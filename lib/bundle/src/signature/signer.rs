@@ -178,7 +178,8 @@ mod tests {
 
     use super::*;
 
-    /// A token whose signatures never verify, because *ring* hashes the given digest again before it signs.
+    /// A mock PKCS #11 token whose signatures never verify, because *ring* hashes the given digest again before it
+    /// signs.
     struct Odd {
         key: EcdsaKeyPair,
         point: Vec<u8>,

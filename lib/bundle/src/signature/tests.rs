@@ -22,7 +22,7 @@ fn openssl(directory: &Path, arguments: &str) -> Result<(), String> {
     }
 }
 
-/// A directory with our signer's certificate in PEM, its key and the data.
+/// A directory with the signer's certificate in PEM, its key, and the test data to sign.
 fn signer_directory(signer: &Signer) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let at = |name| directory.path().join(name);
@@ -129,7 +129,7 @@ fn missing_foreign_bad_and_malformed_are_told_apart() {
         "{foreign}"
     );
 
-    // Same name, other key: the serial number tells them apart.
+    // This signer has the same name but another key. The certificates' serial numbers tell the two apart.
     let impostor = generate_signer("ours").unwrap();
     let foreign =
         verify_detached(anchor, DATA, &sign_detached(&impostor, DATA).unwrap()).unwrap_err();

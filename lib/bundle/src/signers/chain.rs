@@ -14,7 +14,8 @@ use crate::signature::{SignatureError, SignerInfo};
 /// Name of the signer that a cluster begins with.
 pub const FIRST: &str = "first";
 
-/// The result of a successful signature check: who signed, and which version of the signers accepts that.
+/// The result of a successful signature check: who signed, and which version of the signer set accepts their
+/// signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     /// The version of the signer set that accepts the signatures.
@@ -27,7 +28,7 @@ pub struct Verification {
 ///
 /// # Invariants
 ///
-/// There is a set for the anchor and one for each change, each authorised by the one before.
+/// There is one signer set for the anchor and one for each change, each authorised by the set before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signers {
     changes: Vec<SignerChange>,
@@ -51,7 +52,7 @@ impl Signers {
         }
     }
 
-    /// Follows all changes from the anchor on.
+    /// Verifies and applies all changes to the signer set, starting from the anchor.
     ///
     /// # Errors
     /// The error of the first change that is rejected.
@@ -67,7 +68,7 @@ impl Signers {
         Ok(signers)
     }
 
-    /// Verifies and applies a change. A rejected change has no effect.
+    /// Verifies and applies a change to the signer set. A rejected change has no effect.
     ///
     /// # Errors
     /// See [`SignersError`].
@@ -98,7 +99,7 @@ impl Signers {
             .map_err(SignersError::NotAuthorised)?;
         next.signed(&change.set, &change.signature)
             .map_err(SignersError::NotProven)?;
-        // INVARIANT: the previous set has just authorised `next`.
+        // INVARIANT: the previous signer set has just authorised `next`.
         self.sets.push(next);
         self.changes.push(change);
         Ok(())
@@ -108,7 +109,7 @@ impl Signers {
         self.sets.last().expect("the anchor's is always there")
     }
 
-    /// The number of changes so far.
+    /// The version of the signer set, which is the number of changes to it so far.
     pub fn version(&self) -> u64 {
         self.changes.len() as u64
     }
@@ -118,18 +119,18 @@ impl Signers {
         self.in_force().needed
     }
 
-    /// The signers in force.
+    /// The members of the current signer set.
     pub fn list(&self) -> &[NamedSigner] {
         &self.in_force().signers
     }
 
-    /// The changes after a version.
+    /// The changes to the signer set after the given version of it.
     pub fn after(&self, version: u64) -> &[SignerChange] {
         let from = usize::try_from(version).unwrap_or(usize::MAX);
         self.changes.get(from..).unwrap_or_default()
     }
 
-    /// Encodes the next signer set, for signing. The set keeps the image of the active policy trusted.
+    /// Encodes the next signer set, for signing. The active policy's image stays trusted under the new set.
     pub fn next(
         &self,
         cluster: Uuid,
@@ -143,7 +144,7 @@ impl Signers {
         set.extend((self.version() + 1).to_le_bytes());
         set.extend(cluster.as_bytes());
         set.extend(keeps.unwrap_or_default());
-        // A count that does not fit into a byte becomes 255, which the reader rejects, as it does 0.
+        // A count that does not fit into a byte becomes 255, which the signer set's parser rejects, as it rejects 0.
         let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
         set.extend([byte(needed), byte(signers.len())]);
         set.resize(HEADER_LEN, 0);
@@ -196,7 +197,7 @@ impl Signers {
             if set.keeps != Some(Sha256::digest(image).into()) {
                 return Err(fault);
             }
-            // The kept image may have been signed by former signers.
+            // The image that the last signer change kept trusted may have been signed by former signers.
             let former = self.sets[..at].iter().rev();
             let mut by = former.filter_map(|set| set.signed(image, signature).ok());
             Ok(by.next().unwrap_or_default())

@@ -14,19 +14,19 @@ pub enum SignersError {
     /// The signer set is for another cluster.
     #[error("the set of signers is for cluster {found}, but this cluster is {own}")]
     ForeignCluster {
-        /// Cluster in the set.
+        /// The cluster that the signer set names.
         found: Uuid,
         /// The UUID of this cluster.
         own: Uuid,
     },
-    /// The set's version is not the successor of the current version.
+    /// The submitted signer set's version is not one higher than the current set's.
     #[error(
         "the set of signers has version {found}, but the current version is {newest}: start the change again"
     )]
     NotNext {
-        /// The version of the submitted set.
+        /// The version of the submitted signer set.
         found: u64,
-        /// The version in force.
+        /// The version of the current signer set.
         newest: u64,
     },
     /// A signer's certificate cannot be used.

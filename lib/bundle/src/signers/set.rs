@@ -93,7 +93,8 @@ impl Set {
             return Ok(good.into_iter().map(|(_, info)| info).collect());
         }
         Err(match fault {
-            // A foreign signature beside valid ones is not the error: it may be a future signer's.
+            // Beside valid signatures, one by an unknown signer is not reported as the error: it may be a future
+            // signer's.
             Some(fault) if good.is_empty() || !matches!(fault, SignatureError::Foreign { .. }) => {
                 fault
             }
@@ -108,7 +109,7 @@ impl Set {
         })
     }
 
-    /// The signers whose signatures are valid, each once, and an error of the other signatures.
+    /// The signers whose signatures are valid, each listed once, and one error for the invalid signatures, if any.
     pub(super) fn good(
         &self,
         data: &[u8],
@@ -125,7 +126,7 @@ impl Set {
                         if !good.iter().any(|(known, _)| *known == index) {
                             good.push((index, info));
                         }
-                        // A message counts for one signer only, as in the kernel.
+                        // Each CMS message counts for one signer only, as in the kernel.
                         break;
                     }
                     Err(SignatureError::Foreign { found, expected }) => match &mut worst {

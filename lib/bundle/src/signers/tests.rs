@@ -117,7 +117,7 @@ fn only_the_signers_in_force_change_the_signers() {
     // What a removed signer signed still verifies under the former set.
     let former = changed.verify_former(DATA, &sign(DATA, &[a])).unwrap();
     assert_eq!(former.signers_version, 0);
-    // Versions only rise, one by one.
+    // A signer change cannot be replayed: each must raise the signer set's version by exactly one.
     let again = changed.change(CLUSTER, revoke.clone()).unwrap_err();
     assert!(
         matches!(
@@ -245,7 +245,7 @@ fn certificates_that_a_kernel_may_refuse_are_refused() {
         "extensions other than",
     );
     let useless = params(&|params| {
-        // keyUsage with no bits.
+        // A keyUsage extension with no bits set.
         let empty = CustomExtension::from_oid_content(&[2, 5, 29, 15], vec![3, 1, 0]);
         params.custom_extensions = vec![empty];
     });

@@ -8,15 +8,15 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_GENERIC};
 
 use super::Notice;
 
-/// The overruns of one socket.
+/// The receive buffer overruns of one audit socket.
 #[derive(Default)]
 pub(super) struct Overruns {
     pub count: u64,
     /// The socket has reported an overrun, and its queue has not been seen empty since.
     pub is_dropping: bool,
-    /// The last value of the drop counter.
+    /// The last value of the socket's drop counter.
     drops: u32,
-    /// Drops that were reported and not yet deducted.
+    /// The number of dropped events that were reported, but not yet deducted from a denial's `suppressed`.
     undeducted: u64,
 }
 
@@ -27,13 +27,13 @@ impl Overruns {
         self.is_dropping = true;
     }
 
-    /// Reports the remaining drops, once the queue is empty.
+    /// Reports the dropped events that are not reported yet. Call this once the socket's queue is empty.
     pub fn end(&mut self, socket: &Socket) -> Option<Notice> {
         self.is_dropping = false;
         drop_counter(socket).map_or(Some(Notice::Lost), |drops| self.report(drops))
     }
 
-    /// Deducts the drops from a denial's `suppressed`, and reports any that are new.
+    /// Deducts the socket's dropped events from a denial's `suppressed`, and reports any drops that are new.
     pub fn deduct(&mut self, socket: &Socket, suppressed: &mut u64) -> Option<Notice> {
         let drops = (self.is_dropping && *suppressed > 0).then(|| drop_counter(socket));
         let notice = drops.flatten().and_then(|drops| self.report(drops));
@@ -51,7 +51,7 @@ impl Overruns {
     }
 }
 
-/// Reads the counter from `/proc`, because `SO_MEMINFO` has no safe wrapper.
+/// Reads the socket's drop counter from `/proc`, because `SO_MEMINFO` has no safe wrapper.
 fn drop_counter(socket: &Socket) -> Option<u32> {
     let mut address = SocketAddr::new(0, 0);
     socket.get_address(&mut address).ok()?;
@@ -137,7 +137,7 @@ mod tests {
         let socket = subscription.channel.socket();
         fill(socket, capacity() + 300);
         overruns.begin();
-        // The module's next denial counts those 300, and 7 that its rate limit suppressed.
+        // The module's next denial counts as suppressed the 300 dropped events, and 7 more from its rate limit.
         let mut suppressed = 307;
         assert_eq!(
             overruns.deduct(socket, &mut suppressed),

@@ -10,7 +10,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use crate::REPOSITORY;
 
-/// The text of these policies is hashed into their images, so their comments cannot follow a page that moves.
+/// The text of these example policies is hashed into their images, so their comments cannot follow a page that moves.
 const FROZEN: [&str; 2] = [
     "dsp-schema/examples/boot.xml",
     "dsp-schema/examples/boot-diskless.xml",
@@ -61,7 +61,7 @@ fn tracked_files() -> Vec<String> {
 /// The pages of the manual that a text names, relative to the repository and with their anchors.
 fn named_pages(text: &str) -> Vec<&str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.#".contains(c))
-        // A URL is split at its colon, and belongs to another project.
+        // Skip URLs, which name other projects' pages. The split at the colon leaves them starting with `//`.
         .filter(|word| !word.starts_with("//"))
         .filter_map(|word| word.get(word.find("docs/")?..))
         .map(|name| name.trim_end_matches('.'))

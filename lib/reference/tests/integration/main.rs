@@ -4,7 +4,7 @@
 mod grpc;
 mod links;
 
-/// Fails to compile if a released path is gone.
+/// Fails to compile if a public Rust path of an earlier release is gone.
 #[expect(unused_imports, reason = "the imports are the test")]
 mod paths {
     include!("../../released/paths.rs");

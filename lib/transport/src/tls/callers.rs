@@ -34,8 +34,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How often a new connection checks for a free slot while all are taken.
 const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The number of waits for a free slot that each member's handshake earns, and the most that can accumulate. The
-/// listen queue thus waits for members that connect all at once, but never stalls.
+/// Each handshake by a cluster member lets new connections wait this many more times for a free slot, up to a maximum.
+/// The listen queue thus waits for members that connect all at once, but never stalls.
 const WAITS_PER_HANDSHAKE: u32 = 2;
 const MAX_WAITS: u32 = 500;
 
@@ -86,7 +86,7 @@ impl Places {
     }
 }
 
-/// The connections of one port.
+/// The connections to one server port, tracked to enforce the connection limits.
 pub(super) struct Callers {
     places: Mutex<Places>,
     observer: Arc<dyn AcceptObserver>,
@@ -153,7 +153,7 @@ enum Standing {
         sent: usize,
     },
     Manager([u8; 32]),
-    /// A server or an administrator.
+    /// A server or an administrator, whose connections are not limited.
     Unbounded,
     Cut,
 }

@@ -43,7 +43,8 @@ pub fn accept(
                     }
                 },
             };
-            // This fails only if the client has already disconnected, and then the handshake fails too.
+            // Setting `TCP_NODELAY` fails only if the client has already disconnected, and then the handshake fails
+            // too.
             let _ = tcp.set_nodelay(true);
             let Some(caller) = callers.admit(tcp, from.ip()).await else {
                 continue;
@@ -66,7 +67,7 @@ pub fn accept(
                             caller.has_shown(own);
                         }
                         observer.accepted();
-                        // The receiver is gone only when the server shuts down.
+                        // Sending fails only when the server is shutting down and takes no more connections.
                         let _ = done.send(Ok(tls)).await;
                     }
                     Err(error) => observer.refused(&error),

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::import::Options;
 
-/// The port of each client. No rule names it.
+/// The source port of every client in the test. No rule names this port.
 const EPHEMERAL: u16 = 40_000;
 
 fn peer(image: &Image<'_>, endpoint: &Endpoint) -> Peer {
@@ -70,7 +70,8 @@ fn engine_allows(policy: &Policy<'_>, from: Peer, to: Peer, connection: Connecti
     request
 }
 
-/// Compares the verdicts for one random case. Returns how many denied and how many allowed connections had to agree and did.
+/// Compares the engine's verdicts with the evaluator's for one random cluster. Returns how many denied and how many
+/// allowed connections had to agree and did.
 fn compare(seed: u64) -> [usize; 2] {
     let rng = &mut Rng::with_seed(seed);
     let case = generator::case(rng);
@@ -106,7 +107,7 @@ fn compare(seed: u64) -> [usize; 2] {
         if client == Peer::OUTSIDE && server == Peer::OUTSIDE {
             continue;
         }
-        // Each gap and option excuses a mismatch only for the connections that it affects.
+        // A reported gap or an import option excuses differing verdicts only for the connections that it affects.
         let is_internal = client != Peer::OUTSIDE && server != Peer::OUTSIDE;
         let (from_node, own_node, between_pods) = match (&from.host, &to.host) {
             (Host::Node(node), Host::Pod(pod)) => (true, *node == pod.node, false),

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::evaluator::{Cluster, Endpoint, Host, Labels, Pod};
 
 const NAME: &str = "kubernetes.io/metadata.name";
-/// Policies are in the first three namespaces, and selectors name the first four.
+/// The namespaces of a random cluster. NetworkPolicies are only in the first three, and selectors name only the first
+/// four.
 const NAMESPACES: [&str; 6] = [
     "shop",
     "default",
@@ -18,10 +19,10 @@ const NAMESPACES: [&str; 6] = [
 ];
 const POD_KEYS: [&str; 3] = ["app", "tier", "example.com/canary"];
 const NAMESPACE_KEYS: [&str; 2] = ["team", "env"];
-/// Label values. Selectors never use the last one.
+/// The values of random labels. Selectors never use the last value.
 const VALUES: [&str; 5] = ["a", "b", "true", "", "unlisted"];
 const RULE_PORTS: [u16; 6] = [1, 53, 80, 81, 8080, 65535];
-/// The ends of all ranges, and their neighbours.
+/// The ports to probe: the ends of all generated port ranges, and the ports next to those ends.
 pub const PORTS: [u16; 13] = [1, 2, 52, 53, 54, 79, 80, 81, 82, 8079, 8080, 8081, 65535];
 const BLOCKS: [(&str, &[&str]); 7] = [
     (
@@ -54,7 +55,7 @@ const EXTERNAL: [&str; 10] = [
 pub struct Case {
     pub cluster: Cluster,
     pub endpoints: Vec<Endpoint>,
-    /// The policies and some or all of the namespaces.
+    /// The importer's input: the NetworkPolicies and some or all of the Namespace objects.
     pub text: String,
 }
 

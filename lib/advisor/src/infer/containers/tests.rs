@@ -50,7 +50,7 @@ fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
                 "0: {address}:{port:04X} {ANY}:0000 0A 00000000:00000000 00:00000000 00000000 0 0 {inode} 1 0 100 0 0 10 0\n"
             )
         };
-        // The second socket belongs to another process in the same network namespace.
+        // The second socket in the table (port 9999) belongs to another process in the same network namespace.
         let table = format!("head\n{}{}", line(*port, 7), line(9999, 8));
         write(&format!("proc/{pid}/net/tcp"), &table);
     }
