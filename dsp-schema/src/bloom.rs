@@ -5,9 +5,9 @@
 
 use dsi_engine::image::hash;
 
-/// The number of bits for each key. At most one in this many absent keys is a false positive.
+/// The Bloom filter's number of bits for each key. At most one in this many absent keys is a false positive.
 const BITS_EACH: usize = 16;
-/// The minimum number of bits, because a filter with few keys may be probed with many.
+/// The Bloom filter's minimum number of bits, because a filter that holds few keys may be probed with many keys.
 const LEAST_BITS: usize = 1 << 16;
 
 /// A set of 128-bit keys with false positives and no false negatives.
@@ -35,7 +35,7 @@ impl BloomFilter {
     }
 
     fn place(&self, (a, b): (u64, u64)) -> (usize, u64) {
-        // The truncation is intended.
+        // Truncating the hash to a `usize` is intended.
         let hash = hash(0, a, b) as usize;
         ((hash / 64) & (self.0.len() - 1), 1 << (hash % 64))
     }

@@ -165,7 +165,7 @@ impl<'d> Schema<'d> {
         content
             .descendants()
             .skip(1)
-            // Leaves out what belongs to nested elements.
+            // Leaves out the schema nodes that belong to nested element declarations.
             .filter(|node| {
                 node.ancestors()
                     .take_while(|n| *n != content)

@@ -20,10 +20,10 @@ use crate::policies::Pairs;
 /// The number of queries that are generated, however many are run, so that two runs differ only in the lookups.
 pub const QUESTIONS: usize = 1 << 21;
 
-/// The number of rules that differ in the next policy.
+/// The number of rules that the delta benchmark changes between a policy and the next one.
 pub const CHANGES: u32 = 10;
 
-/// How far a policy is brought.
+/// A stage on the way from a policy document to a validated image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Stage {
     /// The document is in memory; or, without a document, the model.
@@ -55,7 +55,7 @@ impl Stage {
     }
 }
 
-/// Where questions are asked.
+/// The data structure in which the benchmark looks up permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Structure {
     /// The image, with the engine of the kernel: a decision, its reason and its rule.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use crate::failure::Failure;
 
-/// Figures of several runs.
+/// The values of one measurement over several benchmark runs.
 #[derive(Clone, Debug, Default)]
 pub struct Runs(Vec<f64>);
 

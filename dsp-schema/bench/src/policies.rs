@@ -11,7 +11,7 @@ use dsp_schema::{Dsp, NAMESPACE, Nodes, RuleBody, Zones};
 /// The first zone's ScID.
 const FIRST: u32 = 1000;
 
-/// A number of allowed pairs, among as few zones as possible.
+/// A benchmark policy, given by its number of allowed pairs of zones. It uses as few zones as possible.
 #[derive(Clone, Copy, Debug)]
 pub struct Pairs(pub u32);
 

@@ -15,7 +15,8 @@ use crate::policies::Pairs;
 
 /// The other systems' programs that compile or load a policy of the same pairs.
 const PEERS: [&str; 3] = ["checkpolicy", "secilc", "nft"];
-/// Two numbers of lookups. The instructions of one lookup follow from the difference between the two runs.
+/// The numbers of lookups in a short and a long run. The difference between the runs gives the instructions of one
+/// lookup.
 const ASKED: (usize, usize) = (1 << 16, 1 << 18);
 
 /// The results of a run.
@@ -109,7 +110,7 @@ pub struct Policy {
     delta: Delta,
     /// For each structure, the nanoseconds and the instructions of one lookup.
     questions: BTreeMap<&'static str, (Runs, f64)>,
-    /// Whole processes: DSI's from the document to the image, and those of the other systems.
+    /// The measurements of whole processes: DSI's from the document to the image, and those of the other systems.
     wholes: BTreeMap<&'static str, Whole>,
 }
 
@@ -213,7 +214,7 @@ impl Policy {
         for (name, (prefix, command)) in PEERS.into_iter().zip(&peers) {
             policy.wholes.entry(name).or_default().instructions = instructions(prefix, command)?;
         }
-        // Removes the files, because those of a million rules take several hundred megabytes.
+        // Removes the generated policy files, because those of a million rules take several hundred megabytes.
         for path in sources.iter().chain([&document, &image, &binary]) {
             std::fs::remove_file(path).map_err(Failure::file(Path::new(path)))?;
         }
@@ -306,7 +307,7 @@ impl Policy {
         Ok(())
     }
 
-    /// The cost of a lookup in the engine relative to a map, in time and in instructions.
+    /// The cost of a lookup in DSI's engine relative to a hash map, in time and in instructions.
     fn ratio(&self, structure: Structure) -> (f64, f64) {
         let of = |structure: Structure| {
             self.questions

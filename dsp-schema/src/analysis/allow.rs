@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// The port of packets that have none, such as pings.
 const NO_PORT: u128 = 0;
 
-/// The traffic of an `<allow>`.
+/// The ports or AF_UNIX sockets that an `<allow>` covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Traffic {
     unix: BTreeSet<String>,
@@ -21,7 +21,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// The least traffic that includes a question from [`narrowest`].
+    /// The narrowest `<allow>` traffic that covers a question returned by [`narrowest`].
     pub(super) fn of(question: &Question) -> Self {
         let mut traffic = Self::default();
         traffic.unix.extend(question.path().map(str::to_owned));
@@ -35,7 +35,7 @@ impl Traffic {
         traffic
     }
 
-    /// Merges other traffic into this, unless only one of the two is AF_UNIX. Returns whether it merged.
+    /// Merges the traffic `other` into `self`, unless only one of the two is AF_UNIX. Returns whether they were merged.
     pub(super) fn unite(&mut self, other: &Self) -> bool {
         let alike = self.unix.is_empty() == other.unix.is_empty();
         if alike {

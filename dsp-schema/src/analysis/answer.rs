@@ -70,7 +70,8 @@ pub struct Finding {
     pub step: Step,
     /// Why the access is denied or audited; `none` if it is neither. In permissive mode, why it would be denied.
     pub reason: Reason,
-    /// The deciding rule; 0 for none. For hosting, the rule that names this node, or else one that names another node.
+    /// The number of the deciding rule; 0 for none. For hosting, the rule that names the checked node, or else a rule
+    /// that names another node.
     pub rule: u32,
     /// The zone that the process enters, for a transition or a workload.
     pub becomes: Option<ScId>,
@@ -95,10 +96,11 @@ impl Finding {
     }
 }
 
-/// The answer for one region of the cases that a question leaves open.
+/// The answer to a question for one region (nodes, addresses, ports, phases and times) of what the question leaves
+/// open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// The region that this case covers.
+    /// The nodes, addresses, ports, phases and times that this case of the answer covers.
     pub space: Space,
     /// The engine's result for each check in this region, in the kernel's order.
     pub findings: Vec<Finding>,
@@ -229,7 +231,7 @@ impl Compiled {
         Answer { asked, cases }
     }
 
-    /// The engine's results in each region of a space.
+    /// The engine's results for an access request in each region of the decision space `asked`.
     fn cases(
         &self,
         matter: AccessRequest,
@@ -246,7 +248,8 @@ impl Compiled {
             _ if matter.asks_identity(path) => &both[..1],
             _ => &[],
         };
-        // The hosting claims decide nothing here. They only split the space at the nodes that hosting rules name.
+        // The image's hosting entries decide nothing here. They only split the decision space at the nodes that hosting
+        // rules name.
         let mut cuts: Vec<Claim> = Vec::new();
         for (step, scid) in hostings {
             cuts.extend(self.hosting_claims(*scid).map(|claim| match step {
@@ -280,8 +283,8 @@ impl Compiled {
         self.claims.between(Family::Hosting, scid, ScId::KERNEL)
     }
 
-    /// Checks hosting. The engine names no rule for it, because many rules contribute, so this picks the rule for this
-    /// node or else the zone's first.
+    /// Checks whether a node may host a zone. The engine names no rule for that, because many rules contribute, so this
+    /// function picks the hosting rule that names the node, or else the zone's first hosting rule.
     fn hosting(&self, step: Step, node: SnId, scid: ScId) -> Finding {
         let names_it = |nodes: &Set| nodes.contains(node.get().into());
         let rules = self.hosting_claims(scid).map(|claim| {

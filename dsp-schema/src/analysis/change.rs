@@ -67,7 +67,7 @@ pub enum ChangeKind {
         scid: ScId,
         /// The nodes for which the decision changes.
         nodes: Set,
-        /// Whether the new policy lets them host the zone; the old policy did the opposite.
+        /// Whether the new policy lets the nodes host the zone; the old policy did the opposite.
         allowed: bool,
     },
     /// A permission on AF_UNIX sockets at some paths, if it changes differently than on the target's other sockets.
@@ -138,7 +138,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// For a group, the change for its first pair; otherwise this change itself.
+    /// For a change that affects many pairs of zones, the change for the first pair; otherwise this change itself.
     pub fn first(&self) -> &Self {
         match self {
             Self::Group { what, .. } => what,
@@ -146,7 +146,7 @@ impl ChangeKind {
         }
     }
 
-    /// The pairs of a group.
+    /// The affected pairs of zones, if this is a change for a group of pairs.
     pub fn pairs(&self) -> Option<&Pairs> {
         match self {
             Self::Group { pairs, .. } => Some(pairs),
@@ -220,7 +220,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whether a question is about this decision, wholly or in part.
+    /// Whether a question is about the decision that has changed, wholly or in part.
     pub fn concerns(&self, question: &Question) -> bool {
         let what = self.what.first();
         let is_about = |source, target| match self.what.pairs() {

@@ -24,22 +24,24 @@ use dsi_engine::{image::OutsideEntry, outside::Address};
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// What a claim is about beside zones, nodes, addresses and ports.
+/// The socket path or transition that a [`Claim`] is about, beside zones, nodes, addresses and ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Detail {
-    /// AF_UNIX sockets of this name.
+    /// The claim is about the AF_UNIX sockets with this path or abstract name.
     Path(String),
     /// A transition of the matching processes to a new zone.
     Transition(Whose, ScId),
 }
 
-/// What one rule grants and denies for each source with each target, in a box of the decision space.
+/// What one rule grants and denies for each source zone with each target zone, on a set of nodes, addresses, ports,
+/// phases and times.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub(super) family: Family,
     pub(super) sources: Set,
     pub(super) targets: Set,
-    /// The box's extent in each dimension; `None` for the whole dimension.
+    /// The values that the claim covers in each dimension of the decision space, such as nodes or ports; `None` for
+    /// all.
     pub(super) sides: [Option<Set>; DIMENSIONS],
     pub(super) staged: bool,
     pub(super) allow: u16,
@@ -87,7 +89,7 @@ impl Claim {
     }
 }
 
-/// All claims of an image: first those about several pairs of zones, then the others by their pair.
+/// All [`Claim`]s of an image: first those about several pairs of zones, then the others sorted by their pair of zones.
 #[derive(Debug)]
 pub(super) struct Claims(Vec<Claim>);
 
@@ -155,7 +157,8 @@ const fn ports(first: u16, last: u16) -> u32 {
 /// One image entry of any kind, in a uniform layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
-    /// Rule, granted and denied bits, and the number of its detail: what all entries of a claim share.
+    /// The fields that all image entries of a claim share: the rule, the granted and denied bits, and the number of the
+    /// [`Detail`].
     head: (u32, u16, u16, u32),
     at: [u32; AXES],
 }
@@ -170,7 +173,7 @@ impl Row {
     }
 }
 
-/// A subject on a node, and a target on the same one.
+/// The key of an access within one node: a source zone on the node, and a target zone on the same node.
 fn local(source: ScId, source_node: SnId, target: ScId) -> Tuple {
     Tuple {
         source,
@@ -180,7 +183,7 @@ fn local(source: ScId, source_node: SnId, target: ScId) -> Tuple {
     }
 }
 
-/// Numbers values from 1, so that rows stay small.
+/// Gives each distinct value a number from 1, so that a [`Row`] can hold the small number instead of the value.
 struct Numbered<T> {
     numbers: HashMap<T, u32>,
     values: Vec<T>,
@@ -197,7 +200,7 @@ impl<T: Copy + Eq + Hash> Numbered<T> {
     fn number(&mut self, value: T) -> u32 {
         *self.numbers.entry(value).or_insert_with(|| {
             self.values.push(value);
-            // An image has fewer than 2^32 bytes.
+            // The number of values fits in a `u32`, because an image has fewer than 2^32 bytes.
             self.values.len() as u32
         })
     }
@@ -345,10 +348,10 @@ impl Reader<'_, '_> {
     }
 }
 
-/// The values along each axis.
+/// Image entries as a Cartesian product: the values along each axis, such as the source zones or the target zones.
 type Product = [Vec<u32>; AXES];
 
-/// Splits sorted rows, which agree on the axes before this one, into products.
+/// Splits sorted image entries, which agree on the axes before `axis`, into Cartesian products.
 fn factor(rows: &[Row], axis: usize, product: &mut Product, each: &mut dyn FnMut(&Product)) {
     if axis == AXES {
         return each(product);
@@ -388,7 +391,7 @@ fn sides(
         sides[ADDRESS] = Some(addresses.collect());
     }
     if !ranges.contains(&ANY_PORT) {
-        // A rule names the ports of its target.
+        // The ports in a rule are always those of the rule's target.
         let leaves = targets.contains(&ScId::OUTSIDE.0);
         let range = |ports: &u32| (u128::from(ports >> 16), u128::from(ports & 0xFFFF));
         sides[if leaves { REMOTE_PORT } else { OWN_PORT }] =

@@ -10,8 +10,8 @@ use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most combinations of a path with a selector that has no path. Beyond that, a path is combined only with its own
-/// selectors.
+/// The most combinations of a program path with a workload selector that has no path. Beyond this limit, a path is
+/// combined only with the selectors that name it.
 const MOST_COMBINATIONS: usize = 100_000;
 
 /// Why a policy cannot be analysed.
@@ -123,7 +123,7 @@ impl Workloads {
         Self(all)
     }
 
-    /// The conditions that can decide for the program at a path.
+    /// The unit, cgroup and user conditions of the workload selectors that can apply to the program at `path`.
     pub(super) fn conditions(&self, path: &str) -> Vec<&Whose> {
         let general = self.0.get("").map_or(0, BTreeSet::len);
         let combined = general * self.0.len() <= MOST_COMBINATIONS;

@@ -20,9 +20,9 @@ const SHORT_RUN: u128 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SetSummary {
-    /// Only these members.
+    /// The subset has only the listed members.
     Only(Vec<String>),
-    /// All members except these.
+    /// The subset has all members of the whole set except the listed ones.
     AnyBut(Vec<String>),
 }
 
@@ -84,7 +84,7 @@ pub struct Describer<'n> {
     names: &'n Names,
     /// The names of the old policy, which may differ from the new policy's.
     before: Option<&'n Names>,
-    /// The ScIDs whose name belongs to a different ScID in the other policy.
+    /// The ScIDs whose zone name belongs to a different ScID in the other of the two compared policies.
     moved: BTreeSet<u32>,
 }
 

@@ -25,10 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A change for up to this many pairs of zones is listed pair by pair.
 const FEW_PAIRS: u128 = 16;
-/// Most changes that are listed: this many, and [`CHANGES_PER_RULE`] for each rule of either document.
+/// A comparison of two policies lists at most this many changes, plus [`CHANGES_PER_RULE`] for each of their rules.
 const CHANGES: usize = 20_000;
 const CHANGES_PER_RULE: usize = 32;
-/// Most claims that are visited: this many, which takes a few seconds, and [`STEPS_PER_RULE`] for each rule.
+/// A comparison of two policies visits at most this many claims, which takes a few seconds, plus [`STEPS_PER_RULE`] for
+/// each rule.
 const STEPS: usize = 10_000_000;
 const STEPS_PER_RULE: usize = 1_000;
 
@@ -91,7 +92,8 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 word(meta.encrypts_all(), "required", "optional"),
             ),
             ("perimeter", word(meta.has_perimeter(), "closed", "open")),
-            // This setting is not an attribute, but the first container selector changes how every container starts.
+            // `container_start` is not an attribute of the document. It is listed as a setting because a policy's first
+            // container selector changes how every container starts.
             (
                 "container_start",
                 word(meta.has_containers(), "checked", "unchecked"),
@@ -142,7 +144,7 @@ struct Comparison<'p> {
 }
 
 impl Comparison<'_> {
-    /// Counts a visit of these claims. False if the comparison has to stop.
+    /// Counts these claims against the comparison's work limit. Returns false if the comparison has to stop.
     fn visit(&self, claims: &[Held<'_>]) -> bool {
         match self.steps.get().checked_sub(claims.len()) {
             Some(steps) => self.steps.set(steps),
@@ -151,14 +153,14 @@ impl Comparison<'_> {
         !self.incomplete.get()
     }
 
-    /// The changes of one family, by source and target.
+    /// The changes in one family of decisions, such as the socket permissions, by source and target zone.
     fn family(&mut self, family: Family) -> Vec<Change> {
         let policies = [self.before, self.after].into_iter().enumerate();
         let claims: Vec<Held<'_>> = policies
             .flat_map(|(n, policy)| policy.claims.of_family(family).map(move |claim| (n, claim)))
             .collect();
-        // These zones are compared separately. The engine treats `default` and `outside` specially, and a transition to
-        // a zone changes nothing for that zone's own processes.
+        // `default`, `outside` and each zone that a transition leads to are compared separately. The engine treats the
+        // first two specially, and a transition to a zone changes nothing for that zone's own processes.
         let special = [ScId::DEFAULT, ScId::OUTSIDE];
         let new_zones = claims.iter().filter_map(|(_, c)| Some(c.transition()?.1));
         let apart: Vec<Set> = special
@@ -273,7 +275,8 @@ impl Comparison<'_> {
                 changes.push(change(what, rules));
             }
             let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
-            // A zone needs no rule for its identity, so a wider deny changes it where nothing else changes.
+            // A zone needs no rule to request its SPIFFE identity, so a wider deny can change the decision for the
+            // identity socket even where no other decision changes.
             let identity = matter
                 .asks_identity(WORKLOAD_SOCKET)
                 .then_some(WORKLOAD_SOCKET);
@@ -296,7 +299,7 @@ impl Comparison<'_> {
         changes
     }
 
-    /// The regions in which a decision differs.
+    /// The regions of the decision space in which the two policies decide an access request differently.
     fn parts(
         &self,
         matter: AccessRequest,
@@ -305,7 +308,8 @@ impl Comparison<'_> {
     ) -> Vec<([Outcome; 2], Space, Rules)> {
         let policies = [self.before.policy(), self.after.policy()];
         let same_default = self.before.meta.default_allow() == self.after.meta.default_allow();
-        // Without a claim, the default decides. With the same claims in both policies, nothing can differ.
+        // Where no rule applies, the policy's default decides. Where both policies make the same claims, no decision
+        // can differ.
         let skip = |claims: &[Held<'_>], dimension: usize| {
             claims.is_empty()
                 || !self.visit(claims)
@@ -327,7 +331,8 @@ impl Comparison<'_> {
             let is_alike = |general: AccessRequest| {
                 outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)))
             };
-            // A decision without a rule differs only by the default, which is listed once as a setting.
+            // A decision that no rule makes differs only if the policies' `default` attribute does, which is listed
+            // once as a setting.
             let by_rule = (was.rule, is.rule) != (0, 0);
             if outcomes[0] != outcomes[1] && by_rule && !general.is_some_and(is_alike) {
                 parts.push(outcomes, space, (rule(&was), rule(&is)));
@@ -353,7 +358,8 @@ impl Comparison<'_> {
             let of = |policy: &Policy<'_>| policy.transition_of(&job.instance(), parent, binary);
             let (was, is) = (of(&old), of(&new));
             let became = |t: &dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);
-            // A decision without a rule differs only by the default, which is listed once as a setting.
+            // A decision that no rule makes differs only if the policies' `default` attribute does, which is listed
+            // once as a setting.
             let by_rule = (was.decision.rule, is.decision.rule) != (0, 0);
             let outcome = (became(&was), became(&is));
             if by_rule && outcome.0 != outcome.1 {
@@ -395,7 +401,8 @@ impl Comparison<'_> {
             let [was, is] = [self.before, self.after]
                 .map(|policy| !policy.policy().hosting(at.source_node, scid).is_refusal());
             if was != is {
-                // As in an answer, this names the rule for this node, or else the zone's first hosting rule.
+                // As in the answer to a question, the change names the hosting rule for the node, or else the zone's
+                // first hosting rule.
                 let rule = |n: usize| BTreeSet::from_iter(lowest(covering, n).or(firsts[n]));
                 parts.push(is, space, (rule(0), rule(1)));
             }
@@ -433,7 +440,7 @@ fn order(what: &ChangeKind) -> impl Ord + use<> {
     (what.ends(), decision)
 }
 
-/// Lists a change once for each pair if there are few pairs, and otherwise once for all.
+/// Lists a change once for each pair of zones if there are few pairs, and otherwise once for all pairs.
 fn listed(what: &ChangeKind, pairs: Pairs) -> Vec<ChangeKind> {
     let mut each = pairs
         .iter()
@@ -543,7 +550,7 @@ impl Compiled {
         self.entries(|image| image.entries().collect())
     }
 
-    /// Reads entries from the validated image; the default value if the image were invalid.
+    /// Reads entries from the policy's image with `read`; `T::default()` if the image were invalid.
     fn entries<T: Default>(&self, read: impl FnOnce(&Image<'_>) -> T) -> T {
         Image::validate(&self.image)
             .map(|image| read(&image))

@@ -16,7 +16,7 @@ use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// A rule that grants something. Rules of the same kind about the same ends can be united.
+/// A proposed rule that grants an access. Rules of the same kind with the same source and target can be merged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Grant {
     element: &'static str,
@@ -26,7 +26,7 @@ pub struct Grant {
     permissions: BTreeSet<&'static str>,
     /// For a transition, the processes that it applies to.
     whose: Whose,
-    /// For an `<allow>`, its other attributes.
+    /// For an `<allow>`, the ports or AF_UNIX sockets that it covers.
     traffic: Option<Traffic>,
 }
 
@@ -224,7 +224,8 @@ impl Compiled {
                     target: End::of(target.scid, target.node),
                 }
             }
-            // Only a module that knows paths has the workload socket.
+            // The manager's identity socket keeps its path, because only kernel modules that support socket paths have
+            // that socket.
             Question::Unix {
                 permission,
                 source,

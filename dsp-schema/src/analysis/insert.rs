@@ -60,7 +60,7 @@ fn prefix<'t>(text: &'t str, element: Node<'_, '_>) -> Option<&'t str> {
     name.strip_suffix(element.tag_name().name())
 }
 
-/// The text to replace, and what to replace it with, so that an element ends with these lines.
+/// The byte range to replace, and its replacement, so that the XML element `parent` ends with `lines`.
 fn at_end(
     text: &str,
     parent: Node<'_, '_>,

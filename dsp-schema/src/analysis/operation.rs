@@ -11,11 +11,12 @@ use dsi_engine::{
 };
 use std::hash::Hash;
 
-/// The network bits on which datagrams and replies depend.
+/// The network permission bits on which the decisions about datagrams and their replies depend.
 pub(super) const DATAGRAMS: u16 =
     NetworkPermission::Send.bit() | NetworkPermission::Receive.bit() | REQUEST;
 
-/// Network bits of a rule whose source is the claim's target, and whose target is the claim's source.
+/// Shifts datagram permission bits to where a claim stores those of a rule in the opposite direction, from the claim's
+/// target to its source.
 pub(super) const fn reverse(bits: u16) -> u16 {
     (bits & DATAGRAMS) << 8
 }
@@ -35,7 +36,7 @@ pub enum Operation {
     Connection,
     /// A datagram to a multicast group. One end is outside.
     Multicast,
-    /// A datagram that reverses the addresses and ports of one that its target has sent.
+    /// A reply datagram: it reverses the addresses and ports of a datagram that its receiver has sent.
     Reply,
     /// A process changes its root directory. `sys_admin` and `<zone>` allow it.
     Chroot,
@@ -62,7 +63,8 @@ impl Operation {
         }
     }
 
-    /// The more general operation that also decides this one, unless a rule has one of the returned bits.
+    /// The more general operation that also decides this operation, such as `sys_admin` for `chroot`, unless a rule has
+    /// one of the returned permission bits.
     pub(super) fn follows(self) -> Option<(Self, u16)> {
         match self {
             Self::Reply => Some((Self::Datagram, REQUEST | reverse(REQUEST))),
@@ -123,7 +125,7 @@ impl Operation {
     }
 }
 
-/// A family of decisions whose entries lie in the same sections of the image.
+/// A family of decisions, such as socket or network permissions, whose entries lie in the same sections of the image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Family {
     Socket,
@@ -262,7 +264,8 @@ impl AccessRequest {
                 let (zone, node) = (self.source, at.source_node);
                 let identity = policy.identity(zone, node);
                 let by_rule = policy.unix(zone, node, self.target, permission, path.as_bytes());
-                // Hosting is a separate check, as for packets. The engine checks it last.
+                // Whether the node may host the zone is a separate check, as for packets. The engine checks hosting
+                // last.
                 match identity.reason {
                     Reason::NotHosted if by_rule.is_refusal() => Decision::PERMIT,
                     Reason::NotHosted => by_rule,
@@ -285,11 +288,12 @@ impl AccessRequest {
         }
     }
 
-    /// The space on which the request's decision can depend. A dimension that it does not depend on has the single value 0.
+    /// The nodes, addresses, ports, phases and times on which the decision about the access request can depend. A
+    /// dimension that the decision does not depend on has the single value 0.
     pub fn domain(&self) -> Space {
         let nodes = || Set::range(1, u128::from(SnId::MAX));
         let nothing = || Set::one(0);
-        // Port 0 is a packet without ports, such as a ping; a connection has them.
+        // Port 0 stands for a packet without ports, such as a ping. A TCP connection always has ports.
         let ports = || match self.deed {
             Operation::Connection => Set::range(1, 0xFFFF),
             _ => Set::range(0, 0xFFFF),

@@ -69,8 +69,8 @@ fn zones(set: &Set) -> impl Iterator<Item = ScId> {
     numbers.filter_map(|n| u32::try_from(n).ok().map(ScId))
 }
 
-/// Splits the zones that claims name at one end into classes that the same claims name, each with those claims. Each zone
-/// of `apart` is a class of its own.
+/// Splits the source or target zones of the claims into classes. The same claims name all zones of a class, and are
+/// returned with the class. Each zone of `apart` is a class of its own.
 pub(super) fn classes<'c>(
     claims: &[Held<'c>],
     end: fn(&Claim) -> &Set,
@@ -131,8 +131,8 @@ pub(super) fn unite(all: Vec<Pairs>) -> Vec<Pairs> {
     let (own, rest): (Vec<Pairs>, Vec<Pairs>) = all
         .into_iter()
         .partition(|pairs| pairs.pairing == Pairing::Own);
-    // If another rule decides the zones' traffic to themselves, a mesh arrives as one row for each zone, without that
-    // zone as a target.
+    // If another rule decides each zone's traffic to itself, a change among all zones of a set arrives as one row for
+    // each zone, without that zone as a target.
     let is_row = |pairs: &Pairs| {
         pairs.pairing == Pairing::All
             && pairs.sources.only().is_some()

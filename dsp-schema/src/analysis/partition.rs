@@ -11,7 +11,7 @@ use super::set::{Ranges, Set};
 use super::space::{DIMENSIONS, Space};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A claim, and which of two policies makes it.
+/// A [`Claim`], and the index of the policy that makes it, of two compared policies.
 pub(super) type Held<'c> = (usize, &'c Claim);
 
 /// Whether two policies grant and deny the same for an operation, by whatever rules, in the dimensions from `dimension` on.
@@ -75,7 +75,8 @@ fn descend<'c>(
     part.0[dimension] = whole;
 }
 
-/// Groups all numbers by the sides that contain them. Each key lists the indexes of those sides in ascending order.
+/// Groups all numbers by which of the sets `sides` contain them. Each key lists the indexes of those sets in ascending
+/// order.
 pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<usize>, Ranges> {
     let mut edges: BTreeMap<u128, Vec<usize>> = BTreeMap::from([(0, Vec::new())]);
     for (n, side) in sides.enumerate() {
@@ -90,7 +91,7 @@ pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<u
     let mut within = BTreeSet::new();
     let mut rest = edges.iter().peekable();
     while let Some((first, crossed)) = rest.next() {
-        // The ranges of one side never touch, so each edge either opens or closes that side.
+        // The ranges of one set never touch, so each range boundary either enters or leaves that set.
         for n in crossed {
             if !within.remove(n) {
                 within.insert(*n);
@@ -103,8 +104,8 @@ pub(super) fn slices<'s>(sides: impl Iterator<Item = &'s Set>) -> BTreeMap<Vec<u
     found
 }
 
-/// The parts that a survey finds. They are coalesced as they come, because rules along different dimensions can cut a
-/// space into far more parts than there are outcomes.
+/// The regions of the decision space found so far, with their outcomes. They are merged as they come, because rules
+/// along different dimensions can cut the space into far more regions than there are outcomes.
 pub(super) struct Parts<K, R> {
     parts: Vec<(K, Space, R)>,
     join: fn(&mut R, R),

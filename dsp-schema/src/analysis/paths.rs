@@ -24,7 +24,7 @@ pub struct SocketPath {
 }
 
 impl SocketPath {
-    /// `None` if no rule can have this name.
+    /// Creates a socket path from its text; `None` if no rule can name such a socket.
     pub fn new(name: &str) -> Option<Self> {
         if !is_socket_path(name) {
             return None;
@@ -79,12 +79,13 @@ impl<'c> ByPath<'c> {
         all
     }
 
-    /// The names that claims have. Asking the engine about `/dir/*` itself answers for all that no other name covers there.
+    /// The socket paths that the claims name. Asking the engine about `/dir/*` itself answers for all sockets below
+    /// `/dir` that no other path covers.
     pub(super) fn paths(&self) -> impl Iterator<Item = &'c str> {
         self.named.keys().copied()
     }
 
-    /// The claims that count for a socket of this name.
+    /// The claims that apply to the AF_UNIX socket at `path`.
     pub(super) fn at(&self, path: &str) -> Vec<Held<'c>> {
         let above = path
             .match_indices('/')

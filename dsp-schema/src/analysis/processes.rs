@@ -10,8 +10,8 @@ use crate::model::Whose;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// The most processes that are evaluated when conditions multiply. Beyond it, no more units are combined with slices,
-/// and only users that a condition names together with the unit or cgroup count.
+/// The most processes that are evaluated when conditions on units, slices and users multiply. Beyond this limit, no
+/// more units are combined with slices, and only users that a condition names together with the unit or cgroup count.
 const MOST: usize = 5000;
 
 /// The process conditions in claims about transitions; empty if no transition has one.
@@ -25,11 +25,11 @@ pub(super) fn conditions<'c>(claims: impl Iterator<Item = &'c Claim>) -> Vec<&'c
 pub(super) struct Job {
     cgroup: String,
     user: u32,
-    /// The slice that the description of the class names.
+    /// The systemd slice that the description of this class of processes names.
     slice: String,
     /// The unit or cgroup that the description of the class names; empty if no condition names it.
     name: String,
-    /// Whether the user stands for all users that no condition names.
+    /// Whether the process's user stands for all users that no transition's condition names.
     others: bool,
 }
 
@@ -63,7 +63,8 @@ pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
     for cgroup in &cgroups {
         kinds.add(cgroup, "", cgroup);
     }
-    // First the units outside any named slice. If a unit's own conditions decide, it need not be combined with slices.
+    // Adds the systemd units outside any named slice first. If the conditions that name a unit always decide its zone,
+    // the unit need not be combined with slices.
     let mut rest = units.clone();
     rest.retain(|unit| !kinds.add_unit("", unit));
     for slice in slices().filter(|slice| *slice == asked.name) {
@@ -86,7 +87,7 @@ pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
 #[derive(Default)]
 struct Users {
     named: BTreeSet<u32>,
-    /// How many policies have a transition for any user.
+    /// How many of the analysed policies have a transition for this unit or cgroup that applies to any user.
     any: usize,
 }
 
@@ -94,7 +95,7 @@ struct Users {
 struct Names<'w> {
     said: BTreeMap<&'w str, Users>,
     by_hash: HashMap<u64, Vec<&'w str>>,
-    /// How many policies have conditions. A policy without any treats all processes alike.
+    /// How many of the analysed policies have conditions on processes. A policy without any treats all processes alike.
     policies: usize,
     /// A user that no condition names.
     other: u32,
@@ -126,7 +127,7 @@ impl<'w> Names<'w> {
         }
     }
 
-    /// The names that match a process in this cgroup, the most specific first.
+    /// The unit and cgroup names in conditions that match a process in `cgroup`, the most specific first.
     fn fitting(&self, cgroup: &str) -> Vec<&'w str> {
         let mut fitting = Vec::new();
         let user = ANY_USER;
@@ -165,7 +166,7 @@ impl Kinds<'_> {
             }
             let said = &self.names.said[fits];
             users.extend(&said.named);
-            // Less specific names cannot override this one.
+            // Less specific unit or cgroup names cannot override a name that has a rule for any user.
             if said.any == self.names.policies {
                 is_settled = !fits.is_empty();
                 break;
@@ -195,7 +196,7 @@ impl Kinds<'_> {
 
     /// Like [`Self::add`] for a unit, within a named slice or in none.
     fn add_unit(&mut self, slice: &str, unit: &str) -> bool {
-        // A template stands for an instance that no condition names.
+        // A unit template such as `shop@*.service` is represented by an instance that no condition names.
         let member = unit.replace('*', UNNAMED);
         // Escapes a leading underscore as systemd does, so that the name is not mistaken for an escaped one.
         let escape = if member.starts_with('_') { "_" } else { "" };
@@ -221,7 +222,7 @@ pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String
         places.entry(place).or_default().push((job, outcome));
     }
     for ((slice, name), here) in &places {
-        // The outcome for all other users, and the users whose outcome differs from it.
+        // The outcome for the users that no condition names, and the users whose outcome differs from theirs.
         let of = |here: &[(&Job, &K)]| -> (Option<K>, BTreeMap<u32, K>) {
             let rest = here.iter().find(|(job, _)| job.others);
             let rest = rest.map(|(_, outcome)| (*outcome).clone());

@@ -40,7 +40,8 @@ impl Programs {
     }
 }
 
-/// The rule of each restriction, which has no digest, and of each pin.
+/// The number of the rule behind each zone's restriction of programs, which has no digest, and behind each pinned
+/// program.
 fn rules(policy: &Compiled) -> BTreeMap<(ScId, Option<ProgramDigest>), u32> {
     let image = Image::from_validated(&policy.image, policy.meta);
     let entries = image.entries::<ProgramEntry>();

@@ -143,7 +143,8 @@ impl Compiled {
         let difference = difference(self, after);
         let permissions = requested(about);
         let is_granted = |matter: &AccessRequest, space: &Space, path: &str| {
-            // A grant of a general operation also allows the operations that follow it.
+            // A grant of a general operation, such as `sys_admin`, also allows the operations that it decides, such as
+            // `chroot`.
             let general = matter
                 .deed
                 .follows()
@@ -206,7 +207,8 @@ impl Compiled {
                     })
                     .collect();
                 let named = |(first, last): &(u128, u128)| {
-                    // A range that is longer than the list of requested nodes cannot be covered by them.
+                    // A range of SnIDs that is longer than the list of requested nodes must contain a node that was not
+                    // requested.
                     last - first < hosts.len() as u128
                         && (*first..=*last).all(|node| hosts.contains(&node))
                 };
@@ -246,7 +248,7 @@ fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
     permissions
 }
 
-/// Whether every point of a space lies in one of the others.
+/// Whether every point of the region `space` lies in one of the regions `others`.
 fn is_covered<'s>(space: &Space, others: impl Iterator<Item = &'s Space>) -> bool {
     let mut left = vec![space.clone()];
     for other in others {

@@ -24,7 +24,7 @@ pub struct End {
 }
 
 impl End {
-    /// A zone, on a node or on any.
+    /// A question's source or target that is a zone, on one node or on any node.
     pub const fn of(scid: ScId, node: SnId) -> Self {
         Self {
             scid,
@@ -69,7 +69,7 @@ pub enum Question {
     Unix {
         /// `unix_connect` or `unix_send`.
         permission: ProcessPermission,
-        /// The client.
+        /// The zone and node of the process that connects or sends to the socket.
         source: End,
         /// The zone that owns the socket.
         target: ScId,

@@ -15,7 +15,7 @@ pub(super) const PHASE: usize = 5;
 pub(super) const TIME: usize = 6;
 pub(super) const DIMENSIONS: usize = 7;
 
-/// A box: all combinations of these nodes, addresses, ports and moments.
+/// A box in the decision space: all combinations of a set each of nodes, addresses, ports, phases and times.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Space(pub(super) [Set; DIMENSIONS]);
 
@@ -78,7 +78,8 @@ impl Space {
     /// Some point in the box; `None` if the box is empty.
     pub(super) fn point(&self) -> Option<Point> {
         let first = |dimension: usize| self.0[dimension].first();
-        // The values of a domain fit these types. A value that did not would only select another point.
+        // The numbers of real nodes, ports and phases fit these integer types. A number that did not would only select
+        // another point.
         let node = |n: u128| SnId::from_u16(u16::try_from(n).unwrap_or(0));
         let port = |n: u128| u16::try_from(n).unwrap_or(0);
         let phase = u32::try_from(first(PHASE)?)
@@ -121,7 +122,7 @@ pub(super) fn number_of(address: Address) -> u128 {
 }
 
 fn address_of(number: u128) -> Address {
-    // The upper and the lower half.
+    // An address is stored as the upper and the lower 64 bits of its number.
     Address((number >> 64) as u64, number as u64)
 }
 

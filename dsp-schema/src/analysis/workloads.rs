@@ -14,7 +14,7 @@ use dsi_engine::{Reason, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Compiled {
-    /// The program at a path, for a question to this policy.
+    /// Looks up a program's path among those that this policy's workloads name, for use in a question.
     pub fn program(&self, path: &str) -> Program {
         let mut paths = self.workloads.0.keys();
         paths
@@ -62,7 +62,8 @@ impl Compiled {
         let mut found = told(&of(asked));
         for path in paths.filter(|path| program == Program::Any && !path.is_empty()) {
             let jobs = of(path);
-            // The other processes have the same outcome as with any program.
+            // Only the processes whose zone depends on this program's path are listed. The others get the same zone as
+            // with any program.
             let by_path = |(job, is): &(Job, Finding)| *is != finding(self.selected(job, ""));
             let outcomes: BTreeSet<Finding> = jobs
                 .iter()
@@ -85,7 +86,7 @@ impl Compiled {
     }
 }
 
-/// The processes that get another zone.
+/// The processes that the new policy's workloads put into another zone than the old policy's.
 pub(super) fn changes(before: &Compiled, after: &Compiled) -> Vec<Change> {
     let (old, new) = (&before.workloads, &after.workloads);
     let paths: BTreeSet<&str> = old

@@ -130,7 +130,8 @@ fn accesses(rules: &[&Rule], faults: &mut Collector) {
     }
 }
 
-/// Reports, for each tuple and permission, the first rule that grants it and the first that denies it.
+/// Reports permissions that are both granted and denied for the same zones and nodes, with the first rule that grants
+/// each and the first rule that denies it.
 fn permissions<'r, K: Hash + Eq>(
     rules: impl Iterator<Item = (K, Permissions, &'r Rule)>,
     names: &[(&'static str, u16)],
@@ -232,7 +233,8 @@ fn labels(rules: &[&Rule], faults: &mut Collector) {
             })
             .collect();
         ranges.sort_by_key(|(first, _, _, rule)| (*first, rule.id));
-        // The furthest-reaching range, and the furthest-reaching range with a different ScID.
+        // The port range that reaches furthest so far, and the one that reaches furthest among those with a different
+        // ScID.
         let mut furthest: Option<(u16, u32, &Rule)> = None;
         let mut second: Option<(u16, u32, &Rule)> = None;
         for (first, last, new, rule) in ranges {

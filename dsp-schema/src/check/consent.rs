@@ -31,7 +31,7 @@ impl<'d> Sides<'d> {
     pub(crate) fn of(dsp: &'d Dsp) -> Self {
         let owners = Owners::of(dsp);
         let mut sides: HashMap<_, United> = HashMap::new();
-        // The main document's rules come first.
+        // The main document's rules come before those of the parts in the rule list.
         let main = dsp.rules.partition_point(|rule| rule.part == 0);
         for rule in &dsp.rules[main..] {
             lower::pieces(&rule.body, |piece, path| {
@@ -159,7 +159,7 @@ impl<'d> Sides<'d> {
         let keys = conditions.flat_map(|c| paths().map(move |path| (part, said.kind, c, path)));
         for (theirs, places) in keys.filter_map(|key| self.granted.get(&key)) {
             for (ends, grants) in places.near(&said.ends).into_iter().map(|n| &theirs.said[n]) {
-                // An entry with a path cannot be limited to nodes.
+                // An image entry with an AF_UNIX socket path cannot be limited to nodes.
                 let fits = |ends: &Ends| said.path.is_none() || ends.source_nodes.is_any();
                 let Some(ends) = both(&said.ends, ends).filter(fits) else {
                     continue;
@@ -217,9 +217,9 @@ impl Owners {
 /// grant names, it holds the source, the target, their nodes (0 for any) and the grant's number. It is no larger than
 /// an image.
 struct Places {
-    /// Sorted with the source's node before the target's node.
+    /// The index entries, sorted with the source's node before the target's node.
     by_source: Vec<[u32; 5]>,
-    /// Sorted with the target's node before the source's node.
+    /// The index entries, sorted with the target's node before the source's node.
     by_target: Vec<[u32; 5]>,
 }
 
@@ -291,7 +291,7 @@ fn within<'p>(places: &'p [[u32; 5]], begin: &[u32]) -> &'p [[u32; 5]] {
     &places[first..first + len]
 }
 
-/// Grants in their original order, with those for the same ends merged.
+/// A part's grants in their original order, with those for the same source and target merged.
 #[derive(Default)]
 struct United {
     said: Vec<(Ends, BTreeMap<Ports, u16>)>,
@@ -317,7 +317,7 @@ impl United {
             return self.add(&said.ends, said.ports, grant);
         }
         let has = |bits: u16, then: u16| if grant & bits == bits { then } else { 0 };
-        // Requests are more than `send`, and less than `send` with `receive`.
+        // The request bit allows more than `send`, and less than `send` with `receive`.
         let request = has(SEND | RECEIVE, REQUEST);
         self.add(&said.ends, said.ports, grant | request | has(REQUEST, SEND));
         // The source's `send` equals the target's `receive`. Ports belong to the target, so a grant with ports cannot

@@ -14,9 +14,10 @@ use dsi_engine::image::ContainerEntry;
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// Most container selectors in a policy.
+/// The maximum number of container selectors in a policy.
 pub(crate) const MAX_SELECTORS: usize = ContainerEntry::MAX_COUNT as usize;
-/// Most patterns in all `containers` lists, and in all `k8s_namespaces` lists. Every pair of patterns is compared.
+/// The maximum number of patterns in all `containers` lists, and in all `k8s_namespaces` lists. Every pair of patterns
+/// is compared.
 const MAX_DELEGATED: usize = 4096;
 /// The units of well-known container engines.
 const ENGINES: [&str; 10] = [
@@ -74,7 +75,7 @@ pub(super) fn engines(dsp: &Dsp, found: &mut Collector) {
     }
 }
 
-/// Warns of a selector that its zone already has.
+/// Warns of a container selector that is repeated within its zone.
 pub(super) fn repeated(dsp: &Dsp, found: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, _, selector) in dsp.rules.iter().filter_map(selector) {

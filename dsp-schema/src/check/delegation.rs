@@ -91,8 +91,8 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
     }
 }
 
-/// Checks a rule with two ends. One end must be the part's own, and a grant to undelegated zones must be within the
-/// part's reach.
+/// Checks a part's rule that has a source and a target. One of them must be the part's own zones, and a grant to
+/// undelegated zones must be within the part's `reach`.
 fn between(
     given: &Zones,
     part: &Part,

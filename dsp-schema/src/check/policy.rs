@@ -26,7 +26,7 @@ pub(crate) fn expanded<'d>(
     faults: &mut Collector,
 ) {
     let suspects: Vec<&Rule> = suspects.collect();
-    // This check comes first, because it also bounds the work of matching the grants of two parts.
+    // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
     if let Some(fault) = crowded(dsp, &suspects) {
         return faults.push(fault);
     }

@@ -8,7 +8,7 @@ use crate::model::{Dsp, Permissions, Rule, RuleBody, lower};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
 
-/// The first rule with which one pair of ends has more ranges of ports than the kernel scans.
+/// The error for the first rule that gives one source and target more port ranges than the kernel scans.
 pub(super) fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Diagnostic> {
     let mut placed = Merged::default();
     for rule in rules {

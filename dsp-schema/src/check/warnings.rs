@@ -15,11 +15,12 @@ use dsi_engine::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// The most rules that are compared pairwise. Beyond that, only rules with the same zones are compared.
+/// The most rules that are compared pairwise for warnings. In a larger policy, only rules with the same zones are
+/// compared.
 const MOST_COMPARED: usize = 3000;
-/// Most pieces of an `<allow>` or `<deny>` that is compared with other rules.
+/// An `<allow>` or `<deny>` is compared with other rules only if it expands to at most this many long-form pieces.
 const MOST_PIECES: u64 = 16;
-/// Most ranges of zones and nodes that all comparisons together look at. It bounds their time.
+/// The most ranges of zones and nodes that all comparisons of rules together look at. The limit bounds their time.
 const MOST_STEPS: usize = 100_000_000;
 
 /// The warnings about a document that was parsed from `bytes` under `name`; `None` if there are none. `now` is in
@@ -109,7 +110,7 @@ fn unused(dsp: &Dsp, found: &mut Collector) {
     }
 }
 
-/// A rule of permissions, or a piece of one, whatever its class.
+/// A permission rule of any class, or one long-form piece of a short-form rule.
 struct Said<'r> {
     class: &'static str,
     source: Zones,
@@ -185,7 +186,7 @@ impl<'r> Said<'r> {
             && nodes.is_none_or(|(own, other)| own.covers(other))
     }
 
-    /// The most ranges that are visited to check whether another rule covers this one.
+    /// The most ranges of zones and nodes that are visited to check whether another rule covers this rule.
     fn steps(&self) -> usize {
         let zones = self.target.iter().chain([&self.source]).map(Zones::runs);
         let nodes = self.target_nodes.iter().chain([&self.source_nodes]);
@@ -193,7 +194,7 @@ impl<'r> Said<'r> {
     }
 }
 
-/// The names of a rule's permissions in a class, as its form has them.
+/// The names of a rule's permission bits in a class, as the rule's form (short or long) spells them.
 fn names(rule: &Rule, class: &str, bits: u16) -> Vec<&'static str> {
     let all = match class {
         "network_permission" if rule.body.is_short() => {
@@ -229,7 +230,7 @@ fn idle(dsp: &Dsp, found: &mut Collector) {
             });
         }
     }
-    // With very many rules only those are compared that name the same zones.
+    // With more than `MOST_COMPARED` rules, only rules that name the same zones are compared.
     let mut alike: HashMap<_, Vec<_>> = HashMap::new();
     let few = said.len() <= MOST_COMPARED;
     let key = |one: &Said<'_>| (!few).then(|| (one.source.clone(), one.target.clone()));

@@ -32,7 +32,7 @@ pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
     }
 }
 
-/// Warns of a selector that its zone already has.
+/// Warns of a workload selector that is repeated within its zone.
 pub(crate) fn repeated(dsp: &Dsp, found: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, _, selector) in dsp.rules.iter().filter_map(workload) {
@@ -55,7 +55,7 @@ pub(crate) fn delegated(dsp: &Dsp, faults: &mut Collector) {
     shared_names(&dsp.parts, &claims, faults);
     shared_users(&dsp.parts, faults);
 
-    // The main document's rules come first.
+    // The main document's rules come before those of the parts in the rule list.
     let mut main_users = HashSet::new();
     for (rule, _, Selector { whose, .. }) in dsp.rules.iter().filter_map(workload) {
         let Some(part) = dsp.part(rule) else {
@@ -103,7 +103,7 @@ fn shared_users(parts: &[Part], faults: &mut Collector) {
         ranges.extend(part.workloads.users.iter().map(|range| (*range, part)));
     }
     ranges.sort_by_key(|(range, _)| *range);
-    // If any two of the sorted ranges overlap, two neighbours do. The ranges of one part never overlap.
+    // If any two of the sorted uid ranges overlap, two neighbouring ranges do. The ranges of one part never overlap.
     for (((_, last), other), ((first, _), part)) in ranges.iter().zip(ranges.iter().skip(1)) {
         if first <= last {
             faults.push(shared(format!("user {first}"), part, other));
@@ -121,7 +121,7 @@ fn shared(found: String, part: &Part, other: &Part) -> Diagnostic {
 struct Claims<'d>(HashMap<u64, Vec<(&'d str, usize)>>);
 
 impl<'d> Claims<'d> {
-    /// Replaces an earlier claim of the same name.
+    /// Records that a file claims a unit, template or cgroup. Replaces an earlier claim of the same name.
     fn add(&mut self, name: &'d str, file: usize) {
         let same_hash = self.0.entry(Name::whole(name.as_bytes()).hash());
         let claims = same_hash.or_default();

@@ -13,7 +13,7 @@ use tables::contents;
 /// Why a policy cannot be compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// Versions start at 1.
+    /// The requested policy version is 0, but versions start at 1.
     #[error("invalid policy version 0; versions start at 1")]
     VersionZero,
     /// The image cannot be written.

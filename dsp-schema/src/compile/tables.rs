@@ -152,9 +152,9 @@ impl<'d> Tables<'d> {
                     .entry((**selector).clone())
                     .or_insert((*zone, rule));
             }
-            // These rules arrive here already lowered to their pieces.
+            // `<zone>`, `<allow>` and `<deny>` rules arrive here already lowered to long-form pieces.
             RuleBody::Zone { .. } | RuleBody::Access(_) => {}
-            // See `programs` and `containers`.
+            // The functions `programs` and `containers` build the entries of these rules.
             RuleBody::Program { .. } | RuleBody::Container { .. } => {}
         }
     }
@@ -315,10 +315,12 @@ impl<'d> Tables<'d> {
     }
 }
 
-/// The restriction of each `<zone>` that requires signatures or has a `<program>`, and the pins.
+/// The image entries that restrict the programs of each `<zone>` that requires signatures or has a `<program>`, and
+/// those of the pinned programs.
 fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
     let mut entries = Vec::new();
-    // The restriction of the current zone, until something requires it. A zone's children follow it.
+    // The entry that would restrict the current zone's programs, held back until the zone needs it. The rules of a
+    // `<zone>`'s child elements follow the zone's own rule.
     let mut pending = None;
     for rule in rules {
         let entry = |zone, role, sha256| ProgramEntry {
@@ -361,8 +363,8 @@ fn containers(rules: &[Rule]) -> Vec<ContainerRule> {
     selectors.collect()
 }
 
-/// Extends a grant to the socket while systemd holds it for a service that has not started. The socket belongs to `default`
-/// until then, so only the main document may do that, and only for one exact path.
+/// Extends a grant on an AF_UNIX socket to the time when systemd holds the socket for a service that has not started.
+/// The socket belongs to `default` until then, so only the main document may do that, and only for one exact path.
 fn with_activation(permissions: Permissions, rule: &Rule, target: ScId, path: &str) -> Permissions {
     let activates =
         permissions.grant != 0 && rule.part == 0 && target != ScId::DEFAULT && !path.ends_with('*');
@@ -416,7 +418,8 @@ impl Merged<(ScId, SnId)> {
 }
 
 impl Merged<Placed> {
-    /// The entries between two zones, and those with an end outside.
+    /// Splits network permissions into the image entries between two zones, and those whose source or target is
+    /// outside.
     fn split(self) -> (Vec<PortEntry>, Vec<OutsideEntry>) {
         let (mut ports, mut outsides) = (Vec::new(), Vec::new());
         for (placed, Permissions { grant, deny }, rule) in self.entries(Placed::words) {
@@ -519,11 +522,11 @@ fn prefixes(first: u16, last: u16) -> BTreeSet<(u8, u16)> {
     let mut found = BTreeSet::new();
     let (mut next, last) = (u32::from(first), u32::from(last));
     while next <= last {
-        // The largest aligned block that starts here and does not reach beyond the end.
+        // The largest aligned block of ports that starts at `next` and does not reach beyond `last`.
         let aligned = if next == 0 { 16 } else { next.trailing_zeros() };
         let fitting = (last - next + 1).ilog2();
         let block = aligned.min(fitting).min(16);
-        // Both fit: the block has at most 16 bits, and next is at most last, a port.
+        // Both casts are safe: the block has at most 16 bits, and `next` is at most `last`, which is a port.
         found.insert(((16 - block) as u8, next as u16));
         next += 1 << block;
     }

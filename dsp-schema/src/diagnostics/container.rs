@@ -4,7 +4,7 @@
 /// An error in a container selector or in its delegation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContainerError {
-    /// An attribute without a value.
+    /// An attribute of a container selector has an empty value.
     Empty {
         /// The attribute's name.
         attribute: &'static str,
@@ -57,9 +57,9 @@ pub enum ContainerError {
     },
     /// More selectors or delegated patterns than a policy may have.
     TooMany {
-        /// What is counted.
+        /// The kind of item of which the policy has too many.
         what: &'static str,
-        /// The maximum that is allowed.
+        /// The maximum number of such items in a policy.
         most: usize,
     },
     /// A warning: a workload selects a container engine, whose containers then inherit its zone.

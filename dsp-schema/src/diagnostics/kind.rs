@@ -69,7 +69,7 @@ pub enum DiagnosticKind {
     TooMany {
         /// The kind of construct that is counted.
         what: &'static str,
-        /// The maximum that is allowed.
+        /// The maximum number of such XML constructs.
         most: usize,
     },
     /// Not well-formed XML.
@@ -142,9 +142,9 @@ pub enum DiagnosticKind {
         /// The element's name.
         element: String,
     },
-    /// One of a few words was expected.
+    /// A value is not one of the few keywords that are allowed in its place.
     BadWord {
-        /// What the word is for.
+        /// The name of the value for which a keyword was expected.
         what: String,
         /// The word as it was written.
         found: String,
@@ -153,7 +153,7 @@ pub enum DiagnosticKind {
         /// The allowed words.
         known: Vec<&'static str>,
     },
-    /// Neither a number nor a name.
+    /// A zone or node is given by neither a number nor a name.
     BadId {
         /// Whether a ScID or a SnID was expected.
         id: Id,
@@ -172,17 +172,17 @@ pub enum DiagnosticKind {
         /// The number as it was written.
         found: String,
     },
-    /// ScID 0 or 1.
+    /// The document uses one of the reserved ScIDs 0 and 1.
     Reserved {
         /// The reserved ScID.
         found: u64,
     },
-    /// A number that the document does not declare.
+    /// A ScID that the document uses but does not declare.
     Undeclared {
         /// The undeclared number.
         found: u32,
     },
-    /// A name that the document does not declare.
+    /// A name of a zone, node or group that the document uses but does not declare.
     UnknownName {
         /// Whether a ScID or a SnID was expected.
         id: Id,
@@ -196,7 +196,7 @@ pub enum DiagnosticKind {
         /// The name of the element that contains `outside`.
         element: String,
     },
-    /// A node named for a peer outside.
+    /// A node is named for `outside`, which is on no node.
     NodeOutside,
     /// A malformed name.
     BadName {
@@ -229,7 +229,8 @@ pub enum DiagnosticKind {
         /// The network that the prefix gives.
         network: String,
     },
-    /// An address in a rule without an end outside, or an address or port in one with two.
+    /// An address in a rule between two zones, or an address or port in a rule whose source and target are both
+    /// `outside`.
     PlaceInside {
         /// The name of the misplaced element.
         element: String,
@@ -241,9 +242,9 @@ pub enum DiagnosticKind {
     },
     /// A range whose last port comes before its first.
     PortsReversed {
-        /// First port.
+        /// The first port of the reversed range.
         first: u16,
-        /// Last port.
+        /// The last port of the reversed range.
         last: u16,
     },
     /// A range of ScIDs or SnIDs whose last number is below its first.
@@ -279,15 +280,15 @@ pub enum DiagnosticKind {
         /// The group's name, the groups in between, and the group's name again.
         path: Vec<String>,
     },
-    /// The groups together contain more ranges than the limit.
+    /// All groups together contain more ranges of zones or nodes than a policy may have.
     GroupsTooLarge,
     /// A rule with which the image grows too large.
     TooManyEntries {
         /// The lengths of the rule's lists of zones and nodes that have more than one member.
         parts: Vec<u64>,
-        /// The product of those lengths.
+        /// The number of combinations of the rule's zones and nodes.
         combinations: u128,
-        /// Bytes of the image up to this rule.
+        /// The size of the image in bytes, up to this rule.
         bytes: u128,
     },
     /// An included file is missing.
@@ -316,7 +317,7 @@ pub enum DiagnosticKind {
     },
     /// Zones that are delegated to two parts, or that cannot be delegated at all.
     NotGrantable {
-        /// The first such ScID.
+        /// The first ScID that cannot be delegated to the part.
         found: u32,
         /// The part that already owns the zone.
         part: Option<String>,
@@ -386,7 +387,7 @@ pub enum DiagnosticKind {
         /// The invalid value as it was written.
         found: String,
     },
-    /// A condition of a rule that cannot have any.
+    /// A condition attribute on a kind of rule that cannot have conditions.
     ConditionNotAllowed {
         /// The condition's attribute.
         attribute: &'static str,
@@ -422,9 +423,9 @@ pub enum DiagnosticKind {
         parent: u32,
         /// ScID of the binary.
         binary: u32,
-        /// New ScID of this rule.
+        /// The new ScID that the reported transition gives.
         new: u32,
-        /// New ScID of the other rule.
+        /// The new ScID that the conflicting transition gives.
         other: u32,
     },
     /// Two socket labels of the same port to different ScIDs.
@@ -433,9 +434,9 @@ pub enum DiagnosticKind {
         protocol: &'static str,
         /// The first port that both rules name.
         port: u16,
-        /// New ScID of this rule.
+        /// The ScID that the reported socket label gives.
         new: u32,
-        /// New ScID of the other rule.
+        /// The ScID that the conflicting socket label gives.
         other: u32,
     },
     /// A byte that is invalid in the document's encoding.
@@ -506,11 +507,11 @@ pub enum DiagnosticKind {
     WorkloadTie,
     /// An `<allow>` and a `<deny>` of exactly the same traffic.
     AllowAndDeny,
-    /// More ranges of ports for one pair than the kernel scans.
+    /// One source and target have more port ranges than the kernel scans.
     TooManyPorts {
-        /// The source of the pair.
+        /// The source of the traffic that has too many port ranges.
         source: String,
-        /// The target of the pair.
+        /// The target of the traffic that has too many port ranges.
         target: String,
     },
     /// A workload of a part beyond what its `<include>` delegates.
@@ -527,7 +528,7 @@ pub enum DiagnosticKind {
     },
     /// An incomplete question.
     MissingPart {
-        /// What is missing.
+        /// The part of the question that is missing.
         what: &'static str,
     },
     /// An unexpected word in a question.

@@ -17,7 +17,7 @@ pub struct Position {
 /// bytes, however long the lines are. Every rule needs its position, so a small block makes large documents faster to
 /// read.
 const BLOCK: usize = 64;
-/// The most bytes of a span that are shown, and the most bytes beside it on its line.
+/// The most bytes of a span that a diagnostic shows, and the most bytes that it shows beside the span on the same line.
 const SHOWN: usize = 1000;
 
 /// The numbers of line feeds and characters before a byte of the text. They have 32 bits, because there is a mark for
@@ -46,7 +46,7 @@ pub(crate) struct Excerpt<'s> {
     pub(crate) text: &'s str,
     /// The span, relative to the excerpt's text.
     pub(crate) span: Range<usize>,
-    /// Whether the text begins within its line.
+    /// Whether the excerpt begins in the middle of a line.
     pub(crate) is_cut: bool,
 }
 
@@ -176,7 +176,8 @@ impl Source {
         mark.plus(passed(&self.text.as_bytes()[block * BLOCK..offset]))
     }
 
-    /// The offset of a line's first byte, counted from 0 in all files; the end of the text if there are fewer.
+    /// The offset of the first byte of a line, which is counted from 0 across all files; the end of the text if there
+    /// are fewer lines.
     fn line_start(&self, line: usize) -> usize {
         if line == 0 {
             return 0;

@@ -117,7 +117,8 @@ mod tests {
         );
         let faults = crate::parse("one-line.xml", text.as_bytes()).unwrap_err();
         let shown = render(&faults, false);
-        // The last error that is kept is the 99th <a>, because one error is about the mode.
+        // Only 100 errors are kept. The last is at the 99th <a> element, because one error is about the `mode`
+        // attribute.
         let column = text.lines().nth(1).unwrap().find("<a/>").unwrap() + 98 * 4 + 2;
         assert!(
             shown.contains(&format!("one-line.xml:2:{column}")),

@@ -23,7 +23,7 @@ pub fn decode<'b>(name: &str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Diagnosti
         Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
     };
     let encoding = encoding_of(bytes).map_err(|(kind, label)| {
-        // The declaration is ASCII.
+        // The XML declaration is ASCII, so it can be shown although the file's encoding is unknown.
         let head = String::from_utf8_lossy(&bytes[..label.end]);
         refuse(&head, kind, label)
     })?;
@@ -58,7 +58,7 @@ pub fn encode(original: &[u8], text: &str) -> Vec<u8> {
         Some([mark, space, declaration, rest].concat())
     });
     let text = restored.as_deref().unwrap_or(text);
-    // The library has no encoder for UTF-16.
+    // `encoding_rs` has no encoder for UTF-16.
     if encoding == UTF_16LE {
         text.encode_utf16().flat_map(u16::to_le_bytes).collect()
     } else if encoding == UTF_16BE {
@@ -88,9 +88,10 @@ fn encoding_of(bytes: &[u8]) -> Result<&'static Encoding, (DiagnosticKind, Range
     };
     let found = shown(&String::from_utf8_lossy(&bytes[label.clone()]));
     match Encoding::for_label(&bytes[label.clone()]) {
-        // The declaration was readable as ASCII, so the file has been converted.
+        // The XML declaration names UTF-16 but was readable as ASCII, so the file has been converted to UTF-8.
         Some(encoding) if encoding == UTF_16LE || encoding == UTF_16BE => Ok(UTF_8),
-        // Probably converted too, but both readings are possible.
+        // The file declares a single-byte encoding but is valid UTF-8. It was probably converted, but both readings are
+        // possible.
         Some(encoding)
             if encoding.is_single_byte()
                 && !bytes.is_ascii()

@@ -148,7 +148,7 @@ pub fn includes(bytes: &[u8]) -> Vec<String> {
         if is_href(href) && !found.iter().any(|other| other == href) {
             found.push(href.to_owned());
         }
-        // More includes are an error, which the parser reports.
+        // More than `MAX_INCLUDES` includes are an error, which the parser reports.
         if found.len() > MAX_INCLUDES {
             break;
         }

@@ -9,13 +9,14 @@ use crate::text::is_space;
 use roxmltree::{Document, Error, Node, ParsingOptions};
 use std::ops::Range;
 
-/// Most nodes of a document's tree; a bound on memory, and more than a policy of the largest size has.
+/// The most nodes in a document's XML tree. The limit bounds memory, and is more than a policy of the largest size has.
 pub(crate) const MAX_NODES: u32 = 12_000_000;
-/// Most tags and comments, and most attributes: the parser makes room for all of them before it reads the first.
+/// The limits on XML tags and comments, and on attributes. The XML parser reserves memory for all of them before it
+/// reads the first.
 const MAX_TAGS: usize = 10_000_000;
 const MAX_ATTRIBUTES: usize = 5_000_000;
-/// Most quotation marks between two tags, two for each attribute. The parser compares every pair of an element's
-/// attributes.
+/// The most quotation marks between two XML tags, two for each attribute. The XML parser compares every pair of an
+/// element's attributes.
 const MAX_QUOTES: usize = 1000;
 /// Most namespace prefixes. The parser stores for each element the prefixes that are in scope.
 pub(crate) const MAX_PREFIXES: usize = 32;
@@ -91,7 +92,7 @@ impl Tally {
         }
     }
 
-    /// The counts of the text without one of its pieces.
+    /// Subtracts the counts of XML tags, attributes and namespaces in a piece of a text from those of the whole text.
     pub(crate) fn minus(self, piece: Self) -> Option<Self> {
         Some(Self {
             tags: self.tags.checked_sub(piece.tags)?,

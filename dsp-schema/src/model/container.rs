@@ -26,7 +26,7 @@ impl ContainerSelector {
     /// The attributes of a `<workload>` that select containers.
     pub(crate) const ATTRIBUTES: [&str; 4] = ["container", "image", "k8s_namespace", "k8s_labels"];
 
-    /// The engine's view, which matches and ranks.
+    /// The container selector as the engine's type, which matches containers and ranks selectors.
     pub fn view(&self) -> Selector<'_> {
         Selector {
             name: &self.name,

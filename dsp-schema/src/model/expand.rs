@@ -11,7 +11,7 @@ use dsi_engine::permission::Tuple;
 use dsi_engine::{ScId, SnId};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Each process zone, on each node, with each target.
+/// Calls `each` with every combination of a process's zone, its node and a target zone.
 #[inline]
 pub(crate) fn accesses(
     source: &Zones,
@@ -22,7 +22,7 @@ pub(crate) fn accesses(
     source.each(|source| nodes.each(|node| target.each(|target| each((source, node, target)))));
 }
 
-/// Each source, on each of its nodes, with each target on each of its.
+/// Calls `each` with every combination of a source zone, its node, a target zone and its node.
 #[inline]
 pub(crate) fn tuples(ends: &Ends, mut each: impl FnMut(Tuple)) {
     accesses(
@@ -42,8 +42,8 @@ pub(crate) fn tuples(ends: &Ends, mut each: impl FnMut(Tuple)) {
     );
 }
 
-/// The permissions of tuples, each attributed to the first rule that states it. What later rules repeat takes no space
-/// and no lookup time. A conditional rule does not make a later rule redundant.
+/// The permissions for each combination of zones and nodes, each attributed to the first rule that states it. What
+/// later rules repeat takes no space and no lookup time. A conditional rule does not make a later rule redundant.
 pub(crate) struct Merged<K>(Vec<(K, Permissions, u32)>);
 
 impl<K> Default for Merged<K> {
@@ -74,7 +74,8 @@ impl<K: Ord + Copy> Merged<K> {
                     entries[earlier].1.deny |= moved.deny;
                 }
             }
-            // The permissions stated without conditions, and those together with the latest conditional rule's.
+            // `always` holds the permissions that rules without conditions have stated. `conditionally` adds those of
+            // the latest conditional rule.
             let mut always = NOTHING;
             let mut conditionally = (0, NOTHING);
             for (_, n) in same {
@@ -150,7 +151,7 @@ impl Merged<Placed> {
     }
 }
 
-/// The networks as the image stores them. No network becomes two: all IPv4 and all IPv6 addresses.
+/// A rule's networks as the image stores them. A rule that names no network gets two: all IPv4 and all IPv6 addresses.
 fn networks_of(place: &Place) -> Vec<(Address, u8)> {
     match place.network {
         Some((address @ IpAddr::V4(_), bits)) => vec![(Address::of(address), IPV4_PREFIX + bits)],

@@ -92,7 +92,7 @@ impl Access {
             let networks = remote.networks.iter().copied().map(Some);
             for addresses in networks.chain(remote.outside.then_some(None)) {
                 for (ports, bits) in &services {
-                    // UDP includes groups and broadcasts, which are always outside.
+                    // A UDP rule also covers multicast groups and broadcasts, which always count as `outside`.
                     let is_udp = bits & REQUEST != 0 && *ports != Some(PING);
                     let multicast = u16::from(is_udp) * NetworkPermission::Multicast.bit();
                     let place = Place::of(addresses, *ports);
@@ -123,7 +123,7 @@ impl Access {
             [NetworkEntry::LEN, PortEntry::LEN, OutsideEntry::LEN].map(|len| len as u128);
         let (between_zones, anywhere) = match self.traffic.is_all() {
             true => (network, network),
-            // An entry for each address family.
+            // With `outside`, each service needs two image entries, one for IPv4 and one for IPv6.
             false => (services * port, services * 2 * outside),
         };
         let paths = self.traffic.unix.iter();

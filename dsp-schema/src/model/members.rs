@@ -21,7 +21,8 @@ pub(crate) fn join(mut runs: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
 /// Disjoint ranges of numbers in ascending order. Each set has exactly one representation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Runs {
-    /// One range, or [`Runs::NONE`]. Nearly all sets are like this, so a pass over the rules follows no pointer for them.
+    /// A set of one range, or [`Runs::NONE`], stored inline. Nearly all sets of zones or nodes are like this, so a pass
+    /// over the rules follows no pointer for them.
     Few((u32, u32)),
     /// Two or more ranges. They are shared, because many rules name the same group.
     Many(Arc<[(u32, u32)]>),
@@ -75,7 +76,7 @@ impl Runs {
         std::ptr::eq(&**self, &**other) || other.iter().all(|run| self.covers_run(*run))
     }
 
-    /// The ranges from the first one that can overlap `others`.
+    /// This set's ranges, starting at the first range that can overlap the set `others`.
     fn from(&self, others: &Self) -> std::slice::Iter<'_, (u32, u32)> {
         let first = others.first().map_or(0, |(first, _)| *first);
         self[self.partition_point(|(_, last)| *last < first)..].iter()
@@ -190,7 +191,7 @@ impl Zones {
         self.runs().is_empty()
     }
 
-    /// The first number of a range that is not in the set.
+    /// The lowest ScID from `first` to `last` that is not in this set of zones.
     pub(crate) fn first_missing(&self, first: u32, last: u32) -> Option<u32> {
         let after = self.runs().partition_point(|(start, _)| *start <= first);
         let before = after.checked_sub(1).map(|n| self.runs()[n].1);

@@ -99,7 +99,7 @@ impl Ends {
 /// The contents of a rule. A rule with several zones or nodes applies to each combination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleBody {
-    /// Sockets bound to these ports get a ScID.
+    /// A socket label: sockets that are bound to a port in a range get a ScID.
     SocketLabel {
         /// IP protocol number.
         protocol: u8,

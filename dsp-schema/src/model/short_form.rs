@@ -38,9 +38,9 @@ pub struct Selector {
 pub struct Access {
     /// Whether the rule is an `<allow>`; otherwise it is a `<deny>`.
     pub allow: bool,
-    /// The clients.
+    /// The clients of the traffic, from the rule's `from` attribute.
     pub from: Peers,
-    /// The servers.
+    /// The servers of the traffic, from the rule's `to` attribute.
     pub to: Peers,
     /// The protocols, ports and sockets.
     pub traffic: Traffic,
@@ -106,7 +106,8 @@ fn is_plain_path(text: &str) -> bool {
     names.is_some_and(|mut names| names.all(is_name)) && is_literal(text)
 }
 
-/// A `*` would be taken for a pattern by its author and for a character by the kernel.
+/// Whether a path has only printable characters and no `*`, which its author would take for a pattern and the kernel
+/// for an ordinary character.
 fn is_literal(text: &str) -> bool {
     !text.contains(|c| c == '*' || is_unprintable(c))
 }

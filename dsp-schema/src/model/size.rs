@@ -18,7 +18,7 @@ impl RuleBody {
     /// lowered piece.
     #[inline]
     pub(crate) fn size(&self, path: Option<&str>) -> ([u64; 4], u128) {
-        // Each combination takes `entries` entries of `len` bytes.
+        // Each combination of the rule's zones and nodes takes `entries` image entries of `len` bytes.
         let (factors, entries, len) = match self {
             Self::Access(access) => {
                 let [from, to, services] = access.factors();
@@ -40,7 +40,7 @@ impl RuleBody {
                 let texts: usize = selector.texts().map(str::len).iter().sum();
                 ([1; 4], 1, ContainerEntry::LEN + texts)
             }
-            // A socket label names no group, and the entries of all ports always fit.
+            // A socket label names no group, and the entries for all ports always fit in an image, so none are counted.
             Self::SocketLabel { .. } => ([1; 4], 0, SocketLabelEntry::LEN),
             Self::SocketPermission {
                 source,
@@ -93,7 +93,7 @@ impl RuleBody {
                     false => InstanceEntry::LEN + whose.name.len(),
                 },
             ),
-            // Each zone also has an entry that says that it has hosting rules.
+            // Each hosted zone also has an image entry that marks the zone as having hosting rules.
             Self::Hosting { nodes, zones } => {
                 ([nodes.count(), zones.count(), 1, 1], 2, HostingEntry::LEN)
             }

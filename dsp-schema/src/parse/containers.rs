@@ -208,7 +208,8 @@ fn image(text: &str) -> Result<String, &'static str> {
     let text = &single_stars(text);
     let parts = Reference::split(text);
     let Reference { name, tag, digest } = parts;
-    // A separator without a part after it is lost in the round trip.
+    // A separator with nothing after it, as in `nginx:`, is lost when the image name is printed again, so the
+    // comparison rejects it.
     require(!text.is_empty() && parts.to_string() == *text, FORM)?;
     let is_digest = digest.strip_prefix("sha256:").is_some_and(is_hex);
     require((digest.is_empty() || is_digest) && !is_hex(text), DIGEST)?;

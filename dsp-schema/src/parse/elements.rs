@@ -234,7 +234,7 @@ impl Reader<'_> {
         slots
     }
 
-    // Locations
+    // The methods below compute locations in the document's text.
 
     /// Converts a range of the current file to a range of the concatenated text.
     pub(super) fn place(&self, range: Range<usize>) -> Range<usize> {

@@ -17,7 +17,7 @@ use std::ops::Range;
 /// groups.
 const MAX_CYCLE: usize = 16;
 
-/// First and last number of each run.
+/// Ranges of ScIDs or SnIDs, each as its first and last number.
 type Runs = Vec<(u32, u32)>;
 
 /// A member as it was written, before names are looked up.
@@ -43,7 +43,7 @@ impl Reader<'_> {
         let value = self.list(node)?;
         let mut members = Vec::new();
         let mut whole = true;
-        // A repeated word adds nothing, and would be expanded again.
+        // A member that is repeated in a group adds nothing, and is skipped so that it is not expanded again.
         let mut had = HashSet::new();
         for (word, span) in self.words(&value) {
             if !had.insert(word) {
@@ -280,7 +280,7 @@ pub(super) fn of_themselves<'g, V>(
             }
         }
     }
-    // A group that fails the test makes the groups that contain it fail too.
+    // A group with a member that is not permitted also disqualifies the groups that contain it.
     let mut wrong: Vec<usize> = (0..groups.len()).filter(|n| !ok[*n]).collect();
     while let Some(n) = wrong.pop() {
         for outer in std::mem::take(&mut within[n]) {

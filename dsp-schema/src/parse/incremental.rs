@@ -102,7 +102,7 @@ impl IncrementalParser {
 
     fn whole(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
         let (dsp, setting) = checked(name, bytes)?;
-        // This cannot fail, because the document has just been unpacked.
+        // Locating the packed files cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {
             dsp,
@@ -122,7 +122,8 @@ impl IncrementalParser {
         let mut cuts = cuts(&self.dsp.rules, &old, &new, edits)?;
         let mut rest = Rest::read(name, &new, &cuts)?;
         if rest.anchors.contains(&None) {
-            // Some cuts have no anchor, as when rules are commented out. Parses again with their text included.
+            // No rule starts where some cuts were, as when their rules are now commented out. Parses again with the
+            // text of those cuts included.
             let mut anchors = rest.anchors.iter();
             cuts.retain(|_| anchors.next().is_some_and(Option::is_some));
             rest = Rest::read(name, &new, &cuts)?;
@@ -206,7 +207,7 @@ impl<'b> Packed<'b> {
     }
 }
 
-/// Rules that both documents have byte for byte, in the file of the same number.
+/// A run of rules that the previous and the new document have byte for byte, in the file of the same number.
 struct Cut {
     file: usize,
     /// The indexes of the cut's rules in the previous model; the anchor is the next rule.
@@ -239,7 +240,8 @@ fn cuts(
         for (file, (_, place)) in files.take_while(|(_, (_, place))| place.start < end) {
             let base = old.bases[file];
             let spanned = |at: usize| base + (at.clamp(place.start, place.end) - place.start);
-            // A span begins after the `<`. The anchor's name, and the byte that ends it, must be unchanged.
+            // A rule's span begins after its `<`. The element name of the rule after the cut, and the byte that ends
+            // that name, must be unchanged.
             let first = rules.partition_point(|rule| rule.span.start <= spanned(from));
             let behind = rules.partition_point(|rule| rule.span.end < spanned(end));
             // A file has one `<rules>`, so its rules of the long form are adjacent.
@@ -503,7 +505,7 @@ fn splice(rules: &mut Vec<Rule>, read: Vec<Rule>, moves: &[Move]) -> Option<Vec<
         }
         Some(())
     };
-    // In this order, no rule overwrites one that has yet to move.
+    // When the reused rules are moved in this order, no rule overwrites a rule that has yet to move.
     let goes_back = |(_, shift): &&Move| shift.to.index <= shift.from.index;
     for (places, shift) in moves.iter().filter(goes_back) {
         places.clone().try_for_each(|n| put(n, shift))?;

@@ -61,8 +61,8 @@ impl Reader<'_> {
         Some(value.text.clone())
     }
 
-    /// Rejects a path that no process can be in: one that begins with the mount point, or with a slice that is nested
-    /// in another.
+    /// Rejects a cgroup path that no process can be in: one that begins with `/sys/fs/cgroup`, or with a slice that is
+    /// nested in another slice.
     pub(super) fn possible_cgroup(&mut self, value: &Value) -> Option<()> {
         let path = value.text.strip_prefix("/sys/fs/cgroup");
         let path = path.filter(|rest| rest.starts_with('/'));

@@ -25,7 +25,7 @@ pub(super) struct Declared {
     pub(super) user: u32,
     /// Cache of [`Self::all`].
     pub(super) all: OnceLock<Zones>,
-    /// Ranges that lists of the short form have copied out of groups.
+    /// The number of ScID ranges that the short form's lists have copied out of groups so far.
     pub(super) copied: usize,
 }
 
@@ -76,7 +76,7 @@ impl Declared {
         }
     }
 
-    /// [`Self::numbered`], for use after the last declaration.
+    /// The cached result of [`Self::numbered`], for use after the last zone has been declared.
     pub(super) fn all(&self) -> &Zones {
         self.all.get_or_init(|| self.numbered())
     }
@@ -99,7 +99,8 @@ pub(crate) struct Reader<'s> {
     pub(super) part: usize,
     pub(crate) faults: Collector,
     pub(super) declared: Declared,
-    /// Where each name of zones, and each ScID as it was written, was declared first, in whichever file.
+    /// The location of the first declaration, in any file, of each zone or group name and of each ScID as it was
+    /// written.
     pub(super) names: HashMap<String, Range<usize>>,
     pub(super) numbers: HashMap<String, Range<usize>>,
     /// Known elements that unknown ones were probably meant to be; they are not also reported as missing.

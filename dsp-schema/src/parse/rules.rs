@@ -113,8 +113,8 @@ impl Reader<'_> {
 
     /// Reads the next rule. `zone` is that of a `<workload>` or a `<program>`.
     fn rule(&mut self, node: Node<'_, '_>, ids: &mut Ids, zone: Option<ScId>) -> Option<Rule> {
-        // Invalid rules are counted too. An error means that there is no policy, so the ids cannot differ. A document
-        // has fewer rules than bytes, and those are bounded far below 2^32.
+        // Invalid rules get a number too. That cannot shift the ids in a policy, because an error means that there is
+        // no policy. A document has fewer rules than bytes, and its size is bounded far below 2^32.
         self.declared.user += 1;
         let element = node.tag_name().name();
         self.attributes(
@@ -199,7 +199,7 @@ impl Reader<'_> {
     /// Reads when a rule applies, and whether it is enforced.
     fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
-        // These elements have no condition attributes.
+        // `<zone>`, `<workload>` and `<program>` have no condition attributes.
         if ["zone", "workload", "program"].contains(&element) {
             return Some(Condition::NONE);
         }
@@ -312,7 +312,7 @@ impl Reader<'_> {
         if let (Some(source), Some(target)) = (outside(&source), outside(&target))
             && source == target
         {
-            // Between two zones a port is fine.
+            // A rule between two zones may name a port, but no address.
             for node in [address, port.filter(|_| source)].into_iter().flatten() {
                 let element = node.tag_name().name().to_owned();
                 self.fault(DiagnosticKind::PlaceInside { element }, self.tag(node));

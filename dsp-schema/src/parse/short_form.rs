@@ -26,7 +26,7 @@ impl Reader<'_> {
             .as_ref()
             .is_some_and(|it| range_of(&it.text).is_some());
         let Some(context) = self.context(node, name, number) else {
-            // Fixing what else is wrong with a range would not make it valid here.
+            // A `<zone>` cannot have a range of ScIDs, so that is reported even if the range has other errors.
             let span = span.filter(|_| is_range)?;
             return self.none(DiagnosticKind::BadZone { range: true }, span);
         };
@@ -178,7 +178,7 @@ impl Reader<'_> {
     fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<(u16, u16)>> {
         let ranges = self.items(attribute, list, Self::ports)?.into_iter();
         let ranges = join(ranges.map(|(a, b)| (a.into(), b.into())).collect());
-        // Merging creates no new bounds, so the bounds are still valid ports.
+        // Merging port ranges creates no new bounds, so the bounds still fit in a `u16`.
         Some(ranges.iter().map(|(a, b)| (*a as u16, *b as u16)).collect())
     }
 
@@ -235,7 +235,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Declared zones by name, number or range.
+    /// Resolves one item of a list of zones: a name, a ScID, or a range of ScIDs. The zones must be declared.
     fn listed_zones(&mut self, item: &Value) -> Option<Zones> {
         let Some((first, last)) = range_of(&item.text) else {
             return self.zones_of(item, Zone::InsideOrOutside, "");

@@ -225,7 +225,8 @@ impl Reader<'_> {
                 value.span.clone(),
             );
         }
-        // Nobody reads a thousand suggestions, and each looks at every name.
+        // Each suggestion of a similar name searches all declared names, so none is made if there are very many errors
+        // or names.
         let names = self.declared.zones_of.len() + self.declared.nodes_of.len();
         let nearest = match id {
             _ if self.faults.len() > MAX_FAULTS || names > MOST_SUGGESTED => None,
@@ -325,7 +326,7 @@ impl Reader<'_> {
         bits
     }
 
-    /// One phase.
+    /// Reads the name of one lifecycle phase of a node.
     pub(crate) fn phase(&mut self, value: &Value) -> Option<Phase> {
         match Phase::from_name(&value.text.to_ascii_lowercase()) {
             Some(phase) => Some(phase),

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::IpAddr;
 
-/// The generator's zones, both zones of its range, a zone that no rule names, and outside.
+/// The zones that the policy generator names, both zones of its ScID range, a zone that no rule names, and `outside`.
 const ZONES: [ScId; 7] = [
     ScId(2),
     ScId(10),
@@ -173,7 +173,8 @@ fn moments() -> impl Iterator<Item = Moment> {
     })
 }
 
-/// Every combination on which a decision could depend.
+/// Every combination of the test's nodes, addresses, ports and moments on which the decision about a request could
+/// depend.
 fn points(matter: &AccessRequest) -> Vec<Point> {
     let whole = matter.domain();
     let nodes = || {
@@ -227,7 +228,7 @@ fn points(matter: &AccessRequest) -> Vec<Point> {
     points
 }
 
-/// The same difference with a change for each pair of zones.
+/// The same difference between two policies, with each grouped change split into one change for each pair of zones.
 fn one_by_one(list: &Difference) -> Difference {
     let each = |change: &Change| match change.what.pairs() {
         None => vec![change.clone()],
@@ -341,7 +342,8 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
             matching.into_iter().for_each(|n| met[n] = true);
         }
     }
-    // Labels change only at the bounds of rules, so testing both sides of each bound covers all ports.
+    // Socket labels change only at the bounds of the rules' port ranges, so testing both sides of each bound covers all
+    // ports.
     let bounds: BTreeSet<u16> = a
         .document()
         .rules
@@ -751,7 +753,7 @@ fn ten_thousand_rules_are_compared_one_by_one() {
     };
     let before = text("443", "connect");
     assert!(difference(&before, &text("443", "connect")).is_empty());
-    // One more port is one change, whose addresses are all but those that are banned.
+    // Allowing one more port gives one change, which covers all addresses except the denied ones.
     let found = difference(&before, &text("443-444", "connect"));
     let [
         Change {
@@ -774,7 +776,7 @@ fn ten_thousand_rules_are_compared_one_by_one() {
     };
     assert!(space.addresses().contains(address("192.0.2.7")));
     assert!(!space.addresses().contains(address("198.3.4.7")));
-    // A ban lifted is one change of one network.
+    // Lifting the deny of a network gives exactly one change.
     let found = difference(&before, &text("443", "send"));
     assert_eq!(found.changes.len(), 1, "{:?}", found.changes);
 }
@@ -840,7 +842,8 @@ fn is_about(question: &Question, asked: &AccessRequest, at: &Point) -> bool {
         && fits(target, at.target_node)
         && placed(source)
         && placed(target)
-        // No port names a packet without ports, so its rule covers all ports.
+        // A rule cannot name port 0, which stands for a packet without ports, so the rule for such a packet covers all
+        // ports.
         && to.ports.is_none_or(|(named, _)| named == 0 || named == port)
 }
 
@@ -893,8 +896,8 @@ proptest! {
                     prop_assert!(!rules.is_empty(), "{:?}", question);
                     wanted.push((question, matter, at));
                 }
-                // This is correct only if a naive reading would deny the access at some time even with everything else
-                // granted.
+                // Blaming a deny rule is correct only if the naive evaluator denies the access at some time even with
+                // everything else granted.
                 Err(Obstacle::Denied { rule }) => {
                     let mut granted = before.document().clone();
                     granted.default_allow = true;
@@ -994,7 +997,7 @@ fn rules_that_would_change_more_than_they_are_about_are_not_proposed() {
     };
     let tried = policy.try_out(text.as_bytes(), &[addition(on_one)], &[on_one]);
     assert!(matches!(tried, Err(ProposalError::Beyond(1))), "{tried:?}");
-    // For contrast, the rule is accepted if it declares all that it changes.
+    // For contrast, the proposed rule is accepted if it declares all decisions that it changes.
     let tried = policy.try_out(text.as_bytes(), &[addition(everywhere)], &[on_one]);
     assert!(tried.is_ok(), "{tried:?}");
     // A rule that is too narrow is refused too.
@@ -1123,7 +1126,7 @@ fn a_transition_is_proposed_only_for_the_requested_processes() {
     }
 }
 
-/// A policy in which each of many services has a unit, a slice and a user. Combined, they give a billion classes of
+/// A policy in which each of 1,000 services has a unit, a slice and a user. Combined, they give a billion classes of
 /// processes.
 #[test]
 fn conditions_that_multiply_are_analysed_within_bounds() {

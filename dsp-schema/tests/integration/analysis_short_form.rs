@@ -84,7 +84,7 @@ fn rule() -> impl Strategy<Value = (bool, String)> {
     prop_oneof![2 => short, 1 => long]
 }
 
-/// A policy of those rules that do not contradict an earlier one.
+/// A policy of the given rules, leaving out each rule that contradicts an earlier rule.
 fn policy(rules: &[(bool, String)]) -> Compiled {
     let body = |[long, short]: &[String; 2]| format!("{DECLARED}{short}<rules>{long}</rules>");
     let mut kept: [String; 2] = Default::default();
@@ -158,7 +158,7 @@ fn decisions() -> Vec<(AccessRequest, Point, &'static str)> {
     all
 }
 
-/// The outcomes that the changes list for a decision, with the paths that they list it by.
+/// The old and new outcomes that the changes list for one decision, each with the socket paths that it is listed under.
 fn listed<'c>(
     changes: &'c [Change],
     asked: &AccessRequest,
@@ -191,7 +191,7 @@ fn listed<'c>(
     changes.iter().filter_map(of).collect()
 }
 
-/// Selectors; each has one zone, so that there are no ties.
+/// Workload selectors. A test policy gives each selector at most one zone, so that there are no ties.
 const SELECTORS: [&str; 8] = [
     "unit=\"a@x.service\"",
     "unit=\"a@*.service\"",
@@ -286,7 +286,7 @@ proptest! {
 const RANGE: &str = "<contexts><context ScID=\"1000-1199\" name=\"t\"/></contexts>\
                      <nodes><group name=\"rack\">1-200</group></nodes>";
 
-/// The pairing and number of pairs of each change that some rules make.
+/// For each change between two policies, how its source and target zones are paired, and the number of pairs.
 fn groups(before: &str, after: &str) -> Vec<(Pairing, u128)> {
     let [before, after] = [before, after].map(|body| compiled(&format!("{RANGE}{body}")));
     let found = difference(&before, &after);

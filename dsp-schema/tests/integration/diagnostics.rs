@@ -463,7 +463,7 @@ fn contradictory_permissions_are_reported_with_both_locations() {
         text.contains("policy.xml:8:2") && text.contains("policy.xml:7:2"),
         "{text}"
     );
-    // Another tuple, node or permission is no contradiction.
+    // A deny for other zones, another node or another permission does not contradict the grant.
     sound(&format!(
         "{grant}{}",
         network("20", "10", "<deny>send</deny>")
@@ -616,7 +616,7 @@ fn contradictory_labels_are_reported_with_both_locations() {
         label("udp", "8800-8810", "10"),
         label("udp", "8811-8820", "20")
     ));
-    // The contradicting range lies behind a long one and a short one of other ScIDs.
+    // The third port range overlaps the first, which has another ScID, although the second rule stands between them.
     let rules = format!(
         "{}\n{}\n{}",
         label("udp", "1-100", "10"),

@@ -339,7 +339,7 @@ fn an_expectation_of_a_slice_is_not_met_where_its_jobs_differ() {
         let (questions, when) = policy.questions("question", question).unwrap();
         policy.answer_at(&questions[0], &when).verdict()
     };
-    // Two of the slice's processes are allowed, into different zones, and the others are denied.
+    // Two of the slice's processes may execute `postgres`, and enter different zones. The others are denied.
     for rest in ["", " cgroup /system.slice", " unit postgres@*.service"] {
         let question = format!("default execute postgres{rest}");
         assert_eq!(verdict(&question), Verdict::Depends, "{question}");

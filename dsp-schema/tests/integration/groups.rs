@@ -95,7 +95,7 @@ fn a_rule_of_groups_is_about_each_combination_and_keeps_its_number() {
     let connect = |from: Peer, to: Peer| image.policy().network_connect(from, to, &SOMEWHERE);
     for source in [10, 20, 1000, 1500, 1999] {
         for target in [10, 20] {
-            // A group with itself includes each member with itself.
+            // A rule from a group to the same group also covers each member's traffic to itself.
             let decision = connect(peer(source, 7), peer(target, 3));
             assert!(decision.permit, "{source} to {target}");
             assert_eq!(decision.rule, 2);
@@ -199,7 +199,7 @@ fn a_deny_of_one_zone_is_an_exception_to_its_group_and_the_same_things_contradic
         .network_datagram(peer(1500, 1), peer(20, 1), &SOMEWHERE);
     assert_eq!((decision.permit, decision.rule), (false, 2));
 
-    // The same zones by another name are the same zones.
+    // A grant and a deny of the same zones contradict each other, even if they use different names for the zones.
     let rules = format!("{all}{}", network("everyone", "alone", "<deny>send</deny>"));
     let message = one(CONTEXTS, &rules, "grant-and-deny", "network_permission");
     assert!(message.contains("send is granted and denied"), "{message}");
@@ -336,8 +336,8 @@ fn groups_are_counted_as_they_are_copied() {
     let text = document(&format!("{all}{big}{twice}"), "");
     let dsp = parse("policy.xml", text.as_bytes()).unwrap_or_else(|f| panic!("{f}"));
     assert_eq!(dsp.groups[1].members.count(), 20_000);
-    // A group that is included under other names is copied, and identical copies still count. Here one group includes
-    // 300 others.
+    // A group's ranges are copied into each group that includes it, and identical copies still count toward the limit.
+    // Here one group includes 300 others.
     let names = |count: usize| {
         let groups: String = (0..count).map(|n| group(&format!("g{n}"), "big")).collect();
         let names: Vec<_> = (0..count).map(|n| format!("g{n}")).collect();

@@ -270,7 +270,7 @@ proptest! {
             let n = random.usize(..rules.len());
             rules[n] = match random.bool() {
                 true => random.choice(&pool).unwrap().clone(),
-                // The changed rule has the same length.
+                // The replacement keeps the length of the rule's text.
                 false => rules[n].replacen(">10<", ">20<", 1),
             };
             let next = document(&rules).into_bytes();
@@ -368,7 +368,7 @@ fn the_short_form_around_the_rules_is_read_again() {
             text.replace("to='twenty'", "to='all' tcp='1'"),
             Read::Refused,
         ),
-        // Rules of the long form that have left their section.
+        // Long-form rules outside `<rules>` are refused.
         (
             &text,
             text.replace("<rules>", "").replace("</rules>", ""),
@@ -533,7 +533,7 @@ fn a_new_rule_is_checked_against_unchanged_rules() {
 
 #[test]
 fn rules_that_stay_count_towards_the_size_of_the_image() {
-    // An entry has 12 bytes, and each zone has two.
+    // A hosting entry in the image has 12 bytes, and each zone needs two entries.
     let zones = dsi_engine::image::MAX_LEN / 40;
     let many = format!("<contexts><context ScID='100-{zones}' name='many'/>");
     let rule = "<hosting><SnID>1</SnID><ScID>many</ScID></hosting>";
@@ -546,7 +546,7 @@ fn rules_that_stay_count_towards_the_bounds_of_a_file() {
     let comment = |word: &str, times| format!("<!--{}-->", word.repeat(times));
     let prefixes = comment("xmlns:", 30);
     let mut chain = Chain::new(around(&prefixes, ""));
-    // Text that is parsed repeatedly is counted only once.
+    // Text that is parsed again in each version of the document counts only once toward the XML limits.
     for more in [1, 2, 1, 2, 2] {
         assert_eq!(
             chain.to(around(&prefixes, &comment("xmlns:", more))),

@@ -59,7 +59,7 @@ fn saved() -> Vec<Vec<u8>> {
             u16::to_be_bytes,
         ),
         utf_16(&declared("UTF-16"), u16::to_le_bytes),
-        // Converted, and the declaration left as it was.
+        // These files were converted to another encoding, and their XML declaration was left as it was.
         utf_16(&marked(CLEAN), u16::to_le_bytes),
         declared("UTF-16").into(),
         marked(&declared("ISO-8859-1")).into(),

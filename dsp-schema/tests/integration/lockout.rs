@@ -4,7 +4,7 @@
 use dsp_schema::analysis::{Compiled, CutOff, cut_off};
 use dsp_schema::parse;
 
-/// 2026-12-01
+/// The current time in these tests: 2026-12-01.
 const NOW: u64 = 1_796_083_200;
 
 fn policy(mode: &str, rules: &str) -> Compiled {
@@ -26,7 +26,7 @@ fn cut_off_ports(new: &str, in_force: Option<&str>) -> Vec<CutOff> {
         &[22],
         NOW,
     );
-    // The images alone give the same ports, but without names.
+    // The lockout check finds the same ports from the images alone, but without the names that the documents give.
     let unread = |policy: &Compiled| Compiled::of_image(policy.image().to_vec(), &[22]).unwrap();
     let (new, before) = (unread(&new), before.as_ref().map(unread));
     let before = before.as_ref().map(|before| (before, "policy 3"));

@@ -16,7 +16,7 @@ fn part(rules: &str) -> String {
     format!("<part xmlns=\"urn:dsi:dsp:1\">\n<rules>{rules}</rules></part>")
 }
 
-/// A's part, which declares its zone `ay`.
+/// The included file of operator A, which declares the zone `ay`.
 fn a(rules: &str) -> String {
     part(rules).replace(
         "<rules>",
@@ -214,7 +214,8 @@ fn what_parts_agree_on_is_counted_once_for_each_rule() {
     parse("main.xml", &same).unwrap_or_else(|faults| panic!("{faults}"));
     let few = accepted("", &side(20), &side(20));
     asks(&few, "bee network:connect ay", Verdict::Allowed);
-    // If the ends differ, each matching pair has its own entries, and too many are refused before they are created.
+    // If the two parts' rules name different nodes, each matching pair of rules has its own image entries. Too many
+    // entries are refused before they are created.
     let on = |end: &str, count: u32| -> String {
         let nodes = (1..=count).map(|first| {
             let node = format!("<{end}_SnID>{first}</{end}_SnID><grant>connect</grant>");
@@ -249,7 +250,7 @@ fn a_deny_of_either_holds_without_consent_and_is_no_contradiction_between_files(
     );
     let faults = policy("", "", &format!("{grant}{deny}")).unwrap_err();
     assert_eq!(faults.iter().next().unwrap().kind.code(), "grant-and-deny");
-    // Each file has its own ids.
+    // A rule's `id` need only be unique within its file.
     let named = |rule: &str| {
         rule.replace(
             "<network_permission>",
@@ -294,7 +295,7 @@ fn a_part_reaches_no_further_than_it_was_given() {
         }
         accepted("", "", &network(source, target, "<deny>send</deny>"));
     }
-    // `outside` is within B's reach and not within A's.
+    // The `<include>` of part B has `outside` in its `reach`, and that of part A does not.
     let outside = |zone: &str| network("outside", zone, "<grant>connect</grant>");
     accepted("", "", &outside("bee"));
     let faults = policy("", &outside("ay"), "").unwrap_err();
@@ -372,7 +373,7 @@ fn a_zone_is_delegated_once_and_only_by_the_main_document() {
         ("15", "not-grantable"),
         ("default", "not-grantable"),
         ("outside", "not-grantable"),
-        // Part A declares these names, so it could choose what is delegated to B.
+        // Part A declares the names `ay` and `ays`, so it could use them to choose what is delegated to part B.
         ("ay", "not-grantable"),
         ("ays", "not-grantable"),
         ("1", "reserved-ScID"),
@@ -423,7 +424,7 @@ fn no_part_chooses_what_a_group_of_the_main_document_gives() {
         );
         let refused = given(direct, own, b_reaches).unwrap_err();
         assert!(refused.contains("not-grantable"), "{refused}");
-        // The same groups are accepted if the main document declares all of them.
+        // A delegation may name the same groups if the main document declares all of them.
         let all = format!("{direct}{own}");
         let dsp = given(&all, "", a_is_given).unwrap();
         assert!(dsp.parts[0].zones.contains(dsi_engine::ScId(200)));

@@ -200,7 +200,7 @@ fn the_version_must_match_the_section() {
         image[header::MAGIC + 7] = format;
         assert!(Image::validate(&image).is_err(), "{format}");
     }
-    // Without its one entry and the padding, the section is an index of two zeros.
+    // Without its one entry and the padding, the image's program section is only an index of two zeros.
     let mut empty = valid[..valid.len() - 48].to_vec();
     let len = empty.len();
     let count = HEADER_LEN + 15 * DESCRIPTOR_LEN + 8;

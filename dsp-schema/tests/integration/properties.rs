@@ -319,7 +319,7 @@ fn a_default_of_allow_permits_what_no_rule_names_and_an_empty_rule_denies_all() 
                 .network_datagram(peer(10), peer(20), &SOMEWHERE)
                 .permit
         );
-        // 10 may not receive from 20, which is what a datagram from 20 to 10 needs.
+        // Zone 10 may not receive from zone 20, so a datagram from zone 20 to zone 10 is denied.
         assert!(
             !policy
                 .network_datagram(peer(20), peer(10), &SOMEWHERE)

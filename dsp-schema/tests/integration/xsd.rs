@@ -23,7 +23,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
     ("overlapping-ScIDs", "a schema knows no ranges of numbers"),
     ("group-cycle", "a schema follows no names"),
     ("groups-too-large", "the same"),
-    // Errors that depend on another value.
+    // Errors that depend on another value in the document.
     (
         "outside-not-allowed",
         "outside is a name like others by its shape",
@@ -644,7 +644,7 @@ fn sound() -> Vec<String> {
         .into_iter()
         .filter(|text| parse("policy.xml", text.as_bytes()).is_ok())
         .collect();
-    // The larger examples are added repeatedly, because they offer more to mutate.
+    // The larger example policies are added repeatedly, because they have more places to mutate.
     for _ in 0..sound.len() / 8 {
         sound.extend(
             [
@@ -715,7 +715,8 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
                 let is_seen = faults.iter().any(|fault| {
                     beyond(&fault.kind).is_none() || PARTLY.contains(&fault.kind.code())
                 });
-                // Otherwise the schema may object only to the spelling.
+                // If the parser finds no error that the schema can detect, the schema may object only to the document's
+                // spelling.
                 if !is_seen {
                     respelled.push(canonical::spelling(bytes));
                 }

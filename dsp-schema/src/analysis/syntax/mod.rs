@@ -21,19 +21,19 @@ use tokens::words;
 use verb::classes_of;
 
 impl Compiled {
-    /// Parses a question into one for each class that has the permission, and its time. `name` is the text's name in
-    /// error messages.
+    /// Parses a question's text into one question for each permission class that has the named permission, and the
+    /// phase, time and process that they are limited to. `name` is the text's name in error messages.
     pub fn questions(&self, name: &str, text: &str) -> Result<(Vec<Question>, When), Diagnostics> {
         questions(name, text, self)
     }
 
-    /// Reads expectations of this policy.
+    /// Parses a file of questions about this policy, each with its expected answer.
     pub fn expectations(&self, name: &str, bytes: &[u8]) -> Result<Vec<Expectation>, Diagnostics> {
         expectations(name, bytes, self)
     }
 }
 
-/// Reads one question. A permission without its class is a question of each class that has it.
+/// Parses one question. A permission that is written without its class gives one question for each class that has it.
 fn questions(
     name: &str,
     text: &str,

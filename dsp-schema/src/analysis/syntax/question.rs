@@ -15,7 +15,8 @@ use dsi_engine::{ScId, SnId};
 use std::ops::Range;
 
 impl Reader<'_> {
-    /// Parses one question, or one for each class that has the permission. `end` is where a missing word is reported.
+    /// Parses one question, or one for each permission class that has the named permission. `end` is where a missing
+    /// word is reported.
     pub(super) fn question(
         &mut self,
         policy: &Compiled,
@@ -29,7 +30,7 @@ impl Reader<'_> {
             return self.none(DiagnosticKind::MissingPart { what: "permission" }, end);
         };
         let Some(verbs) = self.verbs(permission, subject, words.get(2)) else {
-            // Still checks the subject and object, as far as that is possible without the permission.
+            // The permission is invalid, but the question's subject and object are still checked as far as possible.
             if nearest(&permission.text, ["host"].into_iter()).is_none() {
                 let any = [Verb::Operation(Operation::Datagram)];
                 self.end(subject, "subject", &any);
@@ -82,7 +83,7 @@ impl Reader<'_> {
         (self.faults.len() == before).then_some((questions, tail.when))
     }
 
-    /// Reads the subject and the object as these verbs need them.
+    /// Reads a question's subject and object, in the form that its possible permissions (`verbs`) need.
     fn ends(
         &mut self,
         subject: &Value,
@@ -183,7 +184,8 @@ impl Reader<'_> {
             self.fault(DiagnosticKind::NodeOfObject, at.span.clone());
         }
         Some(if verb == Verb::Receive {
-            // A datagram comes from the object; `port` is still the object's.
+            // With `receive`, the question's object sends the datagram. The `port` clause still gives the object's
+            // port.
             Question::Permission {
                 deed,
                 receive: true,

@@ -32,19 +32,19 @@ pub struct Contents {
     pub every_packet: bool,
     /// Number of rules: the largest rule id.
     pub rules: u32,
-    /// Socket labels, no key twice.
+    /// The socket label entries. No two have the same key.
     pub labels: Vec<SocketLabelEntry>,
-    /// Socket permissions, no key twice with the same rule.
+    /// The socket permission entries. No two have the same key and rule.
     pub sockets: Vec<SocketEntry>,
-    /// Network permissions, no key twice with the same rule.
+    /// The network permission entries. No two have the same key and rule.
     pub networks: Vec<NetworkEntry>,
-    /// Transitions, no key twice.
+    /// The transition entries. No two have the same key.
     pub transitions: Vec<TransitionEntry>,
-    /// Hosting entries, no key twice. Each ScID also has an entry for node 0.
+    /// The hosting entries. No two have the same key. Each ScID also has an entry for node 0.
     pub hostings: Vec<HostingEntry>,
-    /// Process permissions, no key twice with the same rule.
+    /// The process permission entries. No two have the same key and rule.
     pub processes: Vec<ProcessEntry>,
-    /// System permissions, no key twice with the same rule.
+    /// The system permission entries. No two have the same key and rule.
     pub systems: Vec<SystemEntry>,
     /// Network permissions for addresses outside.
     pub outsides: Vec<OutsideEntry>,
@@ -71,7 +71,7 @@ pub struct Named {
     pub rule: u32,
 }
 
-/// What versions 6, 8 and 9 add to [`Contents`].
+/// What versions 6, 8 and 9 of the image format add to [`Contents`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// Network permissions between zones for some ports.
@@ -82,18 +82,19 @@ pub struct Extensions {
     pub unix: Vec<UnixRule>,
     /// The kernel's own sockets count as the default zone's.
     pub kernel_as_default: bool,
-    /// Restrictions of programs and pins, none twice; for each zone with a pin also a restriction. They need version 8.
+    /// The entries that restrict a zone's programs or pin a program, none twice. Each zone with a pin also has a
+    /// restriction. They need image format version 8.
     pub programs: Vec<ProgramEntry>,
-    /// Container selectors in the order of their rules, one for each rule at most. They need version 9.
+    /// Container selectors in the order of their rules, one for each rule at most. They need image format version 9.
     pub containers: Vec<ContainerRule>,
 }
 
-/// The settings that version 7 adds to [`Contents`].
+/// The settings that version 7 of the image format adds to [`Contents`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetworkSettings {
     /// All traffic between nodes must use the tunnel.
     pub encrypt_all: bool,
-    /// Managers close their nodes to non-members.
+    /// Whether each manager closes its node to machines that are not members of the cluster.
     pub perimeter: bool,
 }
 

@@ -15,7 +15,7 @@ use dsi_engine::{image::InstanceEntry, instance::Name};
 use dsi_engine::{image::UnixEntry, unix::canonical};
 use std::collections::{HashMap, HashSet};
 
-/// A bucket length that nearly every seed achieves; the search for a seed ends there.
+/// A hash bucket length that nearly every seed achieves. The search for a seed ends when no bucket is longer.
 const GOOD_BUCKET_LEN: u32 = 16;
 /// The most hash seeds that are tried.
 const SEEDS: u32 = 64;
@@ -87,7 +87,7 @@ impl Texts {
     }
 }
 
-/// Why contents do not fit in an image.
+/// Why a policy's table entries do not fit in an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The image would be larger than the kernel accepts.
@@ -98,13 +98,13 @@ pub enum WriteError {
         /// The size of the image in bytes.
         len: usize,
     },
-    /// Some key has more entries than a look-up may visit.
+    /// A hash bucket of the image has more entries than a lookup in the kernel may visit.
     #[error(
         "a lookup would visit {len} entries, and the limit is {MAX_BUCKET_LEN}; merge rules that have the same source \
          and target"
     )]
     Crowded {
-        /// Entries in the fullest bucket, under the best seed.
+        /// The number of entries in the fullest hash bucket, under the best seed.
         len: u32,
     },
 }
@@ -115,7 +115,7 @@ fn bucket_bits(entries: usize) -> u32 {
     entries.checked_ilog2().unwrap_or(0).min(MAX_BUCKET_BITS)
 }
 
-/// Entries in the fullest bucket.
+/// The number of entries in the fullest hash bucket under `seed`.
 fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
     let bits = bucket_bits(entries.len());
     let mut lens = vec![0_u32; 1 << bits];
@@ -137,7 +137,7 @@ impl Contents {
         self.write_all(extensions, NetworkSettings::default())
     }
 
-    /// Like [`Self::write_with`], with the settings of version 7.
+    /// Like [`Self::write_with`], with the settings of image format version 7.
     pub fn write_all(
         &self,
         extensions: &Extensions,
@@ -224,7 +224,7 @@ impl Contents {
         let networks = self.networks.iter().map(|e| e.allow | e.deny);
         let outsides = self.outsides.iter().map(|e| e.allow | e.deny);
         let mut systems = self.systems.iter().map(|e| e.allow | e.deny);
-        // Earlier versions have one range of ports for each rule and key.
+        // Earlier versions of the image format allow only one range of ports for each rule and key.
         let mut seen = HashSet::new();
         self.outsides.iter().any(|e| !seen.insert(e.order()))
             || networks.chain(outsides).any(|bits| bits & REQUEST != 0)
@@ -268,7 +268,7 @@ impl Contents {
             )
     }
 
-    /// The first seed with short buckets, else the one with the shortest.
+    /// The first hash seed that gives short buckets, or else the seed whose longest bucket is shortest.
     fn seed(
         &self,
         instances: &[(InstanceEntry, &str)],
@@ -316,7 +316,7 @@ fn named(one: &Named) -> (InstanceEntry, &str) {
         user: one.user,
         hash: Name::whole(one.name.as_bytes()).hash(),
         name: 0,
-        // Names are bounded far below 2^32.
+        // The cast is safe, because unit and cgroup names are far shorter than 2^32 bytes.
         len: one.name.len() as u32,
         rule: one.rule,
     };

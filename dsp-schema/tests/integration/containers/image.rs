@@ -149,7 +149,7 @@ fn the_version_must_match_the_section() {
         image[header::MAGIC + 7] = format;
         is_refused(&image, expected);
     }
-    // Without its one entry and the padding, the section is an index of two zeros.
+    // Without its one entry and the padding, the image's container section is only an index of two zeros.
     let mut empty = valid[..valid.len() - 48].to_vec();
     let len = empty.len();
     let count = HEADER_LEN + 16 * DESCRIPTOR_LEN + 8;

@@ -31,7 +31,7 @@ fn texts(alphabet: &str, most: usize) -> Vec<String> {
 
 #[test]
 fn short_patterns_match_cover_and_overlap_as_their_sets_of_texts_do() {
-    // With a letter that no pattern has, and long enough for the letters of two patterns.
+    // The texts include a letter that no pattern has, and are long enough to hold the letters of two patterns.
     let (patterns, texts) = (texts("ab*", 4), texts("abc", 6));
     let sets: Vec<Vec<bool>> = (patterns.iter())
         .map(|pattern| texts.iter().map(|text| glob(pattern, text)).collect())
@@ -82,7 +82,7 @@ pub(super) struct NaiveSelector {
     image: (&'static str, &'static str),
     tag: &'static str,
     digest: bool,
-    /// Key, whether it is negated, and the value.
+    /// The requirements on a pod's labels: each has a key, whether it is negated, and a value.
     labels: Vec<(&'static str, bool, &'static str)>,
 }
 
@@ -174,7 +174,7 @@ impl NaiveSelector {
 #[derive(Debug)]
 pub(super) struct NaiveContainer {
     name: &'static str,
-    /// Empty outside a pod.
+    /// The container's Kubernetes namespace; empty outside a pod.
     namespace: &'static str,
     image: (&'static str, &'static str),
     tag: &'static str,

@@ -160,7 +160,7 @@ fn no_accepted_part_affects_a_container_that_is_not_its_own() {
         };
         accepted += 1;
         let policy = Compiled::new(dsp).unwrap();
-        // The main document's selector lies within the delegation if a part could have it.
+        // The main document's container selector lies within the delegation if a part with the same selector is valid.
         let is_inside = with_parts(&[], &[(&delegated, &[&main.attributes()])]).is_ok();
         for _ in 0..100 {
             let container = NaiveContainer::random(rng);

@@ -540,7 +540,7 @@ fn products_are_refused_before_they_are_expanded() {
             ["too-many-entries"]
         );
     }
-    // Each list is short, and copies a long group.
+    // Each `from` list is short, but names a group of 50,000 ranges, which are copied for each list.
     let members: String = (50..50_050).map(|n| format!("{} ", 2 * n)).collect();
     let group = many.replace(
         "</contexts>",

@@ -32,7 +32,7 @@ const LAST_PORT: u16 = 8;
 #[derive(Clone, Copy, Debug)]
 enum Service {
     Tcp(u16),
-    /// Port 0 is ping.
+    /// A UDP port; port 0 stands for ping.
     Udp(u16),
     Unix(&'static str),
 }
@@ -40,7 +40,7 @@ enum Service {
 #[derive(Clone, Default, PartialEq)]
 struct Rule {
     allow: bool,
-    /// Written as a `<network_permission>`, which has one word in each list and one range.
+    /// Whether the rule is written as a `<network_permission>`, which has one source, one target and one port range.
     long: bool,
     from: Vec<Word>,
     to: Vec<Word>,

@@ -7,7 +7,7 @@ mod effort;
 use dsp_schema::NAMESPACE;
 use proptest::prelude::*;
 
-/// This number of cases in a thorough run, and otherwise a quarter of it.
+/// The number of test cases to run: `number` in a thorough run, and otherwise a quarter of it.
 pub fn scaled(number: u32) -> u32 {
     effort::effort(number / 4, number)
 }
@@ -55,7 +55,7 @@ fn conditions() -> impl Strategy<Value = &'static str> + Clone {
 /// A rule as XML. Grants only even permissions and denies only odd ones, or the other way round, so that no two rules of
 /// the same kind of document contradict each other.
 pub fn rule(odd: bool) -> impl Strategy<Value = String> + Clone {
-    // The first match is in the start tag.
+    // The first `_permission>` in the rule's text ends its start tag, where the conditions belong.
     (always(odd), conditions())
         .prop_map(|(rule, when)| rule.replacen("_permission>", &format!("_permission{when}>"), 1))
 }
@@ -95,7 +95,7 @@ fn always(odd: bool) -> impl Strategy<Value = String> + Clone {
         "<address>192.0.2.7</address>",
         "<address>192.0.2.7</address><port>1-99</port>",
     ];
-    // Two names of one zone, a range, a group, and a group of groups.
+    // The zone names that rules use: two spellings of one zone, a range, a group, and a group of groups.
     const NAMES: [&str; 8] = [
         "2", "default", "10", "twenty", "10", "thirties", "both", "all",
     ];

@@ -109,7 +109,7 @@ const SPACES: &[&str] = &[
     "\u{85}", "\u{200b}", "\u{feff}",
 ];
 
-/// What may stand anywhere between elements, and what may not.
+/// XML fragments to insert between elements, some valid and some invalid.
 const BETWEEN: &[&str] = &[
     "<!-- said -->",
     "<!---->",
@@ -378,7 +378,7 @@ fn change(text: &str, parts: &Parts, random: &mut Rng) -> (String, String) {
             )
         }
         18 => {
-            // One character spelt another way.
+            // Spells one character of a value another way, for example as a character reference.
             let place = value(parts, random);
             let Some(c) = text[place.clone()].chars().next() else {
                 return (text.to_owned(), "nothing".to_owned());
@@ -445,7 +445,7 @@ fn value(parts: &Parts, random: &mut Rng) -> Range<usize> {
     }
 }
 
-/// For a number, a neighbouring number; otherwise the text doubled, or without its first word.
+/// A near miss of a value: for a number, a neighbouring number; otherwise the text doubled, or without its first word.
 fn beside(old: &str, random: &mut Rng) -> String {
     match old.trim().parse::<u64>() {
         Ok(number) if random.bool() => (number + 1).to_string(),
