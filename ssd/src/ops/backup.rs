@@ -82,7 +82,7 @@ pub enum RestoreError {
         .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Lives(Vec<ServerAddress>),
-    /// The directory cannot be written.
+    /// The restored server's directory cannot be written.
     #[error(transparent)]
     File(#[from] FileError),
     /// The store cannot be created.

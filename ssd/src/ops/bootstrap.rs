@@ -183,7 +183,7 @@ pub fn init_with_transport(
     })
 }
 
-/// Fails if `existing` is there, or if that cannot be determined.
+/// Fails if the path `existing` exists, or if that cannot be determined.
 fn require_absent(existing: &Path) -> Result<(), InitError> {
     match existing.try_exists() {
         Ok(false) => Ok(()),

@@ -41,13 +41,13 @@ pub enum JoinError {
     /// The cluster's response is invalid.
     #[error("invalid response from the cluster: {0}")]
     Answer(&'static str),
-    /// The certificate is not usable.
+    /// The certificate that the cluster issued to the new server is not usable.
     #[error("cannot use the certificate issued to this server: {0}")]
     Certificate(#[from] CredentialError),
     /// A key could not be generated, or is damaged.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The directory cannot be written.
+    /// The new server's directory cannot be written.
     #[error(transparent)]
     Directory(FileError),
     /// The received credentials could not be saved.
@@ -81,7 +81,7 @@ pub async fn join(
     files::create_private_directory(directory).map_err(JoinError::Directory)?;
     let probe = directory.join("join.check");
     secrets::write(&probe, b"").map_err(JoinError::Directory)?;
-    // A leftover probe file is harmless.
+    // A leftover file from the write check is harmless.
     let _ = std::fs::remove_file(&probe);
 
     let key = PrivateKey::generate()?;
@@ -146,7 +146,7 @@ struct Joined {
     cluster: Cluster,
     ca_der: Vec<u8>,
     roots_der: Vec<u8>,
-    /// None for an arbiter.
+    /// The private key of the cluster's CA; none for an arbiter.
     ca_key: Option<PrivateKey>,
     own: OwnCredentials,
 }

@@ -63,7 +63,7 @@ pub enum AdministratorsCommand {
         name: String,
         /// The new administrator's roles.
         roles: BTreeSet<Role>,
-        /// SHA-256 of the secret.
+        /// SHA-256 of the token's secret.
         hash: [u8; 32],
         /// When the token expires.
         expires_unix_ms: i64,
@@ -134,7 +134,7 @@ pub enum NotAllowed {
 }
 
 impl NotAllowed {
-    /// The label under which the refusal is counted.
+    /// The metric label under which the refusal is counted.
     pub fn cause(&self) -> &'static str {
         match self {
             Self::Stranger { .. } => "no-administrator",
@@ -154,7 +154,7 @@ pub enum AdministratorsRejection {
         /// The existing administrator's name.
         name: String,
     },
-    /// There is no such token.
+    /// No administrator's token matches the name and the secret.
     #[error(
         "the token is not valid for administrator `{name}`, or was already used; create another with `dsictl admin add`"
     )]
@@ -231,7 +231,7 @@ impl Administrators {
         }
     }
 
-    /// Returns a command's outcome, and the administrators after it.
+    /// Returns a command's outcome, and the set of administrators after the command.
     pub(super) fn decide(
         &self,
         command: &AdministratorsCommand,

@@ -35,7 +35,7 @@ pub struct Newcomer {
 }
 
 impl State {
-    /// Whether the token for `name`, which the caller has checked, may enrol the node with this key.
+    /// Whether the token for the node `name`, which the caller has checked, may enrol the node with this key.
     pub fn lets_in(&self, name: &str, key: Option<[u8; 32]>) -> bool {
         let approval = self.tokens.get(name).map(|token| &token.approval);
         match approval {

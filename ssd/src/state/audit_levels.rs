@@ -61,32 +61,32 @@ impl fmt::Display for Level {
     }
 }
 
-/// A level, and where it applies.
+/// An audit level, and the nodes and zones to which it applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// The node; none: all.
+    /// The node to which the audit level applies; none: all nodes.
     pub snid: Option<SnId>,
-    /// The zone; none: all.
+    /// The zone to which the audit level applies; none: all zones.
     pub scid: Option<u32>,
-    /// The audit level for that node and zone.
+    /// The audit level for the selected nodes and zones.
     pub level: Level,
 }
 
-/// Why a level cannot be set.
+/// Why an audit level cannot be set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelRejection {
-    /// An older server could not apply the command.
+    /// An older server could not apply the command that sets an audit level.
     #[error(
         "audit levels cannot be set until every server has been upgraded and is reachable; see `dsictl server list`"
     )]
     NotEnabled,
-    /// The kernel module has no room for more zone levels.
+    /// The kernel module has no room for more zones with their own audit level.
     #[error(
         "at most {MAX_ZONE_LEVELS} zones can have their own audit level; remove one with `dsictl audit level --unset \
          --zone ZONE`"
     )]
     TooManyZones,
-    /// The record would be too large.
+    /// The stored record of all audit level settings would be too large.
     #[error(
         "a cluster can have at most {MAX_SETTINGS} audit level settings; remove one with `dsictl audit level --unset`"
     )]
@@ -94,13 +94,13 @@ pub enum LevelRejection {
 }
 
 impl State {
-    /// The settings in order of node and zone, without those of removed nodes.
+    /// The audit level settings in order of node and zone, without those of removed nodes.
     pub fn audit_levels(&self) -> impl Iterator<Item = &Setting> {
         let settings = self.audit_levels.iter();
         settings.filter(|it| it.snid.is_none_or(|snid| self.nodes.contains_key(&snid)))
     }
 
-    /// The levels of one node. Its own settings override those for all nodes.
+    /// The audit levels of one node. Its own settings override those for all nodes.
     pub fn audit_levels_of(&self, snid: SnId) -> v1::NodeAuditLevels {
         let settings = self.audit_levels.iter();
         let mut levels: BTreeMap<_, _> = settings
@@ -123,7 +123,7 @@ impl State {
         scid: Option<u32>,
         level: Option<Level>,
     ) -> Result<(Outcome, Vec<Change>), Rejection> {
-        // The network state exists once all servers support store format 4, which includes the levels.
+        // The network state exists once all servers support store format 4, which includes the audit levels.
         if self.network.is_none() {
             return Err(LevelRejection::NotEnabled.into());
         }

@@ -27,7 +27,8 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Extracts these fields from a certificate that the TLS handshake has verified.
+    /// Extracts the key's hash, the validity period and the root from a certificate that the TLS handshake has
+    /// verified.
     pub fn of(der: &[u8]) -> Result<Self, PkiError> {
         let Lifetime { made, ends, .. } = Lifetime::of_certificate(der)?;
         let key = dsi_pki::key_sha256(der)?;
@@ -63,9 +64,9 @@ impl Certificate {
 /// How a presented certificate relates to the one recorded for its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// It is the recorded certificate.
+    /// The presented certificate is the one recorded for the node.
     Current,
-    /// The certificate has not been used before, and becomes the current one when it is.
+    /// The certificate has not been used before, and becomes the node's current one on its first use.
     New,
 }
 
@@ -201,7 +202,7 @@ mod tests {
         let refused = run(&mut state, &token(false)).unwrap_err();
         assert!(matches!(refused, Rejection::NameTaken { snid: 1, .. }));
         run(&mut state, &token(true)).unwrap();
-        // Meanwhile, the former key was used to renew the certificate.
+        // Meanwhile, the node's former private key was used to renew its certificate.
         come(&mut state, made(30, 2)).unwrap();
         let before = state.nodes()[&1].clone();
         let late = run(&mut state, &join("192.0.2.2", Some(made(30, 3))));

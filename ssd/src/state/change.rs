@@ -18,7 +18,7 @@ pub enum Change {
     PutToken {
         /// The name of the node that the token is for.
         name: String,
-        /// The new record.
+        /// The join token's new record.
         token: Token,
     },
     /// Deletes a join token.
@@ -43,18 +43,18 @@ pub enum Change {
         /// The node's SnID.
         snid: SnId,
     },
-    /// The epochs of the label keys.
+    /// Sets the epochs of the label keys.
     KeyEpochs(KeyEpochs),
-    /// The node map, or a key that goes with it, has changed.
+    /// Sets the node map's version, after the map or the label keys that go with it have changed.
     NodeMapVersion(u64),
     /// Adds or updates a policy's metadata.
     PutPolicy(PolicyRecord),
     /// Drops policies from the history. The store deletes their files later.
     DropPolicies {
-        /// The oldest version that stays.
+        /// The oldest policy version that stays in the history.
         before: u64,
     },
-    /// How many policy versions are kept.
+    /// Sets how many policy versions are kept.
     Retention(Option<u32>),
     /// Sets or clears the policy that awaits confirmation.
     Pending(Option<Pending>),
@@ -68,20 +68,20 @@ pub enum Change {
     Roots(Vec<u8>),
     /// Appends an entry to the journal.
     Journal(Line),
-    /// The network settings, accepted networks and floating addresses.
+    /// Replaces the network settings, accepted networks and floating addresses.
     Network(Network),
-    /// A node's claims, networks and tunnel.
+    /// Replaces a node's network record: its claimed addresses, routed networks and tunnel.
     NodeNetwork {
         /// The node's SnID.
         snid: SnId,
-        /// None deletes the record.
+        /// The node's new network record; none deletes the record.
         record: Option<Box<NodeNetwork>>,
     },
-    /// All audit levels.
+    /// Replaces all audit level settings.
     AuditLevels(Vec<Setting>),
-    /// A record of the zones' identities.
+    /// Stores or deletes a record of the zones' identities.
     Identity(Record),
-    /// Stores a receipt, and drops the one that is [`receipts::KEPT`] older.
+    /// Stores a request's receipt, and drops the oldest one if there are more than [`receipts::KEPT`].
     Receipt {
         /// The receipt's sequence number: from 1, without gaps.
         number: u64,

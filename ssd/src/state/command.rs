@@ -35,19 +35,19 @@ pub enum Command {
         name: String,
         /// The node's SnID; none assigns one automatically.
         snid: Option<SnId>,
-        /// SHA-256 of the secret.
+        /// SHA-256 of the join token's secret.
         hash: [u8; 32],
         /// When the token expires.
         expires_unix_ms: i64,
         /// The administrator who created the token.
         created_by: String,
-        /// Whether the token re-enrols a member that no longer has a valid certificate.
+        /// Whether the token re-enrols an existing node that no longer has a valid certificate.
         #[serde(default)]
         again: bool,
         /// Whether an administrator must approve the node after it presents the token.
         #[serde(default)]
         approval: bool,
-        /// Further requirements that the node must meet.
+        /// What the node must meet besides having the token, such as a machine identity.
         #[serde(default)]
         demands: Demands,
         /// The current time, ms since 1970.
@@ -71,7 +71,7 @@ pub enum Command {
     },
     /// Spends a join token and enrols its node.
     Join {
-        /// Name that the node claims.
+        /// The name that the node claims.
         name: String,
         /// SHA-256 of the secret that the node presents.
         hash: [u8; 32],
@@ -98,9 +98,9 @@ pub enum Command {
     },
     /// Changes the SnID that an unspent token reserves.
     SetTokenSnId {
-        /// Name that the token is for.
+        /// The name of the node that the token is for.
         name: String,
-        /// The new SnID.
+        /// The SnID that the join token reserves from now on.
         snid: SnId,
     },
     /// Removes a node from the cluster.
@@ -117,34 +117,34 @@ pub enum Command {
     },
     /// Sets the phase of nodes.
     SetPhase {
-        /// The new phase.
+        /// The nodes' new phase.
         #[serde(with = "phase")]
         phase: Phase,
-        /// Names of the nodes; none for all.
+        /// The names of the nodes whose phase is set; empty: all nodes.
         names: Vec<String>,
     },
     /// Starts a rotation of all label keys.
     RotateKeys {
         /// A new receive secret for each node.
         secrets: BTreeMap<SnId, NodeSecret>,
-        /// Whether to wait for no node. A rotation in progress is completed instead. Otherwise, nodes that missed the
-        /// last rotation are cut off until they have the keys of this one.
+        /// Whether to proceed without waiting for any node. If a key rotation is in progress, it is completed and no
+        /// new one starts. If none is, nodes that missed the last rotation are cut off until they have the new keys.
         force: bool,
     },
     /// Records which key epochs a node's kernel uses.
     KeysTaken {
         /// The node's SnID.
         snid: SnId,
-        /// The newest epoch that the kernel verifies.
+        /// The newest key epoch whose labels the node's kernel verifies.
         verifies: u32,
-        /// The oldest epoch that the kernel sends with.
+        /// The oldest key epoch with which the node's kernel sends.
         sends: u32,
     },
     /// [`Self::KeysTaken`] for many nodes, each with `verifies` and `sends`.
     KeysTakenBy(BTreeMap<SnId, (u32, u32)>),
     /// Activates the next key epoch, so that nodes send with its keys.
     ActivateKeys {
-        /// The epoch to activate.
+        /// The key epoch to activate.
         epoch: u32,
     },
     /// Adds a verified policy as the newest version.
@@ -155,7 +155,7 @@ pub enum Command {
         cluster: Uuid,
         /// The rollback policy and the deadline, if the policy must be confirmed.
         trial: Option<Box<Trial>>,
-        /// The pending version that this policy confirms.
+        /// The pending policy version that this policy confirms.
         confirms: Option<u64>,
     },
     /// Wraps a command whose policies are sent as deltas. A release without deltas would lose them, so it must reject
@@ -163,18 +163,19 @@ pub enum Command {
     WithDeltas(Box<Command>),
     /// Replaces the policy signers.
     ChangeSigners {
-        /// The new signers, signed by the current ones.
+        /// The new signer set, signed by the current signers.
         change: SignerChange,
-        /// The version of the active policy, whose image the server read to check that it stays trusted.
+        /// The version of the active policy, whose image the server read to check that the policy stays trusted under
+        /// the new signer set.
         in_force: u64,
-        /// SHA-256 of that image; none without a policy.
+        /// SHA-256 of the active policy's image; none if the cluster has no policy.
         image_sha256: Option<[u8; 32]>,
     },
     /// Replaces the trusted root certificates.
     SetRoots {
         /// [`State::roots`](crate::state::State::roots) at the time of the request.
         former: Vec<u8>,
-        /// The new roots, DER.
+        /// The new root certificates, DER.
         roots: Vec<u8>,
     },
     /// Adds or removes a server, or creates a token for one.
@@ -217,16 +218,16 @@ pub enum Command {
     SetAuditLevel {
         /// The node's name; none: all nodes.
         node: Option<String>,
-        /// The zone; none: all zones.
+        /// The zone to which the audit level applies; none: all zones.
         scid: Option<u32>,
-        /// None removes the setting.
+        /// The new audit level; none removes the setting.
         level: Option<Level>,
     },
     /// Changes the zones' identities.
     Identity(IdentityCommand),
     /// Sets how many policy versions are kept, and drops the older ones.
     SetRetention {
-        /// None keeps all.
+        /// How many policy versions to keep; none keeps all.
         keep: Option<u32>,
     },
     /// Carries out a command, and releases the SnIDs of the unused tokens that it drops or renumbers.
@@ -235,14 +236,14 @@ pub enum Command {
     Once {
         /// The id that the client gave the request.
         id: Uuid,
-        /// Distinguishes a repetition from another request with the same id.
+        /// A hash of the request, which distinguishes a repetition from another request with the same id.
         digest: String,
         /// The command to carry out.
         command: Box<Command>,
     },
 }
 
-/// The result of an accepted command. Receipts store it, so it is part of the format.
+/// The result of an accepted command. Receipts store it, so it is part of the store format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The join token was created.
@@ -250,14 +251,14 @@ pub enum Outcome {
         /// The SnID that the node will get.
         snid: SnId,
     },
-    /// The node is a member.
+    /// The node has joined the cluster.
     Joined {
         /// The node's SnID.
         snid: SnId,
     },
     /// The token reserves a different SnID now.
     SnIdSet {
-        /// The new SnID.
+        /// The SnID that the join token now reserves.
         snid: SnId,
     },
     /// The node was removed.
@@ -271,14 +272,14 @@ pub enum Outcome {
     QuarantineSet {
         /// The node's SnID.
         snid: SnId,
-        /// The first version of the node map that has the change.
+        /// The first version of the node map that reflects the quarantine or its end.
         node_map_version: u64,
     },
     /// The nodes' phase was set.
     PhaseSet {
-        /// The first version of the node map that has the change.
+        /// The first version of the node map that has the new phase.
         node_map_version: u64,
-        /// The SnIDs of those nodes.
+        /// The SnIDs of the nodes whose phase was set.
         snids: Vec<SnId>,
     },
     /// A key rotation is in progress.
@@ -292,7 +293,7 @@ pub enum Outcome {
     PolicyAdded,
     /// The policy signers were replaced.
     SignersChanged {
-        /// The version of the signers.
+        /// The version of the new signer set.
         version: u64,
     },
     /// A server has joined.
@@ -307,9 +308,9 @@ pub enum Outcome {
     },
     /// The network state is changed.
     NetworkChanged {
-        /// The first node map that has the change.
+        /// The first version of the node map that has the network change.
         node_map_version: u64,
-        /// The claims that are refused now and were not before.
+        /// The nodes' claims to addresses and networks that are newly refused, with the reasons.
         refused: Vec<(SnId, IpNet, Refusal)>,
     },
 }

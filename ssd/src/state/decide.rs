@@ -54,7 +54,7 @@ impl State {
                 let secrets = [secret, next_secret];
                 let known = (*snid, *certificate);
                 let joined = self.join(name, hash, known, addresses, secrets, *now_unix_ms)?;
-                // A member that joins again may have lost its disk to a thief.
+                // Withdraw the zone CAs of a node that re-enrols, because its disk may have been stolen.
                 Ok(self.with_withdrawal(name, self.with_network_changes(joined)))
             }
             Command::UseCertificate { snid, certificate } => {

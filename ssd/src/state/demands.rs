@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Demands {
-    /// The addresses that the node gets; empty: those that it requests.
+    /// The addresses that the node gets; empty: the addresses that the node requests.
     pub addresses: Vec<IpAddr>,
     /// The source addresses from which the node may connect to the servers, at the join and afterwards; empty: any.
     pub from: Vec<IpAddr>,
@@ -20,9 +20,9 @@ pub struct Demands {
 /// How a machine proves its identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Machine {
-    /// With its TPM.
+    /// The machine proves its identity with its TPM.
     Tpm(Tpm),
-    /// With a certificate from its owner's CA.
+    /// The machine proves its identity with a certificate from its owner's CA.
     Certified(Certified),
 }
 

@@ -8,28 +8,29 @@ use super::Command;
 use super::administrators::AdministratorsCommand;
 use super::roles::Role;
 
-/// The first replicated format.
+/// The first store format with Raft replication.
 pub const BASE: u32 = 2;
 
-/// Adds policies that are stored as deltas.
+/// The store format that adds policies that are stored as deltas.
 pub const DELTAS: u32 = 3;
 
-/// Adds the network state, audit levels and the role `ids`.
+/// The store format that adds the network state, audit levels and the role `ids`.
 pub const NETWORK: u32 = 4;
 
-/// Adds the zones' identities.
+/// The store format that adds the zones' identities.
 pub const IDENTITIES: u32 = 5;
 
-/// Adds receipts for requests, retention, and the release of unused SnIDs.
+/// The store format that adds receipts for requests, retention, and the release of unused SnIDs.
 pub const RECEIPTS: u32 = 6;
 
-/// Adds one command for the key epochs of many nodes.
+/// The store format that adds one command to record the key epochs of many nodes.
 pub const KEY_REPORTS: u32 = 7;
 
-/// The newest format that this release supports.
+/// The newest store format that this release supports.
 pub const NEWEST: u32 = KEY_REPORTS;
 
-/// The newest format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a number.
+/// The newest store format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a
+/// number.
 pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> u32 {
     let flags = [
         (deltas, DELTAS),
@@ -41,7 +42,7 @@ pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> 
 }
 
 impl Command {
-    /// The oldest format that has this command.
+    /// The oldest store format that has this command.
     pub fn format(&self) -> u32 {
         match self {
             Self::Act { command, .. } => command.format(),

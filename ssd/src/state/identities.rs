@@ -33,7 +33,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A root, and the token key that is rotated with it.
+/// A zone's root CA, and the JWT signing key (token key) that is rotated with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Root {
     /// The root's certificate, DER.
@@ -46,42 +46,42 @@ pub struct Root {
     pub expires: i64,
     /// The private key that signs the zone's JWTs.
     pub token_key: Secret,
-    /// Whether a node that is no longer a holder may have the token key.
+    /// Whether a node that may no longer host the zone may still have its JWT signing key.
     pub exposed: bool,
-    /// The epoch in which the root began to issue; none if it is only trusted so far.
+    /// The identity epoch in which the root began to issue CAs; none if the root is trusted but does not issue yet.
     pub issues_since: Option<u64>,
-    /// The CAs on the root's CRL.
+    /// The withdrawn node CAs, which are on the root's CRL.
     pub withdrawn: Vec<NodeCa>,
 }
 
 /// The CAs that a node got for one request: one for each of its zones, all with this serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCa {
-    /// The serial number that these CAs share.
+    /// The serial number that the node's CAs from one request share.
     pub serial: Serial,
-    /// When the CAs were issued, in seconds since 1970.
+    /// When the node's CAs were issued, in seconds since 1970.
     pub issued: i64,
-    /// When the last of the CAs expires.
+    /// When the last of the node's CAs expires.
     pub expires: i64,
-    /// The epoch of the state from which the CAs were issued, which identifies their roots.
+    /// The identity epoch in which the node's CAs were issued, which identifies their roots.
     pub epoch: u64,
 }
 
 /// A zone that has an identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// The zone's name in the policy. Under another name it is another zone, with other roots.
+    /// The zone's name in the policy. A renamed zone counts as a new zone, and gets new roots.
     pub name: String,
-    /// The root that issues.
+    /// The root that currently issues the nodes' CAs for this zone.
     pub root: Root,
-    /// During a rotation, the other trusted root: first the next one, then the previous one.
+    /// During a root rotation, the zone's other trusted root: first the next one, then the previous one.
     pub other: Option<Root>,
-    /// The epoch of the last step of a rotation, or of the zone's creation.
+    /// The identity epoch of the last step of a root rotation, or of the zone's creation.
     pub stepped: u64,
 }
 
 impl Zone {
-    /// The trusted roots, the issuing one first.
+    /// The zone's trusted roots, the issuing one first.
     pub fn roots(&self) -> impl Iterator<Item = &Root> {
         std::iter::once(&self.root).chain(&self.other)
     }
@@ -90,7 +90,7 @@ impl Zone {
         std::iter::once(&mut self.root).chain(&mut self.other)
     }
 
-    /// Whether a rotation is in its first step, in which the next root is trusted but does not issue.
+    /// Whether a root rotation is in its first step, in which the next root is trusted but does not issue.
     pub fn has_next_root(&self) -> bool {
         self.roots().any(|root| root.issues_since.is_none())
     }
@@ -114,7 +114,7 @@ impl Zone {
 pub struct Holder {
     /// The ScIDs of the zones that the node may host, in ascending order; never empty.
     pub scids: Vec<u32>,
-    /// The epoch in which `scids` last changed.
+    /// The identity epoch in which `scids` last changed.
     pub since: u64,
     /// The node's CAs that may still be valid, oldest first.
     pub cas: Vec<NodeCa>,
@@ -123,23 +123,23 @@ pub struct Holder {
 /// The identities of all zones, and the nodes that hold them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identities {
-    /// Rises with each command except [`IdentityCommand::Certify`]. It is 0 until all servers support identities and a
-    /// zone has needed one.
+    /// The identity epoch, which rises with each identity command except [`IdentityCommand::Certify`]. It is 0 until
+    /// all servers support identities and a zone has needed one.
     pub epoch: u64,
     /// The zones that have an identity, by ScID.
     pub zones: BTreeMap<u32, Arc<Zone>>,
-    /// The holders, by SnID. Quarantined nodes are not among them.
+    /// The nodes that hold zones' identities, by SnID. Quarantined nodes are not among them.
     pub holders: BTreeMap<SnId, Arc<Holder>>,
 }
 
-/// One stored record. None deletes it.
+/// One stored record of the zones' identities. A value of none deletes the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// [`Identities::epoch`].
     Epoch(u64),
-    /// A zone, by ScID.
+    /// A zone's identity, by ScID.
     Zone(u32, Option<Arc<Zone>>),
-    /// A holder, by SnID.
+    /// A node that holds zones' identities, by SnID.
     Holder(SnId, Option<Arc<Holder>>),
 }
 
@@ -150,30 +150,30 @@ pub struct NewRoot {
     pub scid: u32,
     /// The zone's name.
     pub name: String,
-    /// The new root and its token key.
+    /// The new root and its JWT signing key.
     pub root: Root,
 }
 
-/// A change of the identities. Entries that another command has made obsolete are skipped.
+/// A change of the zones' identities. Items in its list that another command has made obsolete are skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityCommand {
-    /// Deletes zones with their keys.
+    /// Deletes the identities of these zones, with their keys.
     Drop(Vec<u32>),
     /// Sets the ScIDs that nodes may host, in ascending order.
     Host(Vec<(SnId, Vec<u32>)>),
-    /// Creates zones.
+    /// Creates identities for zones.
     Create(Vec<NewRoot>),
-    /// Starts to rotate those zones that are not rotating.
+    /// Starts to rotate the roots of these zones, except where a rotation is in progress.
     Rotate(Vec<NewRoot>),
     /// Replaces all roots of zones at once.
     Replace(Vec<NewRoot>),
-    /// Takes the next step of rotations, each given by its ScID and [`Zone::stepped`].
+    /// Takes the next step of root rotations, each given by its zone's ScID and [`Zone::stepped`].
     Advance(Vec<(u32, u64)>),
-    /// Replaces one exposed token key of each zone.
+    /// Replaces one exposed JWT signing key of each listed zone.
     ReplaceTokenKeys(Vec<(u32, Secret)>),
-    /// Records a node's CAs, before it gets them.
+    /// Records the zone CAs issued to a node, before the node gets them.
     Certify(SnId, NodeCa),
-    /// Forgets CAs that expired before this time, in seconds since 1970.
+    /// Forgets the nodes' CAs that expired before this time, in seconds since 1970.
     Prune(i64),
 }
 
@@ -188,7 +188,7 @@ impl Identities {
         }
     }
 
-    /// Whether [`IdentityCommand::Prune`] would forget anything.
+    /// Whether [`IdentityCommand::Prune`] would forget any expired CA.
     pub fn has_expired(&self, before: i64) -> bool {
         let roots = self.zones.values().flat_map(|zone| zone.roots());
         let held = self.holders.values().map(|holder| &holder.cas);
@@ -201,7 +201,7 @@ fn any_expired(cas: &[NodeCa], before: i64) -> bool {
     cas.iter().any(|ca| ca.expires < before)
 }
 
-/// The records that one command changes.
+/// The identity records that one command changes.
 struct Draft<'a> {
     former: &'a Identities,
     epoch: u64,
@@ -372,8 +372,8 @@ impl State {
         Ok((Outcome::Noted, vec![Change::Identity(record)]))
     }
 
-    /// Adds to a node's removal, quarantine or re-enrolment the withdrawal of all that it holds. Replicas agree on this,
-    /// because there are no holders while a server of an older release is a member.
+    /// Extends a node's removal, quarantine or re-enrolment so that it also withdraws the node's zone CAs. All servers
+    /// decide this alike, because no node holds an identity while a server of an older release is a member.
     pub(super) fn with_withdrawal(
         &self,
         name: &str,

@@ -11,13 +11,14 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// How many of the newest entries are kept. A store that holds fewer, but not the first entry, was tampered with.
+/// How many of the newest journal entries are kept. A store that holds fewer, and lacks the first entry, was tampered
+/// with.
 pub const KEPT: u64 = 50_000;
 
-/// The maximum length of a text in an entry, in characters. This also bounds what an administrator writes.
+/// The maximum length of a text in a journal entry, in characters. This also bounds what an administrator writes.
 const MAX_TEXT: usize = 1024;
 
-/// The value that the first entry has in place of its predecessor's hash.
+/// The value that the first journal entry has in place of its predecessor's hash.
 const NOTHING: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// An action and its author, before the outcome is known.
@@ -52,7 +53,7 @@ impl Act {
 
     /// A hash of what stays the same when a request is repeated.
     pub fn digest(&self) -> String {
-        // The names of the signers depend on the state, which the first attempt may have changed.
+        // Leave out the policy signers' names: they depend on the state, which the first attempt may have changed.
         let with = self.with.iter().filter(|(name, _)| *name != "signers");
         let request = (&self.by, &self.does, Vec::from_iter(with));
         sha256(&serde_json::to_vec(&request).expect("an action has string keys only"))
@@ -77,7 +78,7 @@ pub struct Entry {
     /// Why the action was refused; none if it was carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// SHA-256 of the previous entry.
+    /// SHA-256 of the previous journal entry.
     pub former: String,
 }
 
@@ -91,13 +92,13 @@ pub struct Line {
 }
 
 impl Line {
-    /// Wraps a stored entry without checking it. Verifying the chain detects modifications.
+    /// Wraps a stored journal entry without checking it. Verifying the chain detects modifications.
     pub fn kept(number: u64, text: &[u8]) -> Self {
         let text = String::from_utf8_lossy(text).into_owned();
         Self { number, text }
     }
 
-    /// The head of the chain that ends with this entry.
+    /// The head of the journal's hash chain that ends with this entry.
     pub fn head(&self) -> Head {
         Head {
             number: self.number,
@@ -110,12 +111,13 @@ fn sha256(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
-/// Lower-case hexadecimal.
+/// Formats bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The number and hash of a chain's last entry. A verifier that knows them detects any change or truncation up to it.
+/// The number and hash of the last entry of the journal's hash chain. A verifier that knows them detects any change or
+/// truncation up to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The last entry's number; 0 if the journal is empty.
@@ -163,7 +165,7 @@ impl FromStr for Head {
 }
 
 impl Head {
-    /// Builds the entry that follows this head.
+    /// Builds the journal entry that follows this head.
     pub fn next(&self, act: &Act, refused: Option<&str>) -> Line {
         let entry = Entry {
             number: self.number + 1,
@@ -189,13 +191,13 @@ pub enum JournalError {
         /// Why the line cannot be parsed.
         detail: String,
     },
-    /// An entry is missing.
+    /// A journal entry is missing.
     #[error("journal entry {number} is missing")]
     Missing {
         /// The missing entry's number. Later entries may be missing as well.
         number: u64,
     },
-    /// An entry is out of order.
+    /// A journal entry is out of order.
     #[error("journal entry {number} is out of order: it follows entry {after}")]
     Misplaced {
         /// The misplaced entry's number.
@@ -203,7 +205,7 @@ pub enum JournalError {
         /// The number of the entry that precedes it in the input.
         after: u64,
     },
-    /// An entry was modified.
+    /// A journal entry was modified.
     #[error("journal entry {number} was modified")]
     Changed {
         /// The modified entry's number.
@@ -219,12 +221,12 @@ pub enum JournalError {
         /// The number of the last entry that is known to exist.
         known: u64,
     },
-    /// An entry's hash differs from that of the known head.
+    /// A journal entry's hash differs from the hash that the verifier already knows for that entry.
     #[error(
         "journal entry {number} does not match the known head: it or an earlier entry was modified"
     )]
     Rewritten {
-        /// The number of the known head.
+        /// The number of the journal entry whose hash does not match the known one.
         number: u64,
     },
 }
@@ -232,7 +234,7 @@ pub enum JournalError {
 /// A journal whose hash chain has been verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chain {
-    /// The head that precedes the first entry.
+    /// The number and hash of the journal entry before the chain's first one.
     before: Head,
     hashes: Vec<String>,
 }
@@ -300,7 +302,7 @@ fn is(line: &str, number: u64) -> bool {
 }
 
 impl Chain {
-    /// The head of the chain.
+    /// The number and hash of the chain's last journal entry.
     pub fn head(&self) -> Head {
         match self.hashes.last() {
             Some(hash) => Head {
@@ -316,7 +318,7 @@ impl Chain {
         self.before.number
     }
 
-    /// The number of entries in the chain.
+    /// The number of journal entries in the chain.
     pub fn len(&self) -> usize {
         self.hashes.len()
     }

@@ -17,7 +17,7 @@ pub const FIRST_KEY_EPOCH: u32 = 1;
 pub struct NodeSecret(Box<[u8; 16]>);
 
 impl NodeSecret {
-    /// Wraps random bytes.
+    /// Makes a receive secret from random bytes.
     pub fn new(bytes: [u8; 16]) -> Self {
         Self(Box::new(bytes))
     }
@@ -50,7 +50,7 @@ pub struct KeyEpochs {
 }
 
 impl Default for KeyEpochs {
-    /// The epochs of a new cluster.
+    /// The key epochs of a new cluster.
     fn default() -> Self {
         Self {
             active: FIRST_KEY_EPOCH,
@@ -103,15 +103,15 @@ impl State {
         Ok((Outcome::Rotating { epoch }, changes))
     }
 
-    /// The names of the matching nodes. Rotations do not wait for quarantined nodes, which get their keys when
-    /// restored.
+    /// The names of the nodes for which `is` holds, without quarantined ones. Key rotations do not wait for quarantined
+    /// nodes, which get their keys when restored.
     fn names_of(&self, is: impl Fn(&Node) -> bool) -> Vec<String> {
         let nodes = self.admitted().filter(|node| is(node));
         nodes.map(|node| node.name.clone()).collect()
     }
 
-    /// The nodes that keep keys of an earlier epoch in use: those that do not verify the active epoch yet, or else
-    /// those that have not learned yet that all others do.
+    /// The nodes that keep keys of an earlier epoch in use: those that do not verify the active epoch's labels yet or,
+    /// if all do, those that still send with older keys.
     fn lagging(&self) -> Vec<String> {
         let epoch = self.epochs.active;
         let lags = |node: &Node, at: u32| node.has_older_than(epoch) && at < epoch;
@@ -127,7 +127,8 @@ impl State {
         let Some(node) = self.nodes.get(&snid) else {
             return Vec::new();
         };
-        // Cap the report at the epochs that exist. Never lower an epoch: a reloaded module gets its keys back.
+        // Cap the reported key epochs at the newest one that exists. Never lower a node's recorded epoch: a reloaded
+        // module gets its keys back.
         let newest = self.epochs.next.unwrap_or(self.epochs.active);
         let mut changed = node.clone();
         changed.verifies_epoch = verifies.min(newest).max(node.verifies_epoch);
@@ -135,7 +136,7 @@ impl State {
         if changed == *node {
             return Vec::new();
         }
-        // If the node got the active keys late, a new node map lets the others send to it with those keys.
+        // If the node got the active keys late, a new node map lets the other nodes send to it with those keys.
         let late = changed.takes(self.epochs.active) != node.takes(self.epochs.active);
         let map = late.then(|| Change::NodeMapVersion(self.node_map_version + 1));
         [Change::PutNode(changed)].into_iter().chain(map).collect()
@@ -146,7 +147,7 @@ impl State {
         let changes = changes.flat_map(|(&snid, it)| self.keys_taken(snid, it.0, it.1));
         let (mut changes, versions): (Vec<_>, _) =
             changes.partition(|change| matches!(change, Change::PutNode(_)));
-        // The changes of the node map version are all equal, so keep one.
+        // All nodes' reports raise the node map to the same version, so keep only one such change.
         changes.extend(versions.into_iter().next());
         changes
     }

@@ -137,12 +137,12 @@ impl State {
         &self.servers
     }
 
-    /// The administrators; empty until the first one makes a request.
+    /// The administrators; empty until the first administrator makes a request.
     pub fn administrators(&self) -> &Administrators {
         &self.administrators
     }
 
-    /// The current root and the next one, DER; empty as long as the cluster has had only its original CA.
+    /// The current root certificate and the next one, DER; empty as long as the cluster has had only its original CA.
     pub fn roots(&self) -> &[u8] {
         &self.roots
     }

@@ -15,7 +15,8 @@ use super::{Change, NodeSecret, Outcome, Rejection, SnId, State};
 /// The maximum number of addresses of one node.
 pub const MAX_ADDRESSES: usize = dsi_engine::network::MAX_NETWORKS;
 
-/// The address limit until every server supports the network state. Older servers reject a join with more.
+/// The maximum number of a node's addresses until every server supports the network state. Older servers reject a join
+/// with more.
 pub(super) const MAX_ADDRESSES_OF_OLD_SERVERS: usize = 16;
 
 /// A member of the cluster.
@@ -43,7 +44,8 @@ pub struct Node {
     /// The details of the node's quarantine; none if it is not quarantined.
     #[serde(default)]
     pub quarantine: Option<Quarantine>,
-    /// The newest certificate that the node's manager has used; none if it has not connected since servers record this.
+    /// The newest certificate that the node's manager has used; none if it has not connected since the servers began to
+    /// record certificates.
     #[serde(default)]
     pub certificate: Option<Certificate>,
     /// The requirements of the token with which the node last joined.
@@ -56,8 +58,8 @@ impl Node {
         self.secrets.range(..epoch).next().is_some()
     }
 
-    /// Whether other nodes may send to this node with an epoch's keys: it is known to verify them, or has no older
-    /// ones.
+    /// Whether other nodes may send to this node with an epoch's keys: the node is known to verify that epoch's labels,
+    /// or has no older keys.
     pub fn takes(&self, epoch: u32) -> bool {
         self.secrets.contains_key(&epoch)
             && (self.verifies_epoch >= epoch || !self.has_older_than(epoch))
@@ -85,17 +87,17 @@ pub(super) mod phase {
 }
 
 impl State {
-    /// The members, by id.
+    /// The cluster's nodes, by SnID.
     pub fn nodes(&self) -> &BTreeMap<SnId, Node> {
         &self.nodes
     }
 
-    /// The member of this name.
+    /// The node with this name.
     pub fn node_named(&self, name: &str) -> Option<&Node> {
         self.names.get(name).and_then(|snid| self.nodes.get(snid))
     }
 
-    /// Rises with each change of the node map or of the keys that go with it.
+    /// The node map's version, which rises with each change of the node map or of the keys that go with it.
     pub fn node_map_version(&self) -> u64 {
         self.node_map_version
     }
@@ -124,12 +126,14 @@ impl State {
         let mut token = self.tokens[name].clone();
         token.spent = true;
         if let Some(node) = self.nodes.get(&snid) {
-            // If the node's former key has just renewed its certificate, the new certificate must be newer still.
+            // If the node's certificate was just renewed with its former key, the certificate of this join must be
+            // newer still.
             let made = |certificate: Option<Certificate>| certificate.map(|it| it.made);
             if certificate.is_some() && made(node.certificate) >= made(certificate) {
                 return Err(Rejection::NodesChanged);
             }
-            // A member keeps its record. Its certificates become invalid, and the caller withdraws its zones' CAs.
+            // A node that re-enrols keeps its record. Its certificates become invalid, and the caller withdraws its
+            // zones' CAs.
             let (name, node) = (name.to_owned(), node.clone());
             let node = Node {
                 certificate,

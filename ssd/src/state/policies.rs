@@ -23,13 +23,13 @@ pub struct PolicyRecord {
     pub applied_by: String,
     /// When the policy was applied, ms since 1970.
     pub applied_unix_ms: i64,
-    /// The number of rules in the document.
+    /// The number of rules in the policy document.
     pub rules: u32,
-    /// Length of the image.
+    /// The length of the compiled policy image, in bytes.
     pub image_bytes: u64,
-    /// SHA-256 of the source.
+    /// SHA-256 of the policy's XML source.
     pub source_sha256: [u8; 32],
-    /// The version of the signers that the policy was verified against.
+    /// The version of the signer set that the policy was verified against.
     #[serde(default)]
     pub signers_version: u64,
     /// The policy's role in confirm-or-roll-back.
@@ -50,14 +50,14 @@ pub enum Standing {
     Trial,
     /// A rollback policy: it has the previously active content, and was signed together with the policy to confirm.
     WayBack {
-        /// The version that this policy rolls back.
+        /// The policy version that this policy rolls back.
         of: u64,
         /// Whether the rollback has happened.
         taken: bool,
     },
     /// A confirmation, which makes the content of a pending policy permanent.
     Confirmation {
-        /// The version that this policy confirms.
+        /// The pending policy version that this policy confirms.
         of: u64,
     },
 }
@@ -65,9 +65,9 @@ pub enum Standing {
 /// A point in time on the monotonic clock of one boot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deadline {
-    /// The id of the boot.
+    /// The id of the boot whose monotonic clock the deadline refers to.
     pub boot: String,
-    /// Milliseconds since that boot.
+    /// The deadline, in milliseconds since the machine booted.
     pub since_boot_ms: u64,
 }
 
@@ -142,7 +142,7 @@ impl State {
             .map_or(0, |(version, _)| *version)
     }
 
-    /// The highest version ever signed, which no other policy will have; 0 if there is none.
+    /// The highest policy version ever signed, which no other policy will have; 0 if there is none.
     pub fn highest_policy(&self) -> u64 {
         self.policies
             .last_key_value()
@@ -173,7 +173,8 @@ impl State {
         if checked.any(|record| record.signers_version != self.signers.version()) {
             return Err(Rejection::Overtaken);
         }
-        // Check this first, so that a late confirmation is rejected for being late and not for its version.
+        // Check the confirmation before the version number, so that a late confirmation is rejected for being late and
+        // not for its version.
         self.check_confirms(record, confirms)?;
         let newest = self.highest_policy();
         if record.version <= newest {

@@ -52,8 +52,8 @@ impl State {
     }
 
     /// How many key rotations are still needed to revoke the label keys of a node that re-enrolled during its
-    /// quarantine. Kernels accept two epochs. For other nodes this is 0: their former certificate would fetch new keys
-    /// anyway.
+    /// quarantine. Kernels accept two epochs. For a node that has not re-enrolled this is 0: its former certificate
+    /// would fetch new keys anyway.
     pub fn rotations_before_restoring(&self, name: &str) -> u32 {
         let held = self
             .node_named(name)
@@ -80,7 +80,8 @@ impl State {
         if node.demands.machine.is_some() {
             let name = name.to_owned();
             match (&node.quarantine, quarantine) {
-                // An intruder on the node may have had attestation evidence made for a token that was stored there.
+                // Drop the node's join token: if it was stored on the node, an intruder may have obtained attestation
+                // evidence for it.
                 (None, Some(_)) => changes.push(Change::DropToken { name }),
                 (Some(held), None) if !held.joined_again => {
                     return Err(Rejection::NotAttested { name });

@@ -15,7 +15,7 @@ use super::{MAX_ADDRESSES, MAX_SNID, SnId};
 /// Why the state machine rejects a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The name belongs to a member.
+    /// A node of the cluster already has the requested name.
     #[error(
         "node `{name}` is already a member, with SnID {snid}; if it no longer has a valid certificate, re-enrol it \
          with `dsictl node join-token {name} --again`"
@@ -23,7 +23,7 @@ pub enum Rejection {
     NameTaken {
         /// The requested name.
         name: String,
-        /// The member's SnID.
+        /// The SnID of the node that has the name.
         snid: SnId,
     },
     /// The SnID is assigned, or was assigned before.
@@ -63,7 +63,7 @@ pub enum Rejection {
         /// When the certificate expired, RFC 3339.
         at: String,
     },
-    /// There is no such token.
+    /// No join token matches the node's name and the secret.
     #[error("the join token is not valid for node `{name}`")]
     TokenUnknown {
         /// The name that was claimed.
@@ -141,7 +141,7 @@ pub enum Rejection {
     SnIdMoved {
         /// The node's name.
         name: String,
-        /// The new SnID.
+        /// The SnID that the join token now reserves.
         snid: SnId,
     },
     /// No node or unspent token has this name.
@@ -196,9 +196,9 @@ pub enum Rejection {
         names.join(", ")
     )]
     RotationUnderWay {
-        /// The epoch that is being distributed.
+        /// The key epoch that is being distributed.
         epoch: u32,
-        /// The nodes that do not have that epoch's keys yet.
+        /// The nodes that do not have the new epoch's keys yet.
         names: Vec<String>,
     },
     /// Some nodes still depend on the keys that the rotation would retire.
@@ -208,18 +208,18 @@ pub enum Rejection {
         names.join(", ")
     )]
     KeysInUse {
-        /// The epoch in use.
+        /// The active key epoch.
         epoch: u32,
         /// The nodes that keep the older keys in use.
         names: Vec<String>,
     },
-    /// Another administrator changed the roots concurrently.
+    /// Another administrator changed the root certificates concurrently.
     #[error("the root certificates were changed concurrently; see `dsictl ca ls`")]
     RootsChanged,
     /// A node joined or renewed its certificate concurrently.
     #[error("the node list was changed concurrently; try again")]
     NodesChanged,
-    /// All epochs have been used.
+    /// All key epoch numbers have been used.
     #[error("key epochs are exhausted: {0} is the last")]
     EpochsExhausted(u32),
     /// The policy's version is not higher than the newest one.
@@ -227,9 +227,9 @@ pub enum Rejection {
         "policy version {offered} is not higher than the cluster's newest version ({newest}); use a higher version"
     )]
     VersionNotRising {
-        /// Version offered.
+        /// The version of the rejected policy.
         offered: u64,
-        /// Newest version.
+        /// The cluster's highest policy version.
         newest: u64,
     },
     /// The pending policy must be confirmed or rolled back first.
@@ -255,7 +255,7 @@ pub enum Rejection {
     /// The policy is not awaiting confirmation.
     #[error("policy {version} is not awaiting confirmation")]
     NotPending {
-        /// The version that the request named.
+        /// The policy version that the request named.
         version: u64,
     },
     /// A rollback policy must have the version that directly follows its policy's.
@@ -284,7 +284,7 @@ pub enum Rejection {
         /// The pending policy's version.
         version: u64,
     },
-    /// The change of the signers failed verification.
+    /// The change of the signer set failed verification.
     #[error(transparent)]
     Signers(Box<SignersError>),
     /// The signers or the policies changed between the check of a request and its commit.
@@ -302,7 +302,7 @@ pub enum Rejection {
     /// The audit level cannot be set.
     #[error(transparent)]
     AuditLevel(#[from] LevelRejection),
-    /// CAs were signed for zones that the node may no longer host.
+    /// A node's CAs were signed for zones that the node may no longer host.
     #[error("the zones that the node may host have changed; try again")]
     HostingChanged,
     /// Too few policy versions would be kept.
@@ -320,9 +320,9 @@ pub enum Rejection {
     /// The policy is for another cluster.
     #[error("the policy is for cluster {offered}, but this is cluster {own}")]
     ForeignCluster {
-        /// Cluster in the policy's header.
+        /// The cluster UUID in the policy's header.
         offered: Uuid,
-        /// This cluster.
+        /// This cluster's UUID.
         own: Uuid,
     },
 }

@@ -2,7 +2,8 @@
 
 use super::{Change, Outcome, Rejection, State};
 
-/// The fewest versions that can be kept. They always include the active policy, a pending one and its rollback policy.
+/// The fewest policy versions that can be kept. They always include the active policy, a pending one and its rollback
+/// policy.
 pub const MIN_KEPT: u32 = 10;
 
 impl State {
@@ -23,7 +24,7 @@ impl State {
         Ok((Outcome::Noted, changes))
     }
 
-    /// Drops the versions that are not among the newest `keep` after `added` new ones are stored.
+    /// Drops the policy versions that are not among the newest `keep` after `added` new ones are stored.
     pub(super) fn excess_policies(&self, keep: Option<u32>, added: usize) -> Option<Change> {
         let excess = (self.policies.len() + added).checked_sub(keep? as usize)?;
         let before = *self.policies.keys().nth(excess)?;

@@ -77,7 +77,7 @@ pub enum ServersCommand {
 pub struct NewToken {
     /// The name that the server will have.
     pub name: String,
-    /// SHA-256 of the secret.
+    /// SHA-256 of the token's secret.
     pub hash: [u8; 32],
     /// When the token expires.
     pub expires_unix_ms: i64,
@@ -104,7 +104,7 @@ pub enum ServersRejection {
         /// The name of the server that has the address.
         owner: String,
     },
-    /// There is no such token.
+    /// No server's join token matches the name and the secret.
     #[error(
         "the token is not valid for server `{name}`, or was already used; create another with `dsictl server add`"
     )]
@@ -162,7 +162,7 @@ impl Servers {
         serving.map(|server| &server.address)
     }
 
-    /// A copy with only the server `id`, and no tokens; none if that server is not a member.
+    /// A copy of the server set with only the server `id`, and no tokens; none if that server is not a member.
     pub fn alone(&self, id: ServerId) -> Option<Self> {
         let server = self.members.get(&id)?.clone();
         Some(Self {
@@ -183,7 +183,7 @@ impl Servers {
         (last, anew)
     }
 
-    /// A copy without the tokens that this administrator created.
+    /// A copy of the server set without the tokens that this administrator created.
     pub(super) fn without_tokens_of(&self, administrator: &str) -> Self {
         let mut after = self.clone();
         after
@@ -230,7 +230,7 @@ impl Servers {
         }
     }
 
-    /// Returns a command's outcome, and the servers after it.
+    /// Returns a command's outcome, and the set of servers after the command.
     pub(super) fn decide(
         &self,
         command: &ServersCommand,

@@ -12,8 +12,8 @@ impl State {
         &self.signers
     }
 
-    /// Replaces the signers. Of the policies already signed, only the active one stays trusted by nodes that do not
-    /// have it yet. A rollback policy would not, so no policy may be awaiting confirmation.
+    /// Replaces the signer set. Of the policies already signed, only the active one stays trusted by nodes that do not
+    /// have it yet. A rollback policy would lose that trust, so no policy may be awaiting confirmation.
     pub(super) fn change_signers(
         &self,
         change: &SignerChange,

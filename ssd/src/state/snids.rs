@@ -35,7 +35,7 @@ impl State {
         decided.is_ok_and(|(_, changes)| !self.released_snids(&changes).is_empty())
     }
 
-    /// Releases the ids that these changes take from tokens, if no node ever had them.
+    /// Releases the SnIDs that these changes take from join tokens, if no node ever had them.
     pub(super) fn released_snids(&self, changes: &[Change]) -> Vec<Change> {
         let released = changes.iter().filter_map(|change| {
             let (name, kept) = match change {

@@ -13,7 +13,7 @@ pub(super) const TOKEN_MEMORY_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 /// A join token, of which only the hash is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// SHA-256 of the secret.
+    /// SHA-256 of the join token's secret.
     pub hash: [u8; 32],
     /// The SnID that the node will get.
     pub snid: SnId,
@@ -26,7 +26,7 @@ pub struct Token {
     /// Whether an administrator has to approve the node.
     #[serde(default)]
     pub approval: Approval,
-    /// Further requirements that the node must meet.
+    /// What the node must meet besides having the token, such as a machine identity.
     #[serde(default)]
     pub demands: Demands,
 }

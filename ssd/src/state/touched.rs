@@ -7,12 +7,13 @@ use super::{SnId, State};
 /// How many changes of nodes are kept.
 const KEPT: usize = 4096;
 
-/// The recently changed nodes. This is a hint that is not stored and affects no decision, so all values are equal.
+/// The recently changed nodes. This is a hint that is not stored and affects no decision, so any two values of this
+/// type compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Touched {
     /// Each changed node, with the version of the node map before its change; the newest last.
     nodes: VecDeque<(u64, SnId)>,
-    /// The oldest version since which `nodes` is complete.
+    /// The oldest node map version since which `nodes` is complete.
     complete_since: u64,
 }
 
@@ -44,7 +45,7 @@ impl State {
     }
 
     pub(super) fn set_node_map_version(&mut self, version: u64) {
-        // A state that is being loaded skips versions.
+        // A state that is being loaded skips node map versions, so the list of changed nodes starts again.
         if version.checked_sub(self.node_map_version) > Some(1) || version < self.node_map_version {
             self.touched = Touched {
                 nodes: VecDeque::new(),

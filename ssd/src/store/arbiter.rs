@@ -25,10 +25,10 @@ use crate::state::Cluster;
 use crate::state::servers::ServerId;
 
 /// How often the leader checks whether the arbiter wants a snapshot. The arbiter asks in each heartbeat response, and
-/// keeps asking for a short time after it has received one.
+/// keeps asking for a short time after it has received a snapshot.
 const LOOK: Duration = Duration::from_secs(3);
 
-/// An arbiter's member of the replicated store.
+/// An arbiter's part of the replicated store: its Raft instance and its database file.
 pub struct ArbiterStore {
     disk: Arc<Disk>,
     raft: Raft,
@@ -109,7 +109,7 @@ impl ArbiterStore {
     /// Returns when the store has failed, for a reason that was logged.
     pub async fn failed(&self) {
         let mut metrics = self.raft.metrics();
-        // If the channel is closed, Raft has stopped too.
+        // If the channel of Raft's metrics is closed, Raft has stopped too.
         let _ = metrics
             .wait_for(|metrics| metrics.running_state.is_err())
             .await;
@@ -118,14 +118,14 @@ impl ArbiterStore {
     /// Stops Raft, which releases the database file.
     pub async fn close(&self) {
         self.standing_in.abort();
-        // Raft has stopped even if this returns an error.
+        // Raft has stopped even if the shutdown returns an error.
         let _ = self.raft.shutdown().await;
     }
 }
 
 /// What a server does for an arbiter.
 impl GroupStore {
-    /// While this server is the leader, sends an arbiter a snapshot whenever its log has grown long.
+    /// While this server is the leader, sends an arbiter a snapshot whenever the arbiter's log has grown long.
     pub async fn keep_arbiter(&self) {
         let mut standing = self.standing();
         while standing

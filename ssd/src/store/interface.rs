@@ -20,7 +20,7 @@ pub struct PolicyFiles {
     pub image: Vec<u8>,
     /// The XML source.
     pub source: Vec<u8>,
-    /// Detached CMS over the image, DER.
+    /// The detached CMS signature of the image, DER.
     pub signature: Vec<u8>,
 }
 
@@ -53,8 +53,8 @@ pub struct NewFiles {
     pub policy: Arc<PolicyFiles>,
     /// The files of the rollback policy, if the new policy must be confirmed.
     pub way_back: Option<Arc<PolicyFiles>>,
-    /// Empty, or for each of these policies a verified delta from a stored policy. The store may keep the deltas
-    /// instead of the files.
+    /// Either empty, or one verified delta for the new policy and one for its rollback policy, if any. Each is based on
+    /// a stored policy. The store may keep the deltas instead of the files.
     pub deltas: Vec<PolicyDelta>,
 }
 
@@ -93,7 +93,7 @@ pub enum Standing {
 /// Counts the commands that changed the state. A reader that has seen revision n knows all changes up to it.
 pub type Revision = u64;
 
-/// A server that lacks at most this many entries counts as caught up: the rest is in transit.
+/// A server that lacks at most this many Raft log entries counts as caught up: they are in transit.
 const NEAR: u64 = 64;
 
 /// A server as the leader sees it.
@@ -109,14 +109,14 @@ pub struct ServerStatus {
     pub votes: bool,
     /// Whether the server is offline.
     pub away: bool,
-    /// How many log entries the server is not known to have.
+    /// How many of the leader's Raft log entries the server has yet to acknowledge.
     pub behind: u64,
-    /// Whether the server is not known to have any entry.
+    /// True until the server has acknowledged a Raft log entry to the leader.
     pub empty: bool,
 }
 
 impl ServerStatus {
-    /// Whether the server is online and has every acknowledged entry, except those in transit.
+    /// Whether the server is online and has every Raft log entry, except those in transit.
     pub fn is_ready(&self) -> bool {
         !self.away && !self.empty && self.behind <= NEAR
     }
@@ -171,13 +171,13 @@ pub trait Store: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The [format](crate::state::format) that the store has reached. Every server must support it.
+    /// The [format](crate::state::format) version that the store has reached. Every server must support that version.
     fn format_in_use(&self) -> u32 {
         format::NEWEST
     }
 
-    /// The newest format that a command may have: the one in use, or a newer one that every server has announced to
-    /// this leader. Do not call it while holding [`Store::state`].
+    /// The newest store format that a command may have: the one in use, or a newer one that every server has announced
+    /// to this leader. Do not call this method while holding [`Store::state`].
     fn usable_format(&self) -> u32 {
         format::NEWEST
     }

@@ -11,12 +11,13 @@ use crate::state::servers::Server;
 /// The store of a server that is not running, opened exclusively.
 pub struct Stopped(Disk);
 
-/// The other servers of the group.
+/// The members of the Raft group other than the stopped server.
 #[derive(Debug, Default)]
 pub struct Others {
     /// Every member of the Raft group except this server.
     pub servers: Vec<Server>,
-    /// The voters' addresses; none stands for this server. A membership change has two sets, and each needs a majority.
+    /// The voters' addresses; none stands for this server. During a membership change there are two sets of voters, and
+    /// each needs a majority.
     voters: Vec<Vec<Option<ServerAddress>>>,
 }
 

@@ -70,7 +70,7 @@ async fn either_of_two_servers_can_be_lost_and_the_arbiter_forwards_entries_it_c
     cluster.until_votes(3).await;
     admit(&cluster, "amsterdam").await;
 
-    // Only the leader and the arbiter have the entries that are acknowledged now.
+    // Only the leader and the arbiter have the log entries that are acknowledged while server b is stopped.
     b.signal(Signal::STOP);
     admit(&cluster, "bremen").await;
     cluster.first.kill();
@@ -78,7 +78,7 @@ async fn either_of_two_servers_can_be_lost_and_the_arbiter_forwards_entries_it_c
     assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen"]);
     admit(&cluster, "calais").await;
 
-    // Now lose the other server instead.
+    // Repeat the failover in the other direction, by killing server b.
     b.kill();
     cluster.first.start().await;
     assert_eq!(nodes(&cluster).await, ["amsterdam", "bremen", "calais"]);
@@ -323,7 +323,7 @@ async fn servers_and_arbiter_move_to_the_new_root_and_survive_losing_a_server() 
         answer => answer,
     };
 
-    // Server b learns of the new root only from members that already use it.
+    // Server b learns of the new root certificate only from members that already use it.
     b.kill();
     cluster
         .administer("the root is added", async |mut admin| {

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use crate::SSD;
 
 /// When to kill the server: in the middle of a transaction, at its end, before any write, and at the ends of later
-/// ones.
+/// transactions.
 const MOMENTS: [&str; 5] = [
     "pwrite64:when=2",
     "fdatasync:when=1",
@@ -83,7 +83,8 @@ impl Step {
         Ok(())
     }
 
-    /// Whether the step took effect. The state and the journal must agree on that. A renewal shows in neither.
+    /// Whether the interrupted operation took effect. The state and the journal must agree on that. A certificate
+    /// renewal shows in neither.
     async fn is_done(self, admin: &mut AdminClient<Channel>) -> bool {
         let status = admin
             .get_status(v1::GetStatusRequest::default())
@@ -124,7 +125,8 @@ async fn enrolment_renewal_quarantine_and_rotation_can_be_retried_after_a_server
         ] {
             let strace = aim(cluster.first.process.as_ref().unwrap(), moment);
             let answered = step.take(&mut admin, &node, &token).await.is_ok();
-            // strace counts per thread, so a later call may never happen. The server is then killed after its response.
+            // strace counts system calls per thread, so the call that triggers the kill may never happen. The server is
+            // then killed after its response.
             assert!(
                 !answered || !moment.ends_with("=1"),
                 "{step:?} was answered before {moment}"

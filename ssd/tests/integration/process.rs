@@ -122,7 +122,7 @@ fn truncated_or_corrupted_store_is_refused() {
     let cluster = Cluster::create();
     let data = cluster.first.directory.clone();
     let sound = std::fs::read(data.join("store.redb")).unwrap();
-    // Change the cluster's name in the file, which only a checksum can detect.
+    // Change the cluster's name in the database file, which only a checksum can detect.
     let mut renamed = sound.clone();
     for at in (0..sound.len()).filter(|at| sound[*at..].starts_with(b"\"test\"")) {
         renamed[at + 1] = b'r';

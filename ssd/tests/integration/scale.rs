@@ -8,7 +8,7 @@ use crate::load::{Load, measure};
 
 #[tokio::test]
 async fn scale_benchmark_completes_with_a_few_managers() {
-    // The last node that joins takes the cluster past the limit for sending keys in advance.
+    // The last node that joins takes the cluster past the size up to which managers get all label keys in advance.
     let figures = few_managers(20, 20).await;
     assert!(!figures.contains(&CONTACT), "{figures:?}");
 }

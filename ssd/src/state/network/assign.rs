@@ -14,7 +14,7 @@ use super::draft::{Draft, Member};
 use super::{Claim, Network, PrefixMap, Refusal, is_host};
 use crate::state::SnId;
 
-/// The order in which claims are served.
+/// The order in which the nodes' claims to addresses and networks are granted.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Held,
@@ -42,7 +42,7 @@ impl Grants {
         }
     }
 
-    /// A grant to another node that overlaps `net`.
+    /// An address or network that overlaps `net` and is granted to another node.
     fn rival(&self, snid: SnId, net: IpNet) -> Option<(IpNet, SnId)> {
         let mut overlapping = self.owners.overlapping(net);
         overlapping.find(|(_, owner)| *owner != snid)
@@ -55,7 +55,7 @@ struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// Why a node may not have a claim, whatever the other nodes have.
+    /// Why a node may not have an address or network that it claims, whatever the other nodes have.
     fn refusal(&self, member: &Member<'_>, claim: &Claim) -> Option<Refusal> {
         if !claim.reported {
             return None;
@@ -64,7 +64,8 @@ impl Rules<'_> {
         if let Some(&rule) = member.record.named.get(&claim.net)
             && !member.has(claim.net)
         {
-            // A rule for a whole accepted network does not single out the address, and must not block renumbering.
+            // A policy rule for `outside` that covers a whole accepted network does not single out the address, and
+            // must not block renumbering.
             let is_general = match accepted {
                 Some((accepted, ())) => rule.contains(&accepted),
                 None => self.accepted.within(rule).next().is_some(),
@@ -79,7 +80,7 @@ impl Rules<'_> {
         accepted.is_none().then_some(Refusal::NotAccepted)
     }
 
-    /// A claim's place in the queue; none if the claim is not served.
+    /// The priority of a node's claim to an address or network; none for a new claim of a quarantined node.
     fn rank(&self, member: &Member<'_>, claim: &Claim) -> Option<Rank> {
         let is_floating = self.network.is_floating(claim.net);
         match (is_floating, member.has(claim.net), member.is_quarantined()) {
@@ -91,7 +92,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Serves all claims. The nodes in `keeping` keep their addresses, claimed or not.
+    /// Decides which node gets each claimed address and network. The nodes in `keeping` keep their addresses, claimed
+    /// or not.
     fn grants(&self, members: &BTreeMap<SnId, Member<'_>>, keeping: &BTreeSet<SnId>) -> Grants {
         let mut grants = Grants::default();
         let mut queue = Vec::new();
@@ -123,7 +125,7 @@ impl Rules<'_> {
         grants
     }
 
-    /// Why a node does not get the rest of its claims.
+    /// The reason for each address or network that a node claims and is not granted.
     fn refusals(&self, member: &Member<'_>, grants: &Grants) -> BTreeMap<IpNet, Refusal> {
         let snid = member.node.snid;
         let claims = member.open_claims();
@@ -145,7 +147,7 @@ impl Rules<'_> {
 }
 
 impl Draft<'_> {
-    /// Gives every node what it may have of its claims, and records why it does not get the rest.
+    /// Gives every node the claimed addresses and networks that it may have, and records why it does not get the rest.
     pub(super) fn assign(&mut self) {
         let rules = Rules {
             network: &self.network,
@@ -162,12 +164,13 @@ impl Draft<'_> {
                 break grants;
             }
         };
-        // The module's map has each address once.
+        // The kernel module's node map may hold each address only once.
         let mut listed = BTreeSet::new();
         for (&snid, member) in &mut self.members {
             let refused = rules.refusals(member, &grants);
             let unlisted = refused.iter().filter(|&(&net, refusal)| {
-                // A rule for exactly this address says that it is outside. A rule for its network does not.
+                // An address stays `outside` if a policy rule names exactly that address, but not if a rule names its
+                // network.
                 is_host(net)
                     && !matches!(refusal, Refusal::Taken(_))
                     && *refusal != Refusal::Named(net)

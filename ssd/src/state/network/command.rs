@@ -22,7 +22,7 @@ pub enum NetworkCommand {
         /// The current time, ms since 1970.
         now_unix_ms: i64,
     },
-    /// Changes what applies to all nodes.
+    /// Changes the network configuration that applies to all nodes.
     Edit(NetworkEdit),
     /// Changes a node's addresses and routed networks.
     EditNode {
@@ -37,31 +37,31 @@ pub enum NetworkCommand {
     },
 }
 
-/// New settings; none: unchanged.
+/// New network settings. A field that is none stays unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsEdit {
     /// How labelled packets travel.
     pub transport: Option<Transport>,
     /// The IPv4 option number of labels.
     pub label_option: Option<u32>,
-    /// The first of the tunnel's ports.
+    /// The first of the WireGuard tunnel's two UDP ports.
     pub tunnel_port: Option<u32>,
-    /// The port for probes.
+    /// The UDP port on which managers answer probes.
     pub probe_port: Option<u32>,
 }
 
 /// An administrator's change of the [`Network`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkEdit {
-    /// The settings to change.
+    /// The network settings to change.
     pub settings: SettingsEdit,
-    /// Networks to accept.
+    /// Networks to add to those in which nodes may take addresses.
     pub accept: Vec<IpNet>,
-    /// Accepted networks to remove.
+    /// Networks to remove from those in which nodes may take addresses.
     pub unaccept: Vec<IpNet>,
-    /// Addresses to declare floating.
+    /// Addresses to declare floating, so that they can move between nodes.
     pub float: Vec<IpNet>,
-    /// Addresses that no longer float.
+    /// Addresses that may no longer move between nodes.
     pub unfloat: Vec<IpNet>,
 }
 
@@ -82,19 +82,19 @@ pub enum NetworkRejection {
     /// The text is not an address or network.
     #[error("invalid address or network `{}`; write 192.0.2.7 or 192.0.2.0/24", .0.escape_debug())]
     Syntax(String),
-    /// The text could mean the address or its network.
+    /// The text has a prefix length and host bits, so it could mean an address or its network.
     #[error("{0} has host bits set; write {address} for the address, or {network} for the network", address = .0.addr(), network = .0.trunc())]
     HostBits(IpNet),
     /// The address or network is not usable for a node.
     #[error("a node cannot have {}: it must be unicast, and neither loopback, link-local nor wider than /8", text(*.0))]
     Unusable(IpNet),
-    /// Only addresses float.
+    /// A network was declared floating, but only single addresses can move between nodes.
     #[error("{0} is a network; only single addresses can float")]
     NotAnAddress(IpNet),
-    /// Labels cannot use the option number.
+    /// Labels cannot use this IPv4 option number.
     #[error("invalid label option {0}: must be 153 to 255")]
     LabelOption(u32),
-    /// The ports are out of range or overlap.
+    /// The tunnel and probe ports are out of range or overlap.
     #[error(
         "invalid tunnel port {tunnel_port} or probe port {probe_port}: the tunnel also uses the next port, and all \
          three must differ and be 1 to 65535"
@@ -102,7 +102,7 @@ pub enum NetworkRejection {
     Ports {
         /// The tunnel's first port.
         tunnel_port: u32,
-        /// The port for probes.
+        /// The UDP port on which managers answer probes.
         probe_port: u32,
     },
     /// The network is not in the list of accepted networks.

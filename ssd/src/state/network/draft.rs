@@ -1,4 +1,4 @@
-//! A working copy of the network state, and the changes that turn the state into it.
+//! A working copy of the network state, and the changes that turn the current state into that copy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ impl<'a> Member<'a> {
         self.node.quarantine.is_some()
     }
 
-    /// The node's claims that none of its pinned addresses and networks covers.
+    /// The addresses and networks that the node claims, except those covered by its pinned ones.
     pub(super) fn open_claims(&self) -> impl Iterator<Item = &Claim> {
         let is_pinned = |net| self.record.pinned.iter().any(|pin| pin.contains(net));
         let claims = self.record.claims.iter();
@@ -112,7 +112,7 @@ impl<'a> Draft<'a> {
 }
 
 impl State {
-    /// Adds to a join, a removal or a quarantine what follows for the nodes' addresses and tunnel keys.
+    /// Adds to a join, a removal or a quarantine the resulting changes to the nodes' addresses and tunnel keys.
     pub(in crate::state) fn with_network_changes(
         &self,
         (outcome, mut changes): (Outcome, Vec<Change>),
@@ -147,7 +147,8 @@ impl State {
         (outcome, changes)
     }
 
-    /// A new node matters only if another node has a refused claim to its address. This keeps a mass join cheap.
+    /// Whether a change affects the network state. A new node does so only if another node has a refused claim to its
+    /// address. This keeps a mass join cheap.
     fn affects_network(&self, change: &Change) -> bool {
         match change {
             Change::PutNode(node) if !self.nodes.contains_key(&node.snid) => {

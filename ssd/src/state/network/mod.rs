@@ -27,7 +27,7 @@ use super::{Node, SnId, State};
 /// The network configuration that applies to all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// The settings that managers get.
+    /// The network settings that managers get.
     pub settings: Settings,
     /// The networks in which nodes may take addresses.
     pub accepted: BTreeSet<IpNet>,
@@ -56,14 +56,14 @@ impl Network {
 pub struct Claim {
     /// The claimed network. A single address has a full-length prefix.
     pub net: IpNet,
-    /// Orders all claims by age. 0: the node joined with it.
+    /// Orders all nodes' claims by age. 0: the node joined with this address.
     pub serial: u64,
     /// False until the node first reports an address that it joined with. Such an address stays, because the node may be
     /// reached through it by NAT.
     pub reported: bool,
 }
 
-/// Why a node does not get what it claims.
+/// Why a node does not get an address or network that it claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// The claim overlaps an address or network of the node with this SnID.
@@ -83,21 +83,24 @@ pub enum Refusal {
 pub struct Tunnel {
     /// The node's WireGuard public key.
     pub public_key: [u8; 32],
-    /// The number that the node's manager gave the key.
+    /// The generation number that the node's manager gave its WireGuard key.
     pub generation: u32,
-    /// The source address of the manager's connection.
+    /// The source address of the manager's connection to the server.
     pub from: Option<IpAddr>,
 }
 
-/// What one node claims, and what it has besides [`Node::addresses`].
+/// A node's network record: the addresses and networks that it claims, and those that it has besides
+/// [`Node::addresses`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeNetwork {
     /// Whether the node's join token fixed its addresses, so that it may claim no others.
     pub bound: bool,
-    /// What the node has regardless of its reports: from its join token, or added by an administrator.
+    /// The addresses and networks that the node has regardless of its reports: from its join token, or added by an
+    /// administrator.
     pub pinned: BTreeSet<IpNet>,
-    /// The node's last report, and the addresses that it joined with and has never reported.
+    /// The addresses and networks in the node's last report, and the addresses that it joined with and has never
+    /// reported.
     pub claims: Vec<Claim>,
     /// For each claim that is not granted, the narrowest overlapping network of a rule for `outside`.
     pub named: BTreeMap<IpNet, IpNet>,
@@ -108,7 +111,7 @@ pub struct NodeNetwork {
     pub routed: Vec<IpNet>,
     /// The node's refused claims. A floating address that is on another node is not among them.
     pub refused: BTreeMap<IpNet, Refusal>,
-    /// The refused addresses that the node map lists, so that they cannot bypass a deny.
+    /// The node's refused addresses that the node map still lists, so that their traffic cannot bypass a deny rule.
     pub unlisted: Vec<IpAddr>,
     /// The node's end of the tunnel.
     pub tunnel: Option<Tunnel>,
@@ -146,7 +149,7 @@ impl NodeNetwork {
         }
     }
 
-    /// The source address of the manager's connection, unless the node knows it as its own.
+    /// The source address of the manager's connection to the server; none if that is one of the node's own addresses.
     pub fn seen_from(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
         let from = self.tunnel?.from?;
         let is_claimed = self.claims.iter().any(|claim| claim.net == from.into());
@@ -157,10 +160,10 @@ impl NodeNetwork {
 /// Why a node's tunnel key is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyRefusal {
-    /// The key was in use when its node was quarantined.
+    /// The WireGuard key was in use when its node was quarantined.
     #[error("its tunnel key was revoked by a quarantine; replace it with `dsictl key rotate`")]
     Revoked,
-    /// Another node has the same key.
+    /// Another node has the same WireGuard key.
     #[error(
         "its tunnel key is that of the node with SnID {0}; if one is a clone of the other, remove it and join it again"
     )]
@@ -168,12 +171,12 @@ pub enum KeyRefusal {
 }
 
 impl State {
-    /// The cluster's network; none until every server supports it.
+    /// The cluster's network configuration; none until every server supports it.
     pub fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
-    /// The stored records of nodes. A node that has reported nothing may have none.
+    /// The stored network records of nodes. A node that has reported nothing may have none.
     pub fn node_networks(&self) -> &BTreeMap<SnId, NodeNetwork> {
         &self.node_networks
     }

@@ -48,7 +48,7 @@ pub fn is_usable(net: IpNet) -> bool {
     net.prefix_len() >= 8 && is_unicast(net.network()) && is_unicast(net.broadcast())
 }
 
-/// Values by network. The networks' host bits must be zero.
+/// A map from IP networks to values. The networks' host bits must be zero.
 #[derive(Debug)]
 pub struct PrefixMap<T> {
     values: BTreeMap<IpNet, T>,

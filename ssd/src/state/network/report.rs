@@ -12,14 +12,15 @@ use crate::state::{SnId, State};
 /// The shortest IPv4 and IPv6 prefix that becomes an accepted network around an address that a node joined with.
 const WIDEST_JOINED: (u8, u8) = (16, 48);
 
-/// The shortest such prefixes around an address of the other family, for which the node's report is the only evidence.
+/// The shortest IPv4 and IPv6 prefix that becomes an accepted network around an address of the family that the node did
+/// not join with, for which the node's report is the only evidence.
 const WIDEST_OTHER: (u8, u8) = (24, 64);
 
-/// How many subnets a node can add in the address family that it did not join with.
+/// How many subnets a node can add to the accepted networks in the address family that it did not join with.
 const MAX_OTHER: usize = 4;
 
-/// How long after its first report a node can add subnets of the other family. DHCP and SLAAC need a moment, and a node
-/// that is compromised later must add none.
+/// How long after its first report a node can add accepted networks in the address family that it did not join with.
+/// DHCP and SLAAC need a moment, and a node that is compromised later must add none.
 const LEARNING_MS: i64 = 10 * 60 * 1000;
 
 /// What one manager has reported to the leader.
@@ -72,11 +73,12 @@ impl Reported {
 }
 
 impl Draft<'_> {
-    /// Records reports, the last one as the newest. Those of removed and quarantined nodes are ignored.
+    /// Records managers' network reports, oldest first. Reports of removed and quarantined nodes are ignored.
     pub(super) fn record(&mut self, reports: &[NodeReport], now_unix_ms: i64) {
         let claims = self.members.values().flat_map(|it| &it.record.claims);
         let newest = claims.map(|claim| claim.serial).max().unwrap_or(0);
-        // One pass finds the few nodes that can conflict over a reported key: those that have, had or report it.
+        // One pass finds the few nodes that can conflict over a reported WireGuard key: those that have, had or report
+        // it.
         let mut rivals: BTreeMap<[u8; 32], Vec<SnId>> = BTreeMap::new();
         for report in reports {
             if let TunnelReport::Up(Tunnel { public_key, .. }) = report.tunnel {
@@ -133,7 +135,8 @@ impl NodeReport {
         learned
     }
 
-    /// Whether storing the report may change the state. This looks at one node only, unlike a command.
+    /// Whether storing a manager's report may change the state. Unlike the command that stores it, this checks only the
+    /// reporting node.
     pub fn is_news(&self, state: &State, now_unix_ms: i64) -> bool {
         let Some(node) = state.admitted_node(self.snid) else {
             return false;
@@ -147,7 +150,8 @@ impl NodeReport {
     }
 }
 
-/// A node's claims after a report. Those that it repeats keep their age and their order.
+/// The addresses and networks that a node claims after a report. Claims that the report repeats keep their age and
+/// their order.
 fn claims_after(old: &[Claim], reported: &[Reported], serial: u64) -> Vec<Claim> {
     let kept = old.iter().filter_map(|claim| {
         let is_reported = reported.iter().any(|it| it.net == claim.net);

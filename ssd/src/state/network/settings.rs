@@ -1,4 +1,4 @@
-//! The transport between nodes, and the numbers that it uses.
+//! The transport between nodes, and the ports and the IPv4 option number that it uses.
 
 use std::fmt;
 
@@ -64,7 +64,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The option number that every release uses unless it is changed.
+    /// The IPv4 option number of labels that every release uses unless it is changed.
     pub const LABEL_OPTION: u32 = 158;
 
     pub(super) fn new(transport: Transport) -> Self {

@@ -68,7 +68,7 @@ fn keys_are_distributed_then_activated_then_retired_by_the_next_rotation() {
 
 #[test]
 fn rotation_blocked_by_an_offline_node_continues_after_removal_or_force() {
-    // First option: remove the offline node.
+    // The first way to finish a rotation despite an offline node: remove the node.
     let mut state = members(&["a", "b"]);
     rotate(&mut state, false).unwrap();
     run(&mut state, Command::ActivateKeys { epoch: 2 }).unwrap();
@@ -88,7 +88,7 @@ fn rotation_blocked_by_an_offline_node_continues_after_removal_or_force() {
         Ok(Outcome::Rotating { epoch: 3 })
     );
 
-    // Second option: force the rotations, which cuts the offline node off until it returns.
+    // The second way to finish a rotation despite an offline node: force it, which cuts the node off until it returns.
     let mut state = members(&["a", "b"]);
     rotate(&mut state, false).unwrap();
     taken(&mut state, 1, 2, 1);

@@ -22,7 +22,8 @@ fn nets(texts: &str) -> Vec<IpNet> {
     texts.split_whitespace().map(net).collect()
 }
 
-/// Entries are `ADDRESS/LENGTH` on interface 2, `ADDRESS/LENGTH%INTERFACE`, or `via:NETWORK`. `=RULE` adds a rule.
+/// Builds a node's network report. Its entries are `ADDRESS/LENGTH` on interface 2, `ADDRESS/LENGTH%INTERFACE`, or
+/// `via:NETWORK`. `=RULE` after an entry adds the network of a policy rule for `outside`.
 fn reporting_at(snid: SnId, entries: &str, now_unix_ms: i64) -> Command {
     let mut named = BTreeMap::new();
     let entry = |entry: &str| {
@@ -51,7 +52,7 @@ fn reporting_at(snid: SnId, entries: &str, now_unix_ms: i64) -> Command {
     })
 }
 
-/// Returns the new refusals.
+/// Applies a node's network report, and returns the newly refused claims.
 fn report(state: &mut State, snid: SnId, entries: &str) -> Vec<Refusal> {
     match run(state, reporting_at(snid, entries, NOW)).unwrap() {
         Outcome::NetworkChanged { refused, .. } => refused.iter().map(|it| it.2).collect(),
@@ -431,7 +432,7 @@ fn settings_are_validated_and_change_the_map() {
 #[test]
 fn tunnel_key_belongs_to_one_node_and_is_revoked_by_a_quarantine() {
     let mut state = cluster();
-    // Returns the first byte of the key that the node then has.
+    // Reports a WireGuard key for a node, and returns the first byte of the key that the node then has.
     let offer = |state: &mut State, snid, key| {
         let tunnel = TunnelReport::Up(Tunnel {
             public_key: [key; 32],

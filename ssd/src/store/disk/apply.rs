@@ -1,4 +1,4 @@
-//! Applies committed entries: decides each command, stores its changes, and then updates the state in memory.
+//! Applies committed Raft log entries: decides each command, stores its changes, and then updates the state in memory.
 
 use std::sync::atomic::Ordering;
 
@@ -68,7 +68,8 @@ impl Disk {
                 return Ok(Answer::None);
             }
             EntryPayload::Normal(Proposal::Part { number, bytes }) => {
-                // No sync: there can be hundreds of parts, and nothing is acknowledged until their command is applied.
+                // No sync: a command's files can have hundreds of parts, and none is acknowledged until the command is
+                // applied.
                 self.write(Durability::None, |transaction| {
                     let mut parts = transaction.open_table(PARTS)?;
                     if number == 0 {
@@ -93,12 +94,13 @@ impl Disk {
         let decided = {
             let state = self.state.read();
             match state.policies().keys().next() {
-                // The delta's base was dropped, and some servers may have deleted its files.
+                // The policy delta's base version was dropped from the history, and some servers may have deleted its
+                // files.
                 Some(oldest) if files.has_base_before(*oldest) => Err(Rejection::Overtaken),
                 _ => state.decide(&command),
             }
         };
-        // A rejected command raises the format too, because the log holds it.
+        // A rejected command raises the store's format version too, because the Raft log holds the command.
         let format = command.format();
         let changes = decided.as_ref().map_or(&[][..], |(_, changes)| changes);
         self.write(durability, |transaction| {
@@ -163,7 +165,8 @@ impl Disk {
         Ok(payload.map(|payload| (files.command, payload)))
     }
 
-    /// Makes this server the only one, and applies its whole log as if it were committed. Returns this server.
+    /// Makes this server the cluster's only one, and applies its whole Raft log as if it were committed. Returns this
+    /// server.
     pub fn stand_alone(&self) -> Result<Server, StoreError> {
         let (applied, _) = self.applied()?;
         let next = applied.map_or(0, |at| at.index + 1);

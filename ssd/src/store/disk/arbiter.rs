@@ -16,10 +16,11 @@ use crate::store::schema::tables::{GROUP, MEMBERSHIP};
 use crate::store::snapshot::format::StateSnapshot;
 use crate::store::snapshot::sealed::{STATE, SealedSnapshot, next_piece};
 
-/// The key of the stored snapshot's metadata, as its sender stated it.
+/// The database key of the stored snapshot's metadata, as the sending server stated it.
 const HEAD: &str = "sealed-state";
 
-/// The arbiter asks for a snapshot when its log has this many entries after the last one. They take at most 64 MiB.
+/// The arbiter asks for a snapshot when its log has this many entries after the last snapshot. These entries take at
+/// most 64 MiB.
 const LONG: u64 = 1_000;
 
 /// The metadata of the stored snapshot, if there is one.
@@ -63,7 +64,7 @@ impl Disk {
             return Err(self.damaged("group", HEAD, fault));
         };
         self.write(Durability::Immediate, |transaction| {
-            // Never replace a newer snapshot: the log before it may have been purged.
+            // Never replace a newer snapshot: the Raft log entries that it includes may have been purged.
             let kept = head_in(&transaction.open_table(GROUP)?)?;
             if let Some(Ok(kept)) = kept
                 && kept.last_log_id >= meta.last_log_id

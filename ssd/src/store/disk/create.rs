@@ -26,7 +26,7 @@ pub enum InitialState<'a> {
     Founder(&'a Server),
     /// The first server of a new cluster, with its network settings.
     FounderWithNetwork(&'a Server, &'a Network),
-    /// A joining server with this id. The leader will replicate everything to it.
+    /// A joining server with this id. The leader will replicate everything to that server.
     Joined(ServerId),
     /// A joining arbiter with this id.
     Arbiter(ServerId),
@@ -116,7 +116,7 @@ impl Disk {
     }
 }
 
-/// The journal entry for an offline command that makes `server` the only one.
+/// The journal entry for an offline command that makes `server` the cluster's only server.
 pub(super) fn journalled(state: &State, does: &str, server: &Server) -> Change {
     let act = Act {
         unix_ms: Clock::system().unix_ms(),
@@ -131,7 +131,7 @@ pub(super) fn journalled(state: &State, does: &str, server: &Server) -> Change {
     )
 }
 
-/// Creates a Raft group of one server, as if it had been elected and its log purged.
+/// Creates a Raft group of one server, as if the server had been elected and its log purged.
 pub(super) fn found_group(transaction: &WriteTransaction, own: &Server) -> Result<(), redb::Error> {
     let servers = Servers::founded_by(own.clone());
     transaction

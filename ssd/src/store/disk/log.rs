@@ -17,7 +17,7 @@ use crate::store::log::wire::{self, WireError};
 use crate::store::schema::tables::{APPLIED, GROUP, LOG, MEMBERSHIP, OWN, PURGED, VOTE};
 use crate::store::snapshot::format::PIECE;
 
-/// The key of [`Disk::known_committed`].
+/// The database key of [`Disk::known_committed`].
 const KNOWN_COMMITTED: &str = "known-committed";
 
 impl Disk {
@@ -29,9 +29,9 @@ impl Disk {
             .transpose()
     }
 
-    /// The vote with which the server starts. A former leader must be elected again: if its log was reverted, it would
-    /// write different entries at positions that it has already used. The exceptions are the only voter, and a leader
-    /// that has given up its vote: it cannot be elected, and may have the only copy of that change.
+    /// The Raft vote with which the server starts. A former leader must be elected again: if its log was reverted, it
+    /// would write different entries at positions that it has already used. The exceptions are the only voter, and a
+    /// leader that has left the voters: it cannot be elected, and may have the only copy of that membership change.
     pub fn vote_at_start(&self) -> Result<Option<Vote>, StoreError> {
         let mut vote = self.vote()?;
         if let Some(vote) = &mut vote
@@ -45,12 +45,12 @@ impl Disk {
         Ok(vote)
     }
 
-    /// The newest committed entry that this server has been found to lack.
+    /// The newest committed Raft log entry that this server has been found to lack.
     pub fn known_committed(&self) -> Result<Option<LogId>, StoreError> {
         self.position(KNOWN_COMMITTED)
     }
 
-    /// Stores that this entry is committed, if the log ends before it.
+    /// Records that the Raft log entry `at` is committed, if this server's log ends before that entry.
     pub fn save_known_committed(&self, at: &LogId) -> Result<(), StoreError> {
         if Some(*at) <= self.log_state()?.1.max(self.known_committed()?) {
             return Ok(());
@@ -71,7 +71,7 @@ impl Disk {
         Ok(())
     }
 
-    /// This server's vote, if it is higher than `former`. This does not read the file.
+    /// This server's Raft vote, if it is higher than `former`. This does not read the database file.
     pub fn vote_above(&self, former: Vote) -> Option<Vote> {
         self.saved_vote.read().filter(|saved| *saved > former)
     }
@@ -104,7 +104,7 @@ impl Disk {
         entry().map_err(|fault: WireError| self.damaged("log", index, fault))
     }
 
-    /// Reads log entries; with `limited`, only as many as fit in one message.
+    /// Reads log entries; with `limited`, only as many as fit in one message to another server.
     pub fn entries(
         &self,
         range: impl RangeBounds<u64>,
@@ -162,8 +162,8 @@ impl Disk {
         })
     }
 
-    /// Deletes the log entries up to `upto`, if the stored state includes them. If it does not, a received snapshot is
-    /// being written, and [`Disk::import`] deletes them.
+    /// Deletes the log entries up to `upto`, if the stored state includes them. If the state does not, a received
+    /// snapshot is being written, and [`Disk::import`] deletes them.
     pub fn purge(&self, upto: &LogId) -> Result<(), StoreError> {
         let applied = self.position(APPLIED)?;
         if applied.is_none_or(|applied| applied.index < upto.index) {

@@ -37,10 +37,10 @@ pub struct Disk {
     own: ServerId,
     arbiter: bool,
     format: AtomicU32,
-    /// The last vote that was saved since the file was opened.
+    /// The last Raft vote that was saved since the database file was opened.
     saved_vote: RwLock<Option<Vote>>,
     state: RwLock<State>,
-    /// The cached files that managers are sent: of the newest policy, and of its rollback policy if it has one.
+    /// The cached policy files that managers are sent: those of the newest policy, and of its rollback policy if any.
     pub(super) kept: RwLock<PolicyCache>,
     changed: watch::Sender<Revision>,
     /// Like `changed`, but only for changes that concern managers.
@@ -58,12 +58,12 @@ impl Disk {
         self.arbiter
     }
 
-    /// The file's [format](crate::state::format).
+    /// The database file's [format](crate::state::format).
     pub fn format(&self) -> u32 {
         self.format.load(Ordering::Relaxed)
     }
 
-    /// The current state. An arbiter's has only the cluster's identity.
+    /// The current state. An arbiter's state holds only the cluster's identity.
     pub fn state(&self) -> &RwLock<State> {
         &self.state
     }
@@ -73,7 +73,7 @@ impl Disk {
         self.changed.subscribe()
     }
 
-    /// Signals each change for which managers may need an update.
+    /// Signals each change of the state for which managers may need an update.
     pub fn news(&self) -> watch::Receiver<Revision> {
         self.news.subscribe()
     }
@@ -129,7 +129,7 @@ impl Disk {
         all().map_err(|source: redb::Error| self.error(source))
     }
 
-    /// A read transaction on the file's current content.
+    /// A read transaction on the database file's current content.
     pub(super) fn view(&self) -> Result<ReadTransaction, StoreError> {
         let transaction = self.database.begin_read();
         transaction.map_err(|source| self.error(source))

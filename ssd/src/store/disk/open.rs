@@ -17,8 +17,8 @@ use crate::store::schema::tables::{
 };
 
 impl Disk {
-    /// Opens an existing store and reads its state. A store with a retention is compacted. `own` says who this
-    /// server is, for a store of a release that did not record it.
+    /// Opens an existing store and reads its state. The file is compacted if a policy retention is set. `own`
+    /// identifies this server, for a store written by a release that did not record the server's identity.
     pub fn open(path: &Path, own: Option<&Server>) -> Result<Self, StoreError> {
         if !path.exists() {
             return Err(StoreError::Missing {
@@ -96,8 +96,8 @@ impl Disk {
     }
 }
 
-/// Opens a database and checks its integrity. Unasked, redb verifies its checksums only after a crash. On some damage
-/// it panics.
+/// Opens a database and checks its integrity. By default, redb verifies its checksums only after a crash. On some kinds
+/// of damage, redb panics.
 fn open_checked(path: &Path) -> Result<Database, StoreError> {
     let opened = std::panic::catch_unwind(|| -> Result<_, redb::Error> {
         let mut database = Database::open(path)?;

@@ -50,7 +50,8 @@ impl PolicyPayload {
         payload
     }
 
-    /// This payload as `deltas`, if they cover the same versions and save enough space.
+    /// This payload with `deltas` in place of the whole policies; none unless the deltas cover the same policy versions
+    /// and save enough space.
     pub fn as_deltas(&self, deltas: Vec<PolicyDelta>) -> Option<Self> {
         let versions = deltas.iter().map(|delta| &delta.version);
         let is_worth = |(delta, files): (&PolicyDelta, &Arc<PolicyFiles>)| {
@@ -68,7 +69,7 @@ impl PolicyPayload {
         })
     }
 
-    /// Whether one of the deltas is against a version below this one.
+    /// Whether one of the payload's deltas is based on a policy older than `version`.
     pub fn has_base_before(&self, version: u64) -> bool {
         self.deltas.iter().any(|delta| delta.base_version < version)
     }
@@ -106,7 +107,7 @@ impl PolicyPayload {
         })
     }
 
-    /// Stores the files or the delta of this version, if the payload has them.
+    /// Stores the files or the delta of this policy version, if the payload has them.
     pub fn put(&self, to: &WriteTransaction, version: u64) -> Result<(), redb::Error> {
         if let Some(files) = self.whole.get(&version) {
             put_whole(to, version, files)?;
@@ -139,7 +140,8 @@ fn delta(from: &ReadTransaction, version: u64) -> Result<Option<PolicyDelta>, re
         .transpose()
 }
 
-/// The deltas that lead to a version, newest first, and the chain's base version, which is stored whole or is missing.
+/// The deltas that lead to a policy version, newest first, and the chain's base version, which is stored whole or is
+/// missing.
 fn chain(from: &ReadTransaction, mut version: u64) -> Result<(Vec<PolicyDelta>, u64), redb::Error> {
     let signatures = from.open_table(SIGNATURES)?;
     let mut chain = Vec::new();
@@ -169,7 +171,8 @@ fn whole(from: &ReadTransaction, version: u64) -> Result<Option<PolicyFiles>, re
     }))
 }
 
-/// The oldest version whose files the history needs; none if no older files are stored.
+/// The oldest policy version whose files are needed to read the policies in the history; none if no files older than
+/// the history are stored.
 fn oldest_needed(from: &ReadTransaction) -> Result<Option<u64>, redb::Error> {
     let (policies, signatures) = (from.open_table(POLICIES)?, from.open_table(SIGNATURES)?);
     let stored = signatures.first()?.map(|(version, _)| version.value());
@@ -240,19 +243,21 @@ impl Disk {
     /// Replaces the cache with the files of these policies, which must already be stored.
     pub(crate) fn keep(&self, files: PolicyCache) {
         if !files.is_empty() {
-            // Freeing megabytes is slow, so do it after the lock is released.
+            // Freeing megabytes is slow, so drop the former cache after the lock is released.
             let former = std::mem::replace(&mut *self.kept.write(), files);
             drop(former);
         }
     }
 
-    /// Deletes the files of dropped policies, except those that the deltas of kept ones need.
+    /// Deletes the files of policies that were dropped from the history, except those that the remaining policies'
+    /// deltas depend on.
     pub(crate) fn delete_dropped_files(&self) -> Result<(), StoreError> {
         if self.read(oldest_needed)?.is_none() {
             return Ok(());
         }
         self.write(Durability::Immediate, |to| {
-            // Check again, now that no snapshot can replace the tables.
+            // Find the oldest needed policy again inside the write transaction, where no snapshot can replace the
+            // tables.
             let from = self.database.begin_read()?;
             let oldest = oldest_needed(&from)?.unwrap_or(0);
             let deltas = optional(&from, DELTAS)?.map(|_| DELTAS);
@@ -272,7 +277,7 @@ impl Disk {
         let Some(files) = self.policy_files(version)? else {
             return Ok(false);
         };
-        // A version's content never changes, so this is correct even if the state has advanced meanwhile.
+        // A policy version's content never changes, so writing it is correct even if the state has advanced meanwhile.
         self.write(Durability::Immediate, |to| put_whole(to, version, &files))?;
         Ok(true)
     }

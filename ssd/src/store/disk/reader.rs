@@ -1,4 +1,4 @@
-//! Reads the state and this server's own rows in one transaction, and reports damaged records.
+//! Reads the state and this server's Raft metadata in one transaction, and reports damaged records.
 
 use std::path::Path;
 

@@ -71,7 +71,8 @@ impl Disk {
         })
     }
 
-    /// Parses a whole snapshot from another server, without changing the store. An arbiter's stays encrypted.
+    /// Parses a whole snapshot from another server, without changing the store. On an arbiter, the snapshot stays
+    /// encrypted.
     pub fn received(&self, file: File) -> Result<StateSnapshot, ImageError> {
         if self.arbiter {
             return Ok(StateSnapshot::Sealed(SealedSnapshot::Received(file)));

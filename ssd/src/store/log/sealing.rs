@@ -12,13 +12,13 @@ use super::types::{Entry, LogId, StateMeta};
 use super::wire::{self, WireError};
 use crate::state::servers::ServerId;
 
-/// Why data from an arbiter is not what it was given.
+/// Why data from an arbiter is not what the servers gave it.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsealError {
     /// The data fails authenticated decryption.
     #[error("data from the arbiter failed verification: {0}")]
     Unsealed(#[from] seal::UnsealError),
-    /// The entry is unencrypted, and is not the arbiter's own blank entry.
+    /// The Raft log entry is unencrypted, and is not the arbiter's own blank entry.
     #[error("the arbiter sent entry {0}, which no server sealed")]
     Own(LogId),
     /// The data was decrypted, but cannot be decoded.
@@ -26,7 +26,8 @@ pub enum UnsealError {
     Wire(#[from] WireError),
 }
 
-/// The position that an entry is bound to: its own id and the previous entry's, so that entries cannot be reordered.
+/// The position that encryption binds a Raft log entry to: its own id and the previous entry's, so that entries cannot
+/// be reordered.
 fn place(previous: Option<&LogId>, at: &LogId) -> Vec<u8> {
     let words = |id: &LogId| [id.leader_id.term, id.leader_id.node_id, id.index];
     let ids = previous.into_iter().chain([at]);
@@ -34,7 +35,7 @@ fn place(previous: Option<&LogId>, at: &LogId) -> Vec<u8> {
     b"entry".iter().copied().chain(words).collect()
 }
 
-/// Encrypts the entries that follow `previous`, for an arbiter.
+/// Encrypts the Raft log entries that follow `previous`, for an arbiter.
 pub fn close(seal: &Seal, mut previous: Option<LogId>, entries: &[Entry]) -> Vec<Entry> {
     let close = |entry: &Entry| {
         let place = place(previous.replace(entry.log_id).as_ref(), &entry.log_id);
@@ -53,7 +54,7 @@ pub fn close(seal: &Seal, mut previous: Option<LogId>, entries: &[Entry]) -> Vec
     entries.iter().map(close).collect()
 }
 
-/// Decrypts the entries that follow `previous`, as received from this arbiter.
+/// Decrypts the Raft log entries that follow `previous`, as received from this arbiter.
 ///
 /// # Errors
 /// The arbiter sent something other than what it was given.
@@ -104,7 +105,7 @@ impl<'a> Pieces<'a> {
         [b"state", &number[..], self.state.as_bytes()].concat()
     }
 
-    /// Encrypts the next piece for an arbiter.
+    /// Encrypts the next piece of the snapshot for an arbiter.
     pub fn close(&mut self, bytes: &[u8]) -> Vec<u8> {
         let place = self.place();
         self.seal.close(&place, bytes)
@@ -223,14 +224,14 @@ mod tests {
         for wrong in [
             part(at(2, ARBITER, 5), "a command"),
             Entry::new(at(2, ARBITER, 5), EntryPayload::Membership(membership)),
-            // A blank entry in a server's name, and one that leaves a gap in the log.
+            // Two blank entries that the arbiter forges: one in a server's name, and one that leaves a gap in the log.
             Entry::new(at(2, 1, 5), EntryPayload::Blank),
             Entry::new(at(2, ARBITER, 6), EntryPayload::Blank),
         ] {
             let refused = open(&seal, ARBITER, before, vec![wrong]);
             assert!(matches!(refused, Err(UnsealError::Own(_))), "{refused:?}");
         }
-        // A server's next entry is bound to the arbiter's blank entry.
+        // A server's next entry is encrypted with the arbiter's blank entry as its predecessor.
         let next = part(at(3, 1, 6), "next");
         let kept = close(&seal, Some(leads.log_id), std::slice::from_ref(&next));
         let opened = open(&seal, ARBITER, before, [vec![leads], kept].concat());

@@ -29,7 +29,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// A running member of the group.
+/// A running member of the Raft group.
 pub type Raft = openraft::Raft<Types>;
 
 /// A server in the Raft membership; none only while openraft has no record of it.
@@ -55,10 +55,11 @@ pub enum Proposal {
         command: Option<Box<Command>>,
         /// How many preceding [`Proposal::Part`]s hold the beginning of the command's files.
         parts: u32,
-        /// The rest of the encoded [`peers::Files`](dsi_api::peers::Files), after those parts.
+        /// The rest of the encoded [`peers::Files`](dsi_api::peers::Files), after the bytes in the preceding
+        /// [`Proposal::Part`] entries.
         files: Vec<u8>,
     },
-    /// A piece of a command's files, if they are too long for one entry.
+    /// A piece of a command's files, if they are too long for one Raft log entry.
     Part {
         /// The part's index. Part 0 discards all earlier parts.
         number: u32,
@@ -67,10 +68,10 @@ pub enum Proposal {
     },
 }
 
-/// The result of applying an entry.
+/// The result of applying a Raft log entry.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The entry was not a command.
+    /// The applied log entry was not a command.
     None,
     /// The command's outcome, or why it was rejected.
     Command(Result<crate::state::Outcome, crate::state::Rejection>),

@@ -17,10 +17,10 @@ pub enum WireError {
     /// The bytes are not a valid protobuf message.
     #[error("malformed peer message: {0}")]
     Message(#[from] prost::DecodeError),
-    /// A part of the message is missing.
+    /// A required field of the protobuf message is missing.
     #[error("the {0} is missing")]
     Missing(&'static str),
-    /// The command cannot be read.
+    /// The command in a Raft log entry cannot be decoded from JSON.
     #[error("the command is not supported by this release: {0}")]
     Command(#[from] serde_json::Error),
     /// A server's address is invalid.
@@ -28,7 +28,7 @@ pub enum WireError {
     Address(#[from] AddressError),
 }
 
-/// Converts a log id to its message.
+/// Converts a Raft log id to its protobuf message.
 pub fn position(id: &LogId) -> peers::Position {
     peers::Position {
         term: id.leader_id.term,
@@ -37,7 +37,7 @@ pub fn position(id: &LogId) -> peers::Position {
     }
 }
 
-/// Converts a message to a log id.
+/// Converts a protobuf message to a Raft log id.
 pub fn log_id(position: peers::Position) -> LogId {
     let peers::Position {
         term,
@@ -47,7 +47,7 @@ pub fn log_id(position: peers::Position) -> LogId {
     LogId::new(LeaderId::new(term, server), index)
 }
 
-/// Converts a vote to its message.
+/// Converts a Raft vote to its protobuf message.
 pub fn ballot(vote: &Vote) -> peers::Ballot {
     peers::Ballot {
         term: vote.leader_id.term,
@@ -56,7 +56,7 @@ pub fn ballot(vote: &Vote) -> peers::Ballot {
     }
 }
 
-/// Converts a message to a vote.
+/// Converts a protobuf message to a Raft vote.
 pub fn vote(ballot: Option<peers::Ballot>) -> Result<Vote, WireError> {
     let ballot = ballot.ok_or(WireError::Missing("ballot"))?;
     Ok(match ballot.committed {
@@ -65,7 +65,7 @@ pub fn vote(ballot: Option<peers::Ballot>) -> Result<Vote, WireError> {
     })
 }
 
-/// Converts a membership to its message.
+/// Converts a Raft membership to its protobuf message.
 pub fn members(membership: &Membership) -> peers::Membership {
     let voters = membership.get_joint_config().iter().map(|set| {
         let servers = set.iter().copied().collect();
@@ -93,7 +93,7 @@ pub fn members(membership: &Membership) -> peers::Membership {
     }
 }
 
-/// Converts a message to a membership.
+/// Converts a protobuf message to a Raft membership.
 pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
     let voters = members.voters.into_iter();
     let voters = voters.map(|set| set.servers.into_iter().collect::<BTreeSet<_>>());
@@ -112,7 +112,7 @@ pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
     Ok(Membership::new(voters.collect(), servers?))
 }
 
-/// Converts a stored membership to its message.
+/// Converts a stored Raft membership to its protobuf message.
 pub fn stored_members(stored: &StoredMembership) -> peers::StoredMembership {
     peers::StoredMembership {
         at: stored.log_id().as_ref().map(position),
@@ -120,7 +120,7 @@ pub fn stored_members(stored: &StoredMembership) -> peers::StoredMembership {
     }
 }
 
-/// Converts a message to a stored membership.
+/// Converts a protobuf message to a stored Raft membership.
 pub fn stored_membership(
     stored: Option<peers::StoredMembership>,
 ) -> Result<StoredMembership, WireError> {
@@ -151,7 +151,7 @@ pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
     })
 }
 
-/// Converts a log entry to its message.
+/// Converts a Raft log entry to its protobuf message.
 pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
@@ -184,7 +184,7 @@ pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     }
 }
 
-/// Converts a message to a log entry.
+/// Converts a protobuf message to a Raft log entry.
 pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,

@@ -7,7 +7,7 @@ use super::storage::RaftStorage;
 use crate::store::disk::Disk;
 use crate::store::interface::Store as _;
 
-/// The delay before a policy is written whole, so that the managers get it first.
+/// The delay before a policy that is stored as a delta is rewritten whole, so that the managers get the policy first.
 const AFTERWARDS: Duration = Duration::from_secs(3);
 
 impl GroupStore {
@@ -17,7 +17,7 @@ impl GroupStore {
         loop {
             tokio::time::sleep(AFTERWARDS).await;
             news.mark_unchanged();
-            // A failure is logged, and loses nothing.
+            // A failure to shorten the chain of deltas is logged, and loses nothing.
             if let Ok(true) = disk.on_disk(Disk::shorten_chain).await {
                 tracing::info!("stored the active policy in full to shorten its chain of deltas");
             }

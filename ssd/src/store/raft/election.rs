@@ -23,12 +23,12 @@ use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
 use crate::store::log::types::{LogId, Member, Membership, Raft, Runtime, Types, Vote};
 
-/// A leader that replicates nothing for this many heartbeats is lost, whether or not it pings. Its disk may hang, or
-/// its release may have no pings.
+/// A leader that replicates nothing for this many heartbeats counts as lost, whether or not it pings. Its disk may
+/// hang, or its release may have no pings.
 const STALLED: u32 = 5;
 
-/// The length of a pre-vote round, in heartbeats. With the lease before it, it outlasts the lease of a release that
-/// has no pre-vote, which is three heartbeats.
+/// The length of a pre-vote round, in heartbeats. The leader's lease and one round together outlast the three-heartbeat
+/// lease of older releases, which have no pre-vote.
 const ROUND: u32 = 2;
 
 /// openraft's timers for this heartbeat interval.
@@ -37,12 +37,12 @@ pub fn timers(heartbeat: Duration) -> openraft::Config {
     let heartbeat = heartbeat.as_millis() as u64;
     openraft::Config {
         enable_elect: false,
-        // Also the timeout of an append.
+        // openraft also uses the heartbeat interval as the timeout of an append request.
         heartbeat_interval: heartbeat,
         // The timeout of a vote request.
         election_timeout_min: heartbeat,
-        // The lease: a follower votes for nobody for so long after an append. It must exceed the second for which
-        // leaders of every release reuse a confirmation.
+        // The leader's lease: a follower votes for nobody for this long after an append. The lease must exceed one
+        // second, for which leaders of every release reuse a confirmation of their leadership.
         election_timeout_max: heartbeat + heartbeat / 10,
         ..openraft::Config::default()
     }
@@ -73,12 +73,13 @@ pub trait Voters: Clone + Send + Sync + 'static {
 pub struct Elections {
     raft: Raft,
     storage: RaftStorage,
-    /// The last ping of the newest leader.
+    /// The newest leader's Raft vote, and when its last ping arrived.
     ping: Mutex<Option<(Vote, Instant)>>,
-    /// The newest entry that a leader has reported as committed.
+    /// The newest Raft log entry that a leader has reported as committed.
     committed: Mutex<Option<LogId>>,
-    /// Shared by appends, and held from the last check for a leader until the election starts. A leader serves reads for a
-    /// while after an append is acknowledged, so this server must not vote for itself right after one.
+    /// Appends share this lock. An election holds it exclusively from the last check for a leader until the election
+    /// starts. A leader serves reads for a while after an append is acknowledged, so this server must not vote for
+    /// itself right after one.
     appending: RwLock<()>,
 }
 
@@ -95,7 +96,7 @@ impl Elections {
         }))
     }
 
-    /// Records that this leader is running.
+    /// Records that a ping has arrived from the leader with this vote.
     pub fn ping(&self, leader: Vote) {
         let mut ping = self.ping.lock();
         if ping.is_none_or(|(known, _)| leader >= known) {
@@ -120,7 +121,8 @@ impl Elections {
             let _appending = self.appending.read().await;
             self.raft.append_entries(request).await?
         };
-        // The log may have been reverted, and the server may restart before it has caught up.
+        // Store the reported commit position: this server's log may have been reverted, and the server may restart
+        // before it has caught up.
         if let Some(reported) = reported
             && (Some(reported) > sent || matches!(response, AppendEntriesResponse::Conflict))
         {
@@ -164,7 +166,7 @@ impl Elections {
             let now = Instant::now();
             let wake = expiry.map_or(now, |it| it.max(now)) + pause(&self.raft);
             Runtime::sleep_until(wake).await;
-            // This process has not run for a while, so pings may be waiting in its sockets.
+            // If the timer fired late, this process was stalled, and the leader's pings may be waiting in its sockets.
             if wake.elapsed() > self.heartbeat() / 2 {
                 Runtime::sleep_until(Instant::now() + self.heartbeat() / 2).await;
             }
@@ -235,7 +237,8 @@ impl Elections {
                 Ok(None) | Err(_) => break,
             }
         }
-        // An older release does not say whether it has a leader. It counts if the whole round has found none.
+        // A voter of an older release does not say whether it has a leader. Count its vote only if the whole pre-vote
+        // round has found no leader.
         let newest = old.iter().map(|(_, vote, _)| vote.leader_id).max();
         let leads = |(id, vote, _): &(ServerId, Vote, _)| {
             vote.committed && vote.leader_id.node_id == *id && Some(vote.leader_id) == newest
@@ -248,7 +251,7 @@ impl Elections {
         is_majority(membership, &granted)
     }
 
-    /// This server's vote, if it has no working leader.
+    /// This server's Raft vote if the server has no working leader; otherwise none.
     async fn without_leader(&self, candidate: ServerId) -> Result<Option<Vote>, Fatal<ServerId>> {
         let (vote, heard, role, config) = self
             .raft
@@ -265,8 +268,8 @@ impl Elections {
         } else if role == ServerState::Follower && config.voter_ids().eq([self.storage.0.own()]) {
             true
         } else {
-            // A leader that is a candidate again has restarted. One without a vote is being removed, and openraft lets it
-            // lead until another is elected.
+            // A leader that is a candidate again has restarted. A leader that is not a voter is being removed, and
+            // openraft lets it lead until another server is elected.
             let leader = vote.leader_id.node_id;
             let has_leader =
                 vote.committed && leader != candidate && config.voter_ids().any(|id| id == leader);
@@ -277,7 +280,7 @@ impl Elections {
         Ok(is_lost.then_some(vote))
     }
 
-    /// Whether a log that ends here has every entry that is known to be committed.
+    /// Whether a Raft log that ends at `last` has every entry that is known to be committed.
     fn has_committed(&self, last: Option<LogId>) -> bool {
         last >= *self.committed.lock()
     }
@@ -295,7 +298,7 @@ impl Elections {
     }
 }
 
-/// A random time between 5 and 15 % of a heartbeat, so that two servers rarely stand at once.
+/// A random time between 5 and 15 % of a heartbeat, so that two servers rarely start an election at once.
 fn pause(raft: &Raft) -> Duration {
     let config = raft.config();
     let random = config.new_rand_election_timeout::<Runtime>() - config.election_timeout_min;

@@ -56,7 +56,8 @@ impl<N: RaftNetwork<Types>> RaftNetwork<Types> for Fenced<N> {
         if let Some(higher) = self.disk.vote_above(request.vote) {
             return Ok(AppendEntriesResponse::HigherVote(higher));
         }
-        // A replication task also outlives a change of membership, which leaves the vote as it is.
+        // A replication task also outlives a membership change, which does not change the vote. So check that the
+        // entries to send have not been purged.
         let next = request.prev_log_id.next_index();
         let first = request.entries.first();
         if first.is_some_and(|first| first.log_id.index != next) {

@@ -45,7 +45,7 @@ const LOST: u64 = 10;
 /// How long a server may take to confirm that it is the leader.
 const CONFIRM: Duration = Duration::from_secs(20);
 
-/// How long one entry may take to be stored by a majority.
+/// How long one Raft log entry may take to be stored by a majority.
 const COMMIT: Duration = Duration::from_secs(30);
 
 /// How long one confirmation of leadership is reused. It must be shorter than the lease in [`election::timers`].
@@ -54,8 +54,8 @@ const FRESH: Duration = Duration::from_secs(1);
 /// How many parts of a long command are replicated at once.
 const WINDOW: usize = 16;
 
-/// The size of one part, in bytes. redb adds overhead and rounds up to a power of two, so a whole [`PIECE`] would take
-/// twice its size.
+/// The size of one part of a long command's files, in bytes. redb adds overhead and rounds up to a power of two, so a
+/// whole [`PIECE`] would take twice its size.
 const PART: usize = PIECE - 1024;
 
 /// How many log entries are kept for lagging servers. A server that lags further gets a snapshot.
@@ -88,7 +88,8 @@ pub struct GroupStore {
     pub(crate) network: Network,
     standing: watch::Receiver<Standing>,
     confirmed: Confirmed,
-    /// Serializes the commands that have parts, because parts belong to the next such command in the log.
+    /// Lets only one command at a time write its files in parts, because parts in the Raft log belong to the next
+    /// command that has parts.
     files: Mutex<()>,
     /// Held while a policy is read from the disk.
     reading: Arc<Mutex<()>>,
@@ -101,7 +102,8 @@ impl GroupStore {
         Disk::create(path, cluster, &InitialState::Founder(first))
     }
 
-    /// Like [`Self::create`], with network settings. Without them, a cluster gets those of an upgraded one.
+    /// Like [`Self::create`], with network settings. Without them, a cluster gets the same settings as a cluster that
+    /// was upgraded from an older release.
     pub fn create_with_network(
         path: &Path,
         cluster: &Cluster,
@@ -161,7 +163,7 @@ impl GroupStore {
         };
         if alone {
             let settled = standing.wait_for(|standing| !matches!(standing, Standing::Follows(_)));
-            // A timeout is not an error: the log may hold a newer membership with more voters.
+            // Not becoming the leader in time is no error: the Raft log may hold a newer membership with more voters.
             if let Ok(Ok(standing)) = timeout(CONFIRM, settled).await
                 && *standing == Standing::Failed
             {
@@ -181,7 +183,7 @@ impl GroupStore {
         self.raft.with_raft_state(|_| ()).await.is_ok()
     }
 
-    /// How often this server, as the leader, has found another one's log reverted.
+    /// How often this server, as the leader, has found another server's Raft log reverted.
     pub(crate) fn log_reversions(&self) -> u64 {
         self.network.reversions()
     }
@@ -219,8 +221,8 @@ impl GroupStore {
             tracing::error!(%error, "failed to store a command");
             StoreError::Stopped
         };
-        // Only here is it certain that nothing is written: openraft gives the same error for an entry that it refuses
-        // and for one that it truncates.
+        // Check for leadership first, while it is certain that nothing is written. Afterwards, openraft gives the same
+        // error for an entry that it refuses and for one that it truncates.
         if self.raft.metrics().borrow().state != ServerState::Leader {
             let leader = match &*self.standing.borrow() {
                 Standing::Follows(leader) => leader.clone(),
@@ -340,7 +342,7 @@ impl GroupStore {
         drop(in_order);
         match answer {
             Answer::Command(outcome) => Ok(outcome?),
-            // Parts are missing because another server was the leader in between.
+            // Parts of the command's files are missing, because the leader changed while they were written.
             Answer::Incomplete | Answer::None => {
                 Err(StoreError::NotLeading { leader: None }.into())
             }
@@ -362,7 +364,8 @@ impl Store for GroupStore {
         match whole.as_deltas(files.deltas) {
             Some(deltas) if self.usable_format() >= format::DELTAS => {
                 let command = Command::WithDeltas(Box::new(command));
-                // The commit wakes readers, which would rebuild the policy from its deltas before it is in the cache.
+                // The commit wakes the policy's readers. Block them, or they would rebuild the policy from its deltas
+                // before it is cached.
                 let _readers_wait = self.reading.lock().await;
                 let outcome = self.commit(command, &deltas).await?;
                 self.disk.keep(whole.whole);
@@ -390,7 +393,8 @@ impl Store for GroupStore {
             return Ok(kept);
         }
         let disk = self.disk.clone();
-        // If thousands of callers want a policy, one reads it. The others wait without a thread that the log needs.
+        // If thousands of callers want a policy, one reads it. The others wait without occupying a blocking thread that
+        // the Raft log needs.
         let turn = self.reading.clone().lock_owned().await;
         let read = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -434,7 +438,7 @@ impl Store for GroupStore {
         if in_use == format::NEWEST {
             return in_use;
         }
-        // A removed server gets the log until it has left the Raft membership.
+        // Keep the store format while a removed server is still in the Raft membership, because it still gets the log.
         let group = self.raft.metrics().borrow().membership_config.clone();
         let servers = self.servers();
         if !group
@@ -443,7 +447,8 @@ impl Store for GroupStore {
         {
             return in_use;
         }
-        // An arbiter cannot read entries. A server that is offline may return with another release.
+        // An arbiter's format does not matter, because it cannot read log entries. An offline server blocks a newer
+        // format, because it may return with another release.
         let others = servers
             .iter()
             .filter(|it| it.id != self.disk.own() && !it.server.arbiter);
@@ -473,7 +478,7 @@ impl Store for GroupStore {
 
     async fn close(&self) {
         self.watcher.abort();
-        // Raft has stopped even if this returns an error.
+        // Raft has stopped even if the shutdown returns an error.
         let _ = self.raft.shutdown().await;
     }
 }

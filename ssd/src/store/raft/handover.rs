@@ -17,8 +17,8 @@ use crate::store::log::types::{Member, Raft, Runtime, Types, Vote};
 /// How many elections a server starts to take the leadership from an arbiter.
 const TRIES: usize = 5;
 
-/// Stores a snapshot on an arbiter. If the arbiter has the snapshot's entries, the snapshot replaces them. Otherwise
-/// the log continues from the snapshot.
+/// Stores a snapshot on an arbiter. If the arbiter has the log entries that the snapshot includes, the snapshot
+/// replaces them. Otherwise the log continues from the snapshot.
 pub async fn take_state(
     storage: &RaftStorage,
     raft: &Raft,
@@ -33,7 +33,7 @@ pub async fn take_state(
     let Snapshot { meta, snapshot } = snapshot;
     let keep = move |disk: &Disk| disk.keep_state(&meta, *snapshot, false);
     storage.on_disk(keep).await?;
-    // Make openraft aware of the snapshot, so that it purges the entries.
+    // Make openraft aware of the snapshot, so that it purges the log entries that the snapshot includes.
     raft.trigger().snapshot().await?;
     Ok(raft.metrics().borrow().vote)
 }
@@ -45,7 +45,8 @@ pub async fn relieve(raft: Raft) {
     loop {
         if has_all_of_an_arbiter(&metrics.borrow_and_update()) {
             tracing::info!("caught up with the arbiter; starting an election to become the leader");
-            // A newly elected arbiter does not yield at once. Retries are limited, because other servers may stand too.
+            // A newly elected arbiter does not yield at once. Retries are limited, because other servers may start
+            // elections too.
             for _ in 0..TRIES {
                 if raft.trigger().elect().await.is_err() {
                     return;

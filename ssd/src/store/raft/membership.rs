@@ -17,7 +17,7 @@ use crate::state::servers::{Server, ServerId};
 use crate::store::interface::{ServerStatus, Standing, Store as _};
 use crate::store::log::types::Member;
 
-/// How often the membership is checked, in addition to after each change.
+/// How often the leader compares the Raft membership with the servers in the state, besides after each change.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// A server that has not answered for this long counts as offline.
@@ -49,8 +49,8 @@ impl GroupStore {
         let own = id == self.disk.own();
         let known = metrics.replication.as_ref().and_then(|all| all.get(&id));
         let known = known.copied().flatten();
-        // A joint configuration still needs the former voters. Count the entry that will end it, so that nobody takes
-        // the change for complete and stops one of them.
+        // During a membership change, Raft still needs the former voters. Count the log entry that will end the change
+        // as missing, so that nobody considers the change complete and stops a former voter.
         let is_joint = metrics
             .membership_config
             .membership()
@@ -106,7 +106,7 @@ impl GroupStore {
                 match timeout(STEP, self.next_step(since)).await {
                     Ok(Ok(true)) => continue,
                     Ok(Ok(false)) => {}
-                    // The next check resumes the change.
+                    // The next periodic check resumes the membership change.
                     Ok(Err(error)) => tracing::debug!(error, "Raft membership change failed"),
                     Err(_) => tracing::warn!(
                         "Raft membership change timed out: a majority of the voters must be running"
@@ -160,8 +160,8 @@ impl GroupStore {
             .filter(|id| !registered.contains(id) && !voters.contains(id))
             .filter(|id| *id != self.disk.own())
             .collect();
-        // A removed former leader must first learn of the new leader, if it is running: a request may wait there for
-        // that.
+        // Keep a removed former leader in the membership until it has learned of the new leader, if it is running: a
+        // request on that server may be waiting for the new leader.
         let is_informed = |id: &ServerId| {
             let silent = self.network.silent_for(*id);
             silent.is_some_and(|silent| silent < since.elapsed())

@@ -52,7 +52,7 @@ const IMPORT: Duration = Duration::from_secs(600);
 pub struct Credentials {
     /// The TLS client configuration, with this server's certificate.
     pub tls: Arc<tls::ClientConfig>,
-    /// Encrypts what an arbiter stores. An arbiter itself has no seal.
+    /// Encrypts what an arbiter stores. An arbiter itself has no such key.
     pub seal: Option<Arc<Seal>>,
     /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
@@ -66,7 +66,7 @@ pub struct Network(Arc<Mutex<Contacts>>);
 struct Contacts {
     credentials: Option<Credentials>,
     servers: BTreeMap<ServerId, Contact>,
-    /// How often a log was found reverted.
+    /// How often another server's Raft log was found reverted.
     reversions: u64,
 }
 
@@ -74,11 +74,11 @@ struct Contacts {
 struct Contact {
     /// The channel for all Raft messages, and the server that it connects to.
     channel: Option<(Server, Channel)>,
-    /// When the server last answered.
+    /// When the other server last answered.
     heard: Option<Instant>,
     /// Whether the server is an arbiter that has asked for a snapshot.
     wants_state: bool,
-    /// The newest format that the server supports, according to its last answer.
+    /// The newest store format that the other server supports, according to its last answer.
     format: u32,
     /// The newest entry that the other server has acknowledged, and this server's vote at that time.
     acknowledged: Option<(Vote, LogId)>,
@@ -110,7 +110,7 @@ impl Network {
         heard.map(|at| at.elapsed())
     }
 
-    /// The newest format that a server has announced; 0 if it has never answered.
+    /// The newest store format that a server has announced; 0 if it has never answered.
     pub fn format(&self, id: ServerId) -> u32 {
         self.0.lock().servers.get(&id).map_or(0, |it| it.format)
     }
@@ -122,7 +122,7 @@ impl Network {
         servers.find_map(|(id, contact)| std::mem::take(&mut contact.wants_state).then_some(*id))
     }
 
-    /// This server's seal for encrypting an arbiter's data; none on an arbiter.
+    /// This server's key for encrypting an arbiter's data; none on an arbiter.
     pub fn seal(&self) -> Option<Arc<Seal>> {
         let contacts = self.0.lock();
         contacts.credentials.as_ref()?.seal.clone()
@@ -157,7 +157,7 @@ impl Network {
         contacts.servers.entry(id).or_default().heard = Some(Instant::now());
     }
 
-    /// Records the formats that a server announces in its response, and whether it wants a snapshot.
+    /// Records the newest store format that a server announces in its response, and whether it wants a snapshot.
     pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
@@ -172,7 +172,7 @@ impl Network {
         }
     }
 
-    /// How often a server has turned out to lack entries that it had acknowledged.
+    /// How often a server has turned out to lack Raft log entries that it had acknowledged.
     pub fn reversions(&self) -> u64 {
         self.0.lock().reversions
     }
@@ -281,7 +281,7 @@ impl Peer {
         }
         let (vote, previous) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|it| it.log_id).or(previous);
-        // Read before the request is sent, because responses can overtake each other.
+        // Read what the peer has acknowledged before the request is sent, because responses can overtake each other.
         let had_previous = self.acknowledged(vote) >= previous;
         let request = AppendRequest {
             to: self.id,
@@ -311,7 +311,7 @@ impl Peer {
         Ok(outcome)
     }
 
-    /// The newest entry that the peer has acknowledged under this vote.
+    /// The newest log entry that the peer has acknowledged under this Raft vote.
     fn acknowledged(&self, vote: Vote) -> Option<LogId> {
         let contacts = self.network.0.lock();
         let (then, at) = contacts.servers.get(&self.id)?.acknowledged?;
@@ -351,7 +351,8 @@ impl Peer {
             Ok(answer) if answer.get_ref().granted => Ok(PreVote::Granted),
             Ok(_) => Ok(PreVote::Refused),
             Err(status) if status.code() == Code::Unimplemented => {
-                // Every voter refuses term 0, and answers with its vote and the end of its log.
+                // The peer's release has no pre-vote, so request a vote for term 0. Every voter refuses that, and
+                // answers with its current vote and the end of its log.
                 let vote = Vote::new(0, request.vote.leader_id.node_id);
                 let answer = self.elect(VoteRequest::new(vote, None)).await?;
                 Ok(PreVote::Unsupported(answer.vote, answer.last_log_id))
@@ -375,7 +376,7 @@ impl Peer {
         ))
     }
 
-    /// Asks the peer for the cluster's roots, which an arbiter cannot read in the log.
+    /// Asks the peer for the cluster's root certificates, which an arbiter cannot read in the log.
     pub async fn roots(&self) -> Result<Roots, CallError> {
         let mut client = EnrolmentClient::new(self.channel()?);
         let answer = tokio::time::timeout(SILENCE, client.get_roots(GetRootsRequest {})).await;
@@ -412,7 +413,7 @@ impl Peer {
             head: Some(head),
             ..InstallPart::default()
         };
-        // This cannot fail, because the queue is still empty.
+        // Queuing the first piece cannot fail, because the queue is still empty.
         let _ = pieces.try_send(first);
         let reading = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Handle::current();

@@ -18,10 +18,10 @@ use crate::state::servers::{Server, ServerId};
 use crate::store::log::types::{Member, Raft};
 use crate::store::log::wire;
 
-/// Pings in each heartbeat interval.
+/// How many pings the leader sends each voter in one heartbeat interval.
 pub const PINGS: u32 = 5;
 
-/// Starts the thread. It ends when Raft stops.
+/// Starts the thread that sends the leader's pings. It ends when Raft stops.
 pub fn start(raft: &Raft, network: Network, heartbeat: Duration) -> io::Result<()> {
     let metrics = raft.metrics();
     let (started, result) = std::sync::mpsc::channel();
@@ -80,7 +80,7 @@ async fn ping(network: Network, server: Server, request: PingRequest, heartbeat:
         let mut client = PeersClient::new(channel);
         loop {
             let next = Instant::now() + heartbeat / PINGS;
-            // After a timeout, the connection may still be in its handshake.
+            // Keep the connection after a ping times out, because it may still be in its handshake.
             if let Ok(Err(_)) = timeout(heartbeat, client.ping(request)).await {
                 break;
             }

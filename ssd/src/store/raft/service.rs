@@ -112,7 +112,7 @@ impl Peers for PeersService {
             && !is_arbiters
         {
             tracing::error!(%error, "stopping, because this server cannot follow the leader's log; upgrade the dsi package");
-            // The server exits when its store has stopped.
+            // Stopping Raft stops the store, which makes the server exit.
             let _ = self.raft.shutdown().await;
         }
         let mut entries = entries.map_err(invalid)?;
@@ -225,7 +225,7 @@ impl Peers for PeersService {
         });
         loop {
             let part = next(&mut incoming).await?;
-            // If the writer has stopped, its error is returned below.
+            // If the task that writes the snapshot has stopped, its error is returned below.
             if part.last || pieces.send(part.bytes).await.is_err() {
                 break;
             }
@@ -288,7 +288,7 @@ impl Peers for PeersService {
 pub struct Certifier {
     /// The CA that issues the certificate.
     pub ca: ca::Current,
-    /// The clock for the certificate's validity period.
+    /// The clock for the renewed certificate's validity period.
     pub clock: Clock,
 }
 

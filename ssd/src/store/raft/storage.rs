@@ -47,8 +47,9 @@ impl RaftStorage {
         done.unwrap_or(Err(StoreError::Stopped)).map_err(failed)
     }
 
-    /// Waits until the entry `first` can be appended without a gap. openraft appends the entries after a received
-    /// snapshot while that is still being written, and a crash at that moment must not leave a gap between the two.
+    /// Waits until the log entry `first` can be appended without a gap. openraft appends the entries after a received
+    /// snapshot while the snapshot is still being written, and a crash at that moment must not leave a gap between the
+    /// snapshot and the log.
     async fn wait_for_state_before(&self, first: u64) -> Result<()> {
         let until = Instant::now() + GAP;
         loop {
@@ -171,7 +172,7 @@ impl RaftStateMachine<Types> for RaftStorage {
 }
 
 impl RaftSnapshotBuilder<Types> for RaftStorage {
-    /// Builds nothing. openraft only learns how much of the log it can purge.
+    /// Builds no snapshot, because the database serves as one. openraft only learns how much of the log it can purge.
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>> {
         match self.get_current_snapshot().await? {
             Some(snapshot) => Ok(snapshot),

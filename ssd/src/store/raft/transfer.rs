@@ -19,13 +19,13 @@ pub enum TransferError {
     /// The snapshot is invalid.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// The snapshot is not what the arbiter was given.
+    /// The snapshot from an arbiter is not the one that the servers gave it.
     #[error(transparent)]
     Kept(#[from] UnsealError),
-    /// The temporary file cannot be created.
+    /// The temporary file for the received snapshot cannot be created.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The temporary file cannot be written.
+    /// The temporary file for the received snapshot cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
@@ -56,7 +56,7 @@ pub struct SnapshotReceiver<'a> {
     disk: &'a Disk,
     meta: StateMeta,
     file: BufWriter<File>,
-    /// Decrypts the pieces, if the sender is an arbiter.
+    /// Decrypts the snapshot's pieces, if the sender is an arbiter.
     sealed: Option<Pieces<'a>>,
     begun: bool,
 }

@@ -1,4 +1,4 @@
-//! Rows of the table of policy deltas. The first one raises the format version.
+//! Rows of the table of policy deltas. Storing the first row raises the store's format version.
 
 use dsi_api::v1::PolicyDelta;
 use prost::Message as _;
@@ -7,7 +7,7 @@ use redb::WriteTransaction;
 use super::tables::{self, DELTAS};
 use crate::state::format;
 
-/// Stores an encoded delta. Releases without deltas refuse the file from then on.
+/// Stores an encoded policy delta. Releases without deltas refuse the database file from then on.
 pub(crate) fn put_delta(
     to: &WriteTransaction,
     version: u64,
@@ -17,7 +17,7 @@ pub(crate) fn put_delta(
     tables::raise_format(to, format::DELTAS)
 }
 
-/// Decodes a delta; none unless it produces this version from an earlier one.
+/// Decodes a policy delta; none unless it produces this policy version from an earlier one.
 pub(crate) fn delta_to(version: u64, bytes: &[u8]) -> Option<PolicyDelta> {
     let delta = PolicyDelta::decode(bytes).ok()?;
     (delta.version == version && delta.base_version < version).then_some(delta)

@@ -9,12 +9,13 @@ use super::tables::{self, IDENTITIES, json};
 use crate::state::format;
 use crate::state::identities::Record;
 
-/// The kinds of rows. A key has its kind in the upper half, and the ScID or SnID in the lower.
+/// The kinds of rows in the identities table. A row's key has the kind in its upper 32 bits, and the ScID or SnID in
+/// its lower 32 bits.
 const EPOCH: u64 = 0;
 const ZONE: u64 = 1;
 const HOLDER: u64 = 2;
 
-/// Stores or deletes a record.
+/// Stores or deletes a record of the zones' identities.
 pub(crate) fn put(to: &WriteTransaction, record: &Record) -> Result<(), redb::Error> {
     let (kind, id, value) = match record {
         Record::Epoch(epoch) => (EPOCH, 0, Some(json(epoch))),
@@ -24,7 +25,7 @@ pub(crate) fn put(to: &WriteTransaction, record: &Record) -> Result<(), redb::Er
     put_row(to, kind << 32 | u64::from(id), value.as_deref())
 }
 
-/// Stores or deletes a row. Releases without this table refuse the file from then on.
+/// Stores or deletes a row of the identities table. Releases without this table refuse the database file from then on.
 pub(crate) fn put_row(
     to: &WriteTransaction,
     key: u64,
@@ -38,7 +39,7 @@ pub(crate) fn put_row(
     tables::raise_format(to, format::IDENTITIES)
 }
 
-/// Reads a row.
+/// Decodes a row of the identities table.
 pub(crate) fn read(key: u64, bytes: &[u8]) -> Result<Record, Damage> {
     let (table, id) = ("identities", key as u32);
     Ok(match key >> 32 {

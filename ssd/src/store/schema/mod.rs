@@ -1,4 +1,4 @@
-//! The layout of the database, which the file and snapshots share.
+//! The layout of the database, which the database file and snapshots share.
 
 pub mod deltas;
 pub(crate) mod identities;

@@ -5,10 +5,10 @@ use redb::WriteTransaction;
 use super::tables::{self, NETWORK};
 use crate::state::format;
 
-/// The key of the cluster's row. The other keys are SnIDs.
+/// The key of the cluster-wide row in the network table. The other rows' keys are the nodes' SnIDs.
 pub(crate) const CLUSTER_ROW: u32 = 0;
 
-/// Stores or deletes a row. Releases without this table refuse the file from then on.
+/// Stores or deletes a row of the network table. Releases without this table refuse the database file from then on.
 pub(crate) fn put_row(
     to: &WriteTransaction,
     key: u32,

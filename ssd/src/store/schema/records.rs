@@ -1,5 +1,5 @@
 //! Builds the state from stored records, whether they come from this server's file or from another server's snapshot.
-//! Records that are not understood completely are rejected completely.
+//! If any record cannot be decoded in full, all of them are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,27 +14,27 @@ use crate::state::journal::Line;
 use crate::state::servers::Servers;
 use crate::state::{Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token};
 
-/// The key of the cluster's name, UUID and policy anchor.
+/// The database key of the cluster's name, UUID and policy anchor.
 pub const CLUSTER: &str = "cluster";
-/// The key of the node map's version.
+/// The database key of the node map's version.
 pub const NODE_MAP_VERSION: &str = "node-map-version";
-/// The key of the label keys' epochs. Absent before the first rotation.
+/// The database key of the label keys' epochs. Absent before the first rotation.
 pub const KEY_EPOCHS: &str = "key-epochs";
-/// The key of the pending policy. Absent before the first policy that must be confirmed.
+/// The database key of the pending policy. Absent before the first policy that must be confirmed.
 pub const PENDING: &str = "pending-policy";
-/// The key of the changes of the policy signers. Absent before the first change.
+/// The database key of the changes to the signer set. Absent before the first change.
 pub const SIGNERS: &str = "signers";
-/// The key of the administrators. Absent before the first administrator's first request.
+/// The database key of the list of administrators. Absent before the first administrator's first request.
 pub const ADMINISTRATORS: &str = "administrators";
-/// The key of the root certificates. Absent before they first change.
+/// The database key of the root certificates. Absent before they first change.
 pub const ROOTS: &str = "roots";
-/// The key of the servers. Absent on a server that has joined and received nothing yet.
+/// The database key of the list of servers. Absent on a server that has joined and received nothing yet.
 pub const SERVERS: &str = "servers";
 
-/// The key of the audit levels. Absent before the first one is set, which needs format 4 or later.
+/// The database key of the audit levels. Absent before the first one is set, which needs format 4 or later.
 pub const AUDIT_LEVELS: &str = "audit-levels";
 
-/// The key of the policy retention. Absent before it is first set.
+/// The database key of the policy retention. Absent before it is first set.
 pub const RETENTION: &str = "retention";
 
 /// The stored records, still encoded, by table and key.
@@ -50,9 +50,9 @@ pub struct Records {
     pub snids: BTreeSet<u32>,
     /// The policies' metadata, by version.
     pub policies: BTreeMap<u64, Vec<u8>>,
-    /// The cluster's network record, and the nodes' by SnID.
+    /// The cluster's network record, and each node's network record by SnID.
     pub network: BTreeMap<u32, Vec<u8>>,
-    /// The zones' identities and their holders.
+    /// The zones' identities and the nodes that hold them.
     pub identities: BTreeMap<u64, Vec<u8>>,
     /// The receipts of recent requests, by number.
     pub receipts: BTreeMap<u64, Vec<u8>>,
@@ -169,7 +169,7 @@ impl Records {
     }
 }
 
-/// Reads a record.
+/// Decodes a stored record, and reports an invalid one as damage.
 pub fn record<T: DeserializeOwned>(
     table: &'static str,
     key: impl ToString,

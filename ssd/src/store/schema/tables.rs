@@ -1,4 +1,4 @@
-//! The database's tables, the keys of this server's own rows, and the format version.
+//! The database's tables, the keys of this server's Raft metadata, and the format version.
 
 use redb::{Key, ReadOnlyTable, ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
@@ -19,12 +19,12 @@ pub const IMAGES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy
 pub const SOURCES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-sources");
 /// The signatures of the policies' images.
 pub const SIGNATURES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-signatures");
-/// The policies' deltas from earlier ones, in addition to their files or instead. The table is created with its first
-/// row.
+/// The policies' deltas from earlier ones, stored in addition to their whole files or instead of them. The table is
+/// created with its first row.
 pub const DELTAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("policy-deltas");
-/// The cluster's network under key 0, and the nodes' by SnID. The table is created with its first row.
+/// The cluster's network record under key 0, and each node's by SnID. The table is created with its first row.
 pub const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network");
-/// The zones' identities and their holders. The table is created with its first row.
+/// The zones' identities and the nodes that hold them. The table is created with its first row.
 pub const IDENTITIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("identities");
 /// The outcomes of recent requests, by number. The table is created with its first row.
 pub const RECEIPTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("receipts");
@@ -37,7 +37,7 @@ pub(crate) const GROUP: TableDefinition<'_, &str, &[u8]> = TableDefinition::new(
 /// This server's Raft log, by index. It is never part of a snapshot.
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 
-/// The file's [format](crate::state::format).
+/// The key of the database file's [format](crate::state::format).
 pub const FORMAT: &str = "format";
 
 /// The id of this server.
@@ -46,14 +46,14 @@ pub(crate) const OWN: &str = "own";
 pub(crate) const ARBITER: &str = "arbiter";
 /// This server's Raft vote.
 pub(crate) const VOTE: &str = "vote";
-/// The last entry that the state includes.
+/// The last Raft log entry that the state includes.
 pub(crate) const APPLIED: &str = "applied";
 /// The last purged log entry. All earlier entries are purged as well.
 pub(crate) const PURGED: &str = "purged";
 /// The Raft membership at [`APPLIED`].
 pub(crate) const MEMBERSHIP: &str = "membership";
 
-/// Opens a table that is created with its first row.
+/// Opens a table that is created only with its first row; none if the table does not exist yet.
 pub(crate) fn optional<K: Key + 'static>(
     from: &ReadTransaction,
     table: TableDefinition<'_, K, &'static [u8]>,
@@ -111,7 +111,7 @@ pub(crate) fn format_in(
     Ok(row.and_then(|bytes| serde_json::from_slice(bytes.value()).ok()))
 }
 
-/// Sets the format, unless the file has a newer one.
+/// Sets the store's format version, unless the database file has a newer one.
 pub(crate) fn raise_format(transaction: &WriteTransaction, format: u32) -> Result<(), redb::Error> {
     let current = format_in(&transaction.open_table(META)?)?;
     match current < Some(format) {

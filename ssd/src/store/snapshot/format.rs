@@ -66,7 +66,7 @@ pub enum ImageError {
     /// A record is missing or invalid.
     #[error(transparent)]
     Damage(#[from] Damage),
-    /// A policy has no files.
+    /// A policy in the snapshot has no files.
     #[error("policy {0} is incomplete")]
     Policy(u64),
     /// The snapshot belongs to another cluster.
@@ -90,7 +90,8 @@ impl StateSnapshot {
             Ok(())
         };
         write(&[MAGIC])?;
-        // Releases up to IDENTITIES reject this row, and infer their formats from the tables.
+        // Write the row with the format version only for formats after IDENTITIES. Older releases reject the row, and
+        // infer a snapshot's format from its tables.
         let stored = format_in(&transaction.open_table(META)?)?;
         if let Some(stored) = stored.filter(|stored| *stored > format::IDENTITIES) {
             let value = json(&stored);
@@ -198,7 +199,8 @@ impl Received {
         rows.end()?;
         let state = records.state()?;
         let mut whole = &(&images & &sources) & &signatures;
-        // Ascending order visits each base before its delta. A base need not be in the history any more.
+        // Ascending order visits each base policy before the deltas that depend on it. A base may have been dropped
+        // from the history.
         for (version, base) in &bases {
             let files = [&images, &sources, &signatures].map(|files| files.contains(version));
             if files == [false; 3] && whole.contains(base) {
@@ -328,7 +330,7 @@ impl<'a> Rows<'a> {
 
     fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        // The length is untrusted, so allocate only for the bytes that are really there.
+        // The length that the snapshot states is untrusted, so allocate only for the bytes that are really there.
         (&mut self.0).take(length).read_to_end(&mut bytes)?;
         match bytes.len() as u64 == length {
             true => Ok(bytes),

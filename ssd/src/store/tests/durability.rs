@@ -542,7 +542,7 @@ async fn long_files_are_stored_whole_without_parts_of_earlier_ones() {
         }
         store = reopen(store, &path).await;
     }
-    // The parts of a rejected policy do not affect the next one either.
+    // The log entries with parts of a rejected policy's files do not affect the next policy.
     let (command, _) = policy(2);
     let refused = store.propose(command, Some(long(2, 2 << 20).into())).await;
     assert!(matches!(refused, Err(ProposeError::Rejected(_))));
@@ -714,7 +714,7 @@ pub(super) fn compiled(version: u64, comment: usize) -> PolicyFiles {
     }
 }
 
-/// The length of a comment with which a policy is worth a delta.
+/// The length of an XML comment that makes a test policy large enough to be stored as a delta.
 pub(super) const LONG: usize = delta::SHORT_POLICY;
 
 /// Adds a [`compiled`] policy and offers its delta from the previous version. Returns whether the delta was stored.
@@ -787,7 +787,7 @@ async fn policies_stored_as_deltas_are_rebuilt_locally_and_from_a_snapshot() {
     }
 }
 
-/// On one thread, the proposal cannot finish before the readers are woken.
+/// The test runs on one thread, so the policy's readers are woken before its proposal finishes.
 #[tokio::test]
 async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding_them() {
     let directory = tempfile::tempdir().unwrap();

@@ -42,7 +42,8 @@ pub enum Shape {
     Five,
     /// Two servers and an arbiter.
     Arbiter,
-    /// Three servers. Up to this id they behave like release 6877ec8: no pings, no pre-vote, openraft's own timer.
+    /// Three servers. Those with an id up to this one behave like release 6877ec8: no pings, no pre-vote, openraft's
+    /// own timer.
     OldUpTo(ServerId),
 }
 
@@ -64,7 +65,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long one confirmation of leadership is reused: a tenth of the real value, like the heartbeat.
 const FRESH: Duration = Duration::from_millis(100);
 
-/// The token that clients write and read.
+/// The name of the join token that the simulated clients write and read as a register.
 const REGISTER: &str = "register";
 
 impl Net {
@@ -114,7 +115,7 @@ impl Net {
         match self.commit(command, files.encode_to_vec()).await {
             Told::Done(Answer::Command(Ok(_))) => Some(version),
             Told::Done(answer) => {
-                // An earlier attempt was stored after all.
+                // The policy was rejected, so an earlier attempt to add this version must have been stored.
                 let newest = self.serving().iter().filter_map(newest).max();
                 assert!(newest >= Some(version), "{answer:?}");
                 None

@@ -1,4 +1,4 @@
-//! A format is used only when all servers support it, and what a server does not understand stops it.
+//! A store format is used only when all servers support it, and a server stops at data that it cannot decode.
 
 use dsi_api::peers::{self, peers_server::Peers as _};
 use redb::Durability;

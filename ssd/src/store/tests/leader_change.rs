@@ -10,7 +10,8 @@ use crate::error::StoreError;
 use crate::store::log::types::{Entry, LogId, Vote};
 use crate::store::{ProposeError, Store as _};
 
-/// Among five servers, a third one may still have the truncated entry, be elected, and commit it.
+/// Among five servers, a server other than the old and the new leader may still have the truncated log entry, be
+/// elected, and commit it.
 #[tokio::test]
 async fn truncated_command_has_an_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
@@ -29,7 +30,7 @@ async fn truncated_command_has_an_unknown_outcome() {
             .await
             .unwrap();
     };
-    // The other four never answer, so nothing is committed from here on.
+    // The other four servers never answer, so nothing is committed from here on.
     let voters = raft.change_membership(BTreeSet::from_iter(1..=5), false);
     let propose = async {
         logged(1).await;

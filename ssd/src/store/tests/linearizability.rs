@@ -30,10 +30,10 @@ pub enum Told<T> {
 /// A register: servers that store one value.
 #[tonic::async_trait]
 pub trait Register: Clone + Send + Sync + 'static {
-    /// Replaces the value.
+    /// Replaces the register's value.
     async fn write(&self, value: u64) -> Told<()>;
 
-    /// Reads the value; 0 before the first write.
+    /// Reads the register's value; 0 before the first write.
     async fn read(&self) -> Told<u64>;
 }
 
@@ -87,8 +87,9 @@ impl Clients {
     }
 }
 
-/// Completes a history. A write without a response may have taken effect at any later time. If no client read its
-/// value, it may as well have come last, and is left out, as are reads without a response.
+/// Resolves the requests without a response in the clients' history. A write without a response may have taken effect
+/// at any later time. If no client read its value, it may as well have come last, and is left out, as are reads without
+/// a response.
 fn complete(entries: Vec<Entry>) -> Vec<Entry> {
     let answered = |client: usize, after: usize| {
         entries[after..]

@@ -1,4 +1,4 @@
-//! Data that release 6877ec8 wrote opens whole. `ssd/tests/released/` describes it.
+//! Data that release 6877ec8 wrote can be opened without loss. `ssd/tests/released/` describes that data.
 
 use std::fs;
 use std::path::Path;

@@ -22,7 +22,7 @@ async fn kept_policies_stay_whole_when_the_bases_of_their_deltas_are_dropped() {
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
-    // Versions 1 and `whole` are stored whole.
+    // Policy versions 1 and `whole` are stored as whole files, and the others as deltas.
     let whole = LONG_CHAIN as u64 + 1;
     let (oldest, last) = (whole + 3, whole + 12);
     for version in 1..last {
@@ -96,7 +96,7 @@ fn apply(disk: &Disk, commands: Vec<Command>) {
 
 #[test]
 fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
-    // Without retention, the policies of five years already exceed the bound.
+    // Without retention, the policies of five years already exceed the limit on the store's size.
     let days: u32 = dsi_testing::effort(1830, 3650);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
@@ -145,7 +145,7 @@ fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
         size()
     );
     assert!(*disk.state().read() == before);
-    // The bound in docs/internals/replication.md. The policies alone were 110 MB.
+    // The limit on the store's size in docs/internals/replication.md. The added policies alone total 110 MB.
     assert!(largest <= 40 << 20, "{largest}");
     assert!(size() < largest, "it is compacted");
 }

@@ -46,7 +46,7 @@ pub fn sleep(duration: Duration) -> Sleep {
     tokio::time::sleep_until(aligned(Instant::now() + duration, false))
 }
 
-/// Whether blocking work must run inline, so that its order is the same in every run.
+/// Whether blocking work must run inline, so that its order is the same in every run of a simulation.
 pub fn in_order() -> bool {
     BEGAN.get().is_some()
 }

@@ -14,7 +14,7 @@ use crate::store::tests::runtime::simulate;
 /// Many times longer than any election timeout.
 const LONG: Duration = Duration::from_secs(5);
 
-/// A group that server 1 leads, and in which every server has everything.
+/// A group that server 1 leads, and in which every server has the whole Raft log.
 async fn settled(shape: Shape) -> (Group, fastrand::Rng) {
     let group = Group::new(1, shape, true).await;
     sleep(LONG).await;
@@ -116,7 +116,7 @@ fn leader_that_gives_up_its_vote_is_replaced() {
     }
 }
 
-/// Server 2 is old, and cannot win itself.
+/// Server 2 runs an older release, and cannot win the election itself because it lacks a log entry.
 #[test]
 fn old_voter_does_not_block_an_election() {
     simulate(async {
@@ -157,7 +157,7 @@ fn reverted_follower_does_not_elect_a_leader_that_lacks_acknowledged_entries() {
         group.start(2).await;
         group.start(3).await;
         sleep(LONG).await;
-        // An older release would skip the pre-vote.
+        // Start an election without a pre-vote, as an older release would.
         up(&group, 3).raft.trigger().elect().await.unwrap();
         sleep(LONG).await;
         assert_eq!(leaders(&group), [0; 0]);
@@ -212,7 +212,7 @@ fn deposed_leader_does_not_send_the_entries_of_its_successor() {
         append(1).await;
         sleep(LONG).await;
 
-        // The next leader overwrites both on server 1, which can then reach server 5 again.
+        // The next leader overwrites both uncommitted log entries on server 1, which can then reach server 5 again.
         let successor = leaders(&group)[1];
         append(successor).await;
         let overwrite = AppendEntriesRequest {

@@ -27,7 +27,7 @@ pub struct Group {
     /// Holds the temporary files of snapshot transfers.
     directory: tempfile::TempDir,
     pub files: Mutex<BTreeMap<ServerId, MemoryFile>>,
-    /// The last revert, until the server has its entries back.
+    /// The server whose disk was reverted last, until it has its Raft log entries back.
     unrepaired: Mutex<Option<Reverted>>,
 }
 
@@ -83,7 +83,7 @@ impl Group {
             unrepaired: Mutex::default(),
             net,
         };
-        // Seed after creating the directories, because their names also use the random generator.
+        // Seed the random generator after creating the directories, because their names also use it.
         fastrand::seed(seed);
         for id in shape.ids() {
             group.start(id).await;
@@ -97,7 +97,8 @@ impl Group {
         self.files.lock()[&id].after_power_loss(random)
     }
 
-    /// Restarts a running server from an earlier copy of its disk, unless the last revert is not repaired yet.
+    /// Restarts a running server from an earlier copy of its disk, unless the last reverted server still lacks log
+    /// entries.
     pub async fn revert(&self, id: ServerId, copy: MemoryFile, random: &mut fastrand::Rng) {
         let up = self.net.0.lock().up.get(&id).cloned();
         let Some(Up { disk, .. }) = up.filter(|_| self.is_repaired()) else {
@@ -113,7 +114,7 @@ impl Group {
         self.start(id).await;
     }
 
-    /// Whether the last reverted server has its entries back. Until then another server may hold their only copy.
+    /// Whether the last reverted server has its log entries back. Until then another server may hold their only copy.
     pub fn is_repaired(&self) -> bool {
         let (shared, mut unrepaired) = (self.net.0.lock(), self.unrepaired.lock());
         let last = |id| shared.up.get(&id)?.disk.log_state().unwrap().1;

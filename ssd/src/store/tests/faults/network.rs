@@ -46,8 +46,9 @@ pub struct Shared {
     pub lives: u64,
 }
 
-/// A server that was reverted, with the vote and the log that it had before. Nothing can detect that until a leader has
-/// reported as much as committed, so until then the network keeps it out of elections and from former leaders.
+/// A server whose disk was reverted, with the vote and the end of the log that it had before. Nothing can detect the
+/// revert until a leader reports that much of the log as committed. Until then, the simulated network keeps the server
+/// out of elections and away from former leaders.
 #[derive(Clone, Copy)]
 pub struct Reverted {
     pub id: ServerId,
@@ -65,7 +66,7 @@ pub struct Up {
     pub confirmed: Arc<Confirmed>,
 }
 
-/// A server's id, and the number of the start that it is running from.
+/// A server's id, and a number that identifies its current run, from start to stop.
 type Life = (ServerId, u64);
 
 impl Net {
@@ -229,7 +230,7 @@ impl Ways {
         }
     }
 
-    /// Pings the others whenever this server leads.
+    /// Pings the other servers whenever this server leads.
     pub async fn ping(self, raft: Raft) {
         let mut metrics = raft.metrics();
         let leads = |it: &RaftMetrics<ServerId, Member>| it.state == ServerState::Leader;
