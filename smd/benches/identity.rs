@@ -97,7 +97,7 @@ impl Drop for Process {
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some((role, directory)) = arguments.role.zip(arguments.directory.as_deref()) {
-        // The pipe closes if the parent dies.
+        // A child process exits when its standard input closes, which happens if the parent dies.
         std::thread::spawn(|| {
             let _ = std::io::stdin().read_line(&mut String::new());
             std::process::exit(1)
@@ -195,7 +195,7 @@ async fn measure(arguments: &Arguments, with_hostile_zones: bool) -> Value {
     let (manager, socket) = (Process::start("manager", &directory), socket(&directory));
     let connected = cluster.until_node("node", "a connection", |node| node.connected);
     connected.await;
-    // Measured before the policy is applied, so that the zones' material counts too.
+    // The manager's memory is measured before the policy is applied, so that the zones' CAs and bundles count too.
     let (before, _) = manager.memory();
     apply(&cluster, 1, arguments.zones).await;
     let (response, _) = until("an SVID", async || fetch(&socket, MEASURED).await.ok()).await;

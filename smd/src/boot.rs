@@ -35,7 +35,7 @@ pub enum BootError {
         /// The node's cluster.
         own: Uuid,
     },
-    /// The node has another anchor.
+    /// The node's trust anchor differs from the boot policy's.
     #[error("the boot policy's anchor is not this node's")]
     ForeignAnchor,
     /// The module refuses the boot policy.
@@ -43,7 +43,7 @@ pub enum BootError {
     Kernel(#[from] NetlinkError),
 }
 
-/// Checks that a kernel would accept the boot policy, and the node's manager after it.
+/// Checks that the module would accept the boot policy, and that the policy's cluster and anchor are this node's.
 ///
 /// # Errors
 /// The first inconsistency. A node that has not joined yet accepts any cluster.

@@ -23,7 +23,7 @@ pub const MARKER: &str = "/run/dsi/policy-in-force";
 
 const OWN_UNITS: [&str; 3] = ["smd.service", "ssd.service", "dsi-guard.service"];
 const RUNTIME_UNITS: &str = "/run/systemd/system";
-/// The package's `postrm` removes files of this name.
+/// The name of the boot guard's systemd drop-ins. The package's `postrm` removes files of this name.
 const DROP_IN: &str = "50-dsi-guard.conf";
 
 /// Why the guard could not do its work.
@@ -48,7 +48,7 @@ pub enum GuardError {
         /// The error output of `systemctl`, or why it could not be run.
         why: String,
     },
-    /// The guard works, and has held units back.
+    /// The boot guard has done its work, and has blocked some units from starting.
     #[error("{advice} Not started: {}", .units.join(" "))]
     Held {
         /// The cause and the fix.
@@ -81,7 +81,7 @@ impl Selector {
         let file = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
         let is_program = |program: &PathBuf| {
             let wanted = Path::new(&self.path);
-            // By name too, because network file systems are not mounted yet.
+            // Programs are compared by path as well as by inode, because network file systems are not mounted yet.
             let is_same =
                 wanted == program || file(wanted).is_some_and(|it| Some(it) == file(program));
             (self.path.is_empty() || is_same)
@@ -171,7 +171,8 @@ pub fn hold(directory: &Directory) -> Result<(), GuardError> {
     let mut selectors = stored(directory)?;
     let status = Netlink::open().and_then(|mut module| module.status());
     if status.is_ok_and(|status| status.mode == Mode::Closed) {
-        // This module refuses to execute labelled programs until it has a policy. A boot policy may allow them.
+        // In closed mode the module itself refuses to execute labelled programs, so the guard need not block them.
+        // Under a boot policy they may be allowed.
         selectors.retain(|selector| selector.label.is_none());
     }
     if selectors.is_empty() {
@@ -212,7 +213,7 @@ fn stored(directory: &Directory) -> Result<BTreeSet<Selector>, GuardError> {
         return Ok(selectors);
     }
     let Some(policy) = directory.policy().map_err(unknown)? else {
-        // Without either file the node has never had a policy.
+        // If neither the selectors nor a policy are stored, the node has never had a policy.
         return listed.map(Option::unwrap_or_default).map_err(unknown);
     };
     let image = Image::validate(&policy.image);

@@ -20,10 +20,11 @@ pub(crate) use self::requests::Requests;
 use self::levels::Levels;
 use crate::kernel::{KernelAccess, is_unsupported};
 
-/// A reply is sent once it has this many bytes. With its last entry it stays well below the server's limit.
+/// An inspection reply is sent once it has this many bytes. Even with the entry that crosses this size, it stays well
+/// below the server's message size limit.
 const PART: usize = 64 << 10;
 
-/// Why a request fails.
+/// Why an inspection request fails.
 #[derive(Debug, thiserror::Error)]
 enum InspectError {
     #[error(transparent)]
@@ -49,12 +50,12 @@ impl From<NetlinkError> for InspectError {
     }
 }
 
-/// What all requests share, across connections.
+/// The state that all inspection requests share, across connections to servers.
 #[derive(Clone)]
 pub(crate) struct Inspector {
     access: Arc<dyn KernelAccess>,
     pub(crate) levels: Arc<Levels>,
-    /// Held until the module's one capture has ended.
+    /// A lock that is held during a packet capture, because the module runs only one at a time.
     capturing: Arc<Semaphore>,
 }
 

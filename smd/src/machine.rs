@@ -92,15 +92,16 @@ pub struct Machine {
     on_trial: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
     now: Now,
     peers: Editor,
-    /// When the oldest update arrived that the module does not have yet.
+    /// The arrival time of the oldest node map or key update that the module does not have yet.
     peers_pending: Option<Instant>,
-    /// How long the last update took from its arrival into the module.
+    /// How long the last node map or key update took from its arrival until the module had it.
     peers_took: Duration,
     peers_wanted: bool,
     lease: Lease,
     /// The server of the last connection has sent the node map.
     informed: bool,
-    /// The server of the last connection has sent network settings, so it accepts reports.
+    /// Whether the server of the last connection has sent network settings, which shows that it accepts address and
+    /// transport reports.
     accepts_reports: bool,
     poll_wanted: bool,
     taken: Taken,
@@ -258,7 +259,8 @@ impl Machine {
         self.status().map_or(0, |_| self.taken.node_map_version)
     }
 
-    /// Whether the module has [`Self::peers`] as they are. A fetched key does not change their version.
+    /// Whether the module has the current [`Self::peers`]. The node map's version alone does not show that, because a
+    /// key that is fetched on demand leaves it unchanged.
     pub(crate) fn has_loaded_peers(&self) -> bool {
         let version = self.peers().map(|peers| peers.map.version);
         self.peers_pending.is_none() && version == Some(self.loaded_version())

@@ -201,7 +201,7 @@ pub struct StoredPeers {
     /// The servers' fail-safe ports; none until a server has sent them.
     #[prost(message, optional, tag = "6")]
     pub fail_safe: Option<v1::FailSafePorts>,
-    /// Whether `keys` has pair keys only for this node's contacts.
+    /// Whether `keys` has label keys only for the nodes that this node has asked for (its contacts), and not for all.
     #[prost(bool, tag = "7")]
     pub on_demand: bool,
 }

@@ -22,10 +22,10 @@ use crate::service_link::ServiceLink;
 /// The fail-safe port until a server has sent its list.
 pub(crate) const SSH_PORT: u16 = 22;
 
-/// Changes within this time go into one transaction.
+/// Changes of the policy or the node map within this time go into one nftables transaction.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// The service that keeps the table.
+/// The service that maintains the perimeter's nftables table.
 #[derive(Clone)]
 pub(crate) struct Perimeter {
     /// This node's SnID.
@@ -35,13 +35,13 @@ pub(crate) struct Perimeter {
     pub(crate) tcp_ports: watch::Receiver<BTreeSet<u16>>,
     /// A file that exists whenever the table may exist, so that a restarted manager knows whether to remove one.
     pub(crate) marker: Option<PathBuf>,
-    /// The interval between checks of the table.
+    /// The interval between checks that the kernel still has the nftables table.
     pub(crate) poll: Duration,
 }
 
-/// What the policy asks for.
+/// The perimeter that the policy asks for.
 enum Wanted {
-    /// There is no policy. An existing table stays, as the module's last policy does.
+    /// There is no policy. An existing nftables table stays, as the module's last policy does.
     Unknown,
     Open,
     Closed {
@@ -52,7 +52,7 @@ enum Wanted {
 }
 
 impl Perimeter {
-    /// Follows the policy and the node map. The table stays when this is dropped.
+    /// Keeps the nftables table in line with the policy and the node map. The table stays when this future is dropped.
     pub(crate) async fn run(mut self) {
         let mut table = Table::new("nft", self.marker.clone());
         let mut reported = String::new();

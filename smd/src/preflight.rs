@@ -35,7 +35,7 @@ pub fn check(root: &Path) -> Report {
 
 fn check_kernel(host: &Host<'_>, release: &str, report: &mut Report) {
     let module = Module::find(host, release);
-    // No other fix helps on such a kernel.
+    // Skip the other kernel checks on an unsupported kernel, because none of their fixes would help.
     if !module.is_loaded() && !is_supported(host, release, report) {
         return;
     }
@@ -60,7 +60,7 @@ fn check_kernel(host: &Host<'_>, release: &str, report: &mut Report) {
 
 fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {
     let architecture = host.read("proc/sys/kernel/arch");
-    // Kernels before 6.1 lack the file.
+    // Kernels before 6.1 lack `/proc/sys/kernel/arch`.
     let architecture = architecture.as_deref().unwrap_or(std::env::consts::ARCH);
     if architecture != "x86_64" {
         report.obstacle(

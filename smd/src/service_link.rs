@@ -11,7 +11,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::peers::Peers;
 
-/// Path checks that wait for a busy service.
+/// The most requests from the server to measure paths that wait for a busy service.
 const PATH_CHECKS: usize = 16;
 
 /// Reports of one kind that wait for a slow connection. A further one replaces the oldest.
@@ -28,7 +28,7 @@ pub struct NodeState {
     pub module: Option<u64>,
     /// Version of the node map that the module has.
     pub loaded_version: u64,
-    /// Whether the module has `peers` as they are.
+    /// Whether the module has loaded the node map and keys in `peers`.
     pub has_loaded_peers: bool,
 }
 
@@ -50,7 +50,7 @@ impl PartialEq for NodeState {
 pub enum LinkEvent {
     /// There is a new connection to a server that accepts reports. The server has none of this node's reports yet.
     Connected,
-    /// The server requests measurements.
+    /// The server requests measurements of the paths to other nodes.
     PathCheck(PathCheck),
 }
 
@@ -173,7 +173,8 @@ impl ServerLink {
     /// Queues a message on the current connection, and never blocks. Without a connection to a server that accepts
     /// reports the message is dropped, so send it again after [`LinkEvent::Connected`].
     pub fn send(&self, body: from_manager::Body) {
-        // A server may send keys on demand before all servers accept reports. An older one ignores the request.
+        // A request for label keys is always sent, because a server may hand out keys on demand before all servers
+        // accept reports. An older server ignores the request.
         if !*self.connection.borrow() && !matches!(body, from_manager::Body::Contacts(_)) {
             return;
         }

@@ -11,15 +11,15 @@ use prost::Message;
 const FLOWS: usize = 32_768;
 const RULES: usize = 16_384;
 const OWNERS: usize = 4096;
-/// The most entries of each list in a report.
+/// The most entries of each list (flows, rule uses, port owners) in one flow report.
 const PER_REPORT: usize = 4096;
 
-/// The bytes that a message adds to its container at most, with its tag and length.
+/// The most bytes that a protobuf message takes as an element of a repeated field, with its tag and length.
 pub(super) fn size_in_list(message: &impl Message) -> usize {
     message.encoded_len() + 4
 }
 
-/// The time span and the count of equal flows.
+/// How many equal flows were merged into one entry, and the time span that they cover.
 #[derive(Clone, Copy, Debug)]
 struct Sum {
     first_unix_ms: i64,
@@ -93,7 +93,8 @@ impl Backlog {
             && (self.lost, self.lost_details) == (0, 0)
     }
 
-    /// Removes a report whose lists have at most `bytes`; `None` if the backlog is empty.
+    /// Takes the next flow report out of the backlog, with at most `bytes` in its lists; `None` if the backlog is
+    /// empty.
     pub(super) fn next_report(&mut self, bytes: usize) -> Option<FlowReport> {
         self.remove(bytes, PER_REPORT)
     }
@@ -103,7 +104,8 @@ impl Backlog {
         self.remove(usize::MAX, usize::MAX)
     }
 
-    /// Owners go first, because a server holds events back for them. They get at most half of the bytes.
+    /// Port owners go into the report first, because a server delays events until it knows their ports' owners. Port
+    /// owners get at most half of the bytes.
     fn remove(&mut self, bytes: usize, entries: usize) -> Option<FlowReport> {
         if self.is_empty() {
             return None;

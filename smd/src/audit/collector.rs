@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::recorder::{Collected, Recorder};
 use crate::supervisor::Service;
 
-/// The longest and the shortest time between two passes.
+/// The longest and the shortest time between two passes of the audit recorder.
 const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -24,10 +24,11 @@ pub(crate) struct Collector {
 struct Recording {
     own: u32,
     service: Service,
-    /// The recorder, while no pass is running. Otherwise `pass` has it.
+    /// The audit recorder, while it is idle. During a pass, the task in `pass` owns it.
     idle: Option<Recorder>,
     pass: JoinSet<(Recorder, Collected)>,
-    /// The notices of the running pass. They are delivered without their processes if it panics.
+    /// The module's notices that the recorder is handling. If the recorder panics, they are delivered without the
+    /// details of their processes.
     pending: Vec<Notice>,
     ended: Instant,
 }
@@ -46,7 +47,7 @@ impl Collector {
         Self { notices, recording }
     }
 
-    /// Waits for the next pass. Cancel-safe.
+    /// Waits for the result of the audit recorder's next pass. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Collected {
         let Some(recording) = &mut self.recording else {
             return Collected::unresolved(receive(&mut self.notices).await);
@@ -59,7 +60,7 @@ impl Collector {
         recording.end().await
     }
 
-    /// The remaining passes, after the listener has stopped.
+    /// Collects the remaining notices and records at shutdown, after the audit listener has stopped.
     pub(crate) async fn finish(&mut self) -> Vec<Collected> {
         let notices = std::iter::from_fn(|| self.notices.try_recv().ok()).collect();
         let Some(recording) = &mut self.recording else {
@@ -103,7 +104,7 @@ async fn receive(notices: &mut mpsc::Receiver<Notice>) -> Vec<Notice> {
     let mut received = Vec::new();
     let limit = notices.max_capacity();
     if notices.recv_many(&mut received, limit).await == 0 {
-        // The listener ends only with the driver.
+        // The channel closes only when the manager shuts down, so there is nothing more to return.
         std::future::pending::<()>().await;
     }
     received

@@ -12,7 +12,7 @@ use super::users::Users;
 use crate::containers::{Description, describe};
 use crate::units::unit_of;
 
-/// The most bytes of a text.
+/// The most bytes of each text that describes a process, such as its program's path.
 const MAX_TEXT: usize = 256;
 /// How long a caller waits for user names that are not cached yet.
 pub(super) const NAME_WAIT: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ pub(crate) fn of_pid(pid: u32, scid: u32) -> Option<ProcessContext> {
     Some(with_user(read(pid, scid)?, Instant::now() + NAME_WAIT))
 }
 
-/// Adds the user's name, if it is known by the deadline.
+/// Adds the user's name to a process's context, if the name is resolved by the deadline.
 pub(super) fn with_user(context: ProcessContext, deadline: Instant) -> ProcessContext {
     let user = USERS.name(context.uid, deadline);
     ProcessContext { user, ..context }

@@ -51,7 +51,7 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// Takes the module's records, and returns what to publish.
+    /// Caches the module's records of processes and ports, and returns the port owners to report to the server.
     pub(super) fn record(
         &mut self,
         processes: &[ProcessRecord],
@@ -66,7 +66,8 @@ impl Owners {
         let mut seen = HashSet::new();
         for it in processes {
             self.exited.remove(&it.pid);
-            // An exec or setuid adds a record, and their order is arbitrary. A zombie has no program.
+            // A process gets another record for each exec or setuid, in arbitrary order, so one with several records is
+            // read from `/proc`. That does not work for a zombie, which has no program.
             let live = (!seen.insert(it.pid)).then(|| context::read(it.pid, zone_of(it.pid)?));
             let live = live.flatten().filter(|live| !live.program.is_empty());
             let texts = [&*it.comm, &it.program, &it.cgroup];
@@ -123,7 +124,7 @@ impl Owners {
         zone_of: ZoneOf<'_>,
     ) -> Ends {
         let is_packet = event.class == Class::Network;
-        // These labels were not verified, so their source is only a claim.
+        // With these denial reasons the packet's label was not verified, so the sender that it names may be forged.
         let is_claim = matches!(
             event.reason,
             Reason::BadLabel
@@ -133,7 +134,8 @@ impl Owners {
                 | Reason::UnknownEpoch
         );
         let mut source = None;
-        // Elsewhere a packet is checked in the context of whichever process happens to run.
+        // Only in these hooks is the event's PID the sender's. Other hooks check a packet in the context of whichever
+        // process happens to run.
         let is_call = ["socket_connect", "socket_sendmsg"].contains(&&*event.hook);
         if event.pid != 0 && (!is_packet || is_call) {
             source = self.process(event.pid, event.sscid, zone_of);
@@ -171,7 +173,7 @@ impl Owners {
         scid: u32,
         zone_of: ZoneOf<'_>,
     ) -> Option<Arc<ProcessContext>> {
-        // Before the first search, an idle listener may share the port with a known one.
+        // Until `/proc` has been searched once, an unrecorded idle listener may share the port with the cached owner.
         if self.next_search.is_none() || !self.owner(at, scid).is_some_and(|it| is_alive(it.pid)) {
             self.search(zone_of);
         }
@@ -217,7 +219,7 @@ mod tests {
 
     use super::*;
 
-    /// Above the kernel's highest pid.
+    /// The PID of an exited process. It is above the kernel's highest PID, so no live process has it.
     const EXITED: u32 = 5_000_000;
 
     /// A packet from zone 10 to zone 20, both on node 1, that arrives while an unrelated process runs.
@@ -357,7 +359,7 @@ mod tests {
         for (protocol, address) in [(TCP, tcp.local_addr()), (UDP, udp.local_addr())] {
             let mut event = arrival(protocol, 1, address.unwrap().port());
             assert_eq!(pids(&mut owners, &event), [None, Some(std::process::id())]);
-            // The port has a label of its own.
+            // The owner is also found if the port is labelled with a ScID other than its owner's zone.
             event.tscid = 99;
             assert_eq!(pids(&mut owners, &event), [None, Some(std::process::id())]);
         }

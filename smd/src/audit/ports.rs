@@ -13,7 +13,8 @@ use dsi_api::v1::ProcessContext;
 use super::recent::Recent;
 
 const PORTS: usize = 32_768;
-/// The most owners of a server's port, which replicas share, and of an ephemeral one.
+/// The most owners that are kept for one port: first for a service's port, which replicas share, then for an ephemeral
+/// port.
 const OWNERS: [usize; 2] = [64, 4];
 const FIRST_EPHEMERAL: u16 = 32_768;
 /// This long after it was recorded, a port owner that has exited gives way to any other owner.
@@ -24,7 +25,7 @@ const MAX_TABLE: u64 = 1 << 20;
 /// A protocol and a port.
 pub(super) type Port = (u8, u16);
 
-/// What is known of live processes.
+/// Answers whether a process is alive, and which addresses its network namespace has.
 pub(super) trait Processes {
     fn is_alive(&self, pid: u32) -> bool;
     /// Whether the process's network namespace has an address; `None` if that is not known.
@@ -49,7 +50,7 @@ impl Owner {
 pub(super) struct Ports {
     /// The owners of each port, newest last.
     owners: Recent<Port, Vec<Owner>, PORTS>,
-    /// The time of the current pass.
+    /// The time of the audit recorder's current pass, in milliseconds since 1970.
     pub(super) now_ms: i64,
 }
 
@@ -115,7 +116,7 @@ impl Ports {
     }
 }
 
-/// Whether an address belongs to one network namespace.
+/// Whether an address can identify a network namespace: it is not loopback, unspecified, multicast or broadcast.
 fn is_distinctive(address: &IpAddr) -> bool {
     let is_broadcast = matches!(address, IpAddr::V4(it) if it.is_broadcast());
     !(address.is_loopback() || address.is_unspecified() || address.is_multicast() || is_broadcast)
@@ -132,7 +133,8 @@ impl Processes for Proc {
 
     fn has_address(&mut self, pid: u32, address: IpAddr) -> Option<bool> {
         let addresses = self.0.entry(pid).or_insert_with(|| {
-            // The host's table can hold every route of a router, and its addresses distinguish no container.
+            // The host's own namespace is not read: its routing table can be huge, and its addresses identify no
+            // container.
             let namespace = |of: &str| fs::read_link(format!("/proc/{of}/ns/net")).ok();
             let is_own = namespace(&pid.to_string())? != namespace("self")?;
             is_own
@@ -272,7 +274,7 @@ mod tests {
         );
         assert_eq!(found.unwrap(), "[172.17.0.2, 172.17.255.255, fd00::2]");
         assert_eq!(with("fib_trie", &TRIE.repeat(10_000)), None);
-        // The manager's own namespace is never read.
+        // The addresses of the manager's own network namespace are never read.
         let (own, loopback) = (std::process::id(), [127, 0, 0, 1].into());
         assert_eq!(Proc::default().has_address(own, loopback), None);
     }

@@ -11,7 +11,7 @@ use dsi_api::{AUDIT_BATCH, AUDIT_WINDOW};
 
 use super::backlog::{Backlog, size_in_list};
 
-/// The most bytes of a batch's lists. Every server accepts messages of 256 KiB.
+/// The most bytes of the events and flows in one audit batch. Every server accepts messages of 256 KiB.
 const BATCH_BYTES: usize = 250 << 10;
 
 /// The share of a batch's bytes that events may take, so that they cannot hold up the flows.
@@ -66,7 +66,7 @@ impl Queue {
         kind.push_back(event);
     }
 
-    /// Merges a report into those that were not sent yet.
+    /// Merges a flow report into the flows that were not sent yet.
     pub fn record(&mut self, report: FlowReport) {
         self.flows.add(report);
     }
@@ -96,7 +96,7 @@ impl Queue {
         !self.has_new() && self.unanswered.is_empty()
     }
 
-    /// Whether there is something to send now.
+    /// Whether an audit batch can be sent now.
     pub fn has_next(&self) -> bool {
         self.sent < self.unanswered.len()
             || (self.has_new() && self.unanswered.len() < AUDIT_WINDOW)

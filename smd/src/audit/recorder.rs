@@ -11,21 +11,21 @@ use super::owners::{Ends, Owners};
 use super::recent::Recent;
 use crate::kernel::is_unsupported;
 
-/// A rule's use is reported at most this often.
+/// The use of each policy rule is reported to the server at most this often.
 const RULE_PAUSE: Duration = Duration::from_secs(150);
 const RULES: usize = 16_384;
 
-/// The result of one pass.
+/// The result of one pass of the audit recorder: the module's notices and a flow report.
 #[derive(Debug, Default)]
 pub struct Collected {
     /// The module's notices, in their order.
     pub notices: Vec<(Notice, Ends)>,
-    /// What the module has recorded.
+    /// The flows, rule uses and port owners that the module has recorded.
     pub report: FlowReport,
 }
 
 impl Collected {
-    /// Notices without their processes.
+    /// A result that has only these notices, without the details of their processes.
     pub(super) fn unresolved(notices: Vec<Notice>) -> Self {
         Self {
             notices: (notices.into_iter().map(|it| (it, Ends::default()))).collect(),
@@ -53,7 +53,8 @@ impl Recorder {
         }
     }
 
-    /// The records are taken after the notices have arrived, so they include the notices' processes.
+    /// Reads the module's records and finds the processes of `notices`. The records are read after the notices have
+    /// arrived, so they include those processes.
     pub(super) fn pass(&mut self, notices: Vec<Notice>) -> Collected {
         let records = self.take().unwrap_or_else(|| {
             self.owners.forget_processes();

@@ -5,7 +5,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Names in the cache, and look-ups that wait for the thread.
+/// The most user names in the cache, and the most look-ups that wait for the look-up thread.
 const MAX_NAMES: usize = 4096;
 const MAX_WAITING: usize = 256;
 /// A name is looked up again after this time, because systemd reuses the UIDs of dynamic users.
@@ -13,7 +13,7 @@ const REFRESH: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct State {
-    /// Each name with the time of its last request. It is empty until the first look-up ends.
+    /// Each UID's user name, and when its look-up was last requested. The name is empty until the first look-up ends.
     names: HashMap<u32, (String, Instant)>,
     pending: usize,
     /// A caller's wait has timed out. No caller waits again until the look-up thread has caught up.
@@ -39,7 +39,7 @@ pub(super) struct Users {
 }
 
 impl Users {
-    /// Starts the thread. If that fails, no user has a name.
+    /// Starts the thread that looks up user names. If the thread cannot start, all names stay empty.
     pub(super) fn start(look_up: impl Fn(u32) -> Option<String> + Send + 'static) -> Self {
         let (requests, waiting) = sync_channel(MAX_WAITING);
         let shared = Arc::new(Shared::default());
@@ -65,7 +65,8 @@ impl Users {
         Self { shared, requests }
     }
 
-    /// The cached name, or an empty one. It requests a missing or old name, and waits for it until `deadline`.
+    /// The cached name of a user, or an empty string. Requests a look-up if the name is missing or old, and waits for
+    /// the result until `deadline`.
     pub(super) fn name(&self, uid: u32, deadline: Instant) -> String {
         let mut state = self.shared.lock();
         let cached = state.names.get(&uid);

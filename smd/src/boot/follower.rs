@@ -88,13 +88,14 @@ impl TrustedBoot {
     }
 }
 
-/// The service that follows the stored policy.
+/// The service that records the stored policy's version in the TPM.
 #[derive(Clone)]
 pub(crate) struct Follower {
     pub(crate) boot: TrustedBoot,
     pub(crate) cluster: Uuid,
     pub(crate) node_directory: PathBuf,
-    /// The version that the kernel has accepted and the disk holds; 0 for none. Its rollback policy has a higher one.
+    /// The version of the policy that the kernel has accepted and the disk holds; 0 for none. That policy's rollback
+    /// policy has a higher version.
     pub(crate) stored: watch::Receiver<u64>,
     /// The link that carries the error of [`TrustedBoot::discard_old`].
     pub(crate) policy_link: ServerLink,
@@ -112,7 +113,8 @@ impl Follower {
         loop {
             let version = *self.stored.borrow_and_update();
             let mut pause = self.poll;
-            // Polled, because the operator can enable trusted boot at any time.
+            // Whether the TPM is used is checked at each poll, because the operator can enable trusted boot at any
+            // time.
             if version > recorded && self.boot.uses_tpm() {
                 match self.record(version).await {
                     Ok(()) => {
@@ -134,7 +136,7 @@ impl Follower {
     }
 
     async fn record(&self, version: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        // From now on, a restarted manager can trust its disk again.
+        // Update the minimum version that the boot script left, so that a restarted manager accepts the stored policy.
         let least = self.boot.results.join(MIN_VERSION);
         if least.exists() {
             dsi_storage::files::write_public(&least, format!("{version}\n").as_bytes())?;

@@ -25,7 +25,7 @@ pub enum RecordError {
     Foreign(Uuid),
 }
 
-/// The recorded version. Blocks.
+/// The policy version that the TPM has recorded. Blocks.
 ///
 /// # Errors
 /// See [`RecordError`].
@@ -41,7 +41,7 @@ pub fn read(device: &str, cluster: Uuid) -> Result<u64, RecordError> {
         .ok_or(RecordError::Foreign(cluster))
 }
 
-/// Records a version, unless the TPM has that or a higher one. Returns whether it wrote. Blocks.
+/// Records a policy version in the TPM, unless the TPM has that or a higher one. Returns whether it wrote. Blocks.
 ///
 /// # Errors
 /// The index cannot be defined or written.

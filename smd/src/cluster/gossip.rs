@@ -21,13 +21,13 @@ use crate::peers::Peers;
 use crate::store::directory::{Directory, NodeDescription};
 use crate::time::Clock;
 
-/// The number of managers that are queried in one round.
+/// The number of other managers that are asked for revocations in one round.
 const ASKED: usize = 3;
 
-/// The most queries that are answered concurrently.
+/// The most requests for revocations that this manager answers concurrently.
 const ANSWERED: usize = 32;
 
-/// The time limit for sending or fetching one answer.
+/// The time limit for sending revocations to another manager, or for fetching them from one.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of the manager's state that gossip needs.
@@ -42,7 +42,7 @@ pub struct GossipState {
 /// The service that requests and serves revocations.
 #[derive(Clone)]
 pub struct Gossip {
-    /// The TCP port of all managers.
+    /// The TCP port on which all managers exchange revocations.
     pub port: u16,
     /// This node's SnID and cluster.
     pub node: NodeDescription,

@@ -116,7 +116,7 @@ pub(crate) struct Relay {
     pub servers: watch::Receiver<Vec<ServerAddress>>,
     pub stock: watch::Receiver<RelayState>,
     pub clock: Clock,
-    /// The pause after a failed start.
+    /// The pause before the relay tries again after it has failed to start.
     pub pause: Duration,
     pub metrics: Arc<Metrics>,
 }

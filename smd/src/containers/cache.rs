@@ -1,4 +1,5 @@
-//! The containers that were identified last. Lists and audit events use it; the module's questions only fill it.
+//! Caches the containers that were identified last. Process lists and audit events read the cache. The module's
+//! questions about containers only fill it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ pub(super) const CAPACITY: usize = 4096;
 /// How long an entry is used before the engine's record is read again, for example to notice a new name.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// How long an entry outlives its container, for events that are still on their way.
+/// How long a cache entry outlives its container, for audit events that are still on their way.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,8 @@ pub(super) enum Key {
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    /// A failure is kept too, so that an engine that hangs is not waited for again at once.
+    /// The identified container, or the error. Errors are cached too, so that a hanging container engine is not waited
+    /// for again at once.
     pub result: Result<Found, Unclassified>,
     /// The pid of the container's monitor.
     pub monitor: u32,

@@ -1,6 +1,7 @@
 //! What a cgroup's path suggests about its container. A delegated user can choose any name, so a path never selects a zone.
 
-/// Whether this is a random ID, which unlike one that a user of ctr has chosen is never used again.
+/// Whether the text is a random container ID of 64 hexadecimal digits. Such an ID is never reused, unlike one that a
+/// user of ctr has chosen.
 pub(super) fn is_id(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -18,7 +19,8 @@ pub(super) fn is_named_after(cgroup: &str, id: &str) -> bool {
     ids(cgroup).any(|it| it == id) || cgroup.rsplit('/').next() == Some(id)
 }
 
-/// The first name below the slices. Those further down may have been made by a container or a virtual machine.
+/// The first component of a cgroup's path that is not a systemd slice. Deeper components may have been created by a
+/// container or a virtual machine.
 fn outermost(cgroup: &str) -> &str {
     let mut names = cgroup.split('/');
     let name = names.find(|name| !name.is_empty() && !name.ends_with(".slice"));

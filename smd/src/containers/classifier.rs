@@ -15,7 +15,7 @@ use super::metrics::{ContainerMetrics, ResultLabel};
 use crate::service_link::ServiceLink;
 use crate::supervisor::{self, Service};
 
-/// The most questions that are handled at once. The module repeats the others.
+/// The most questions about containers that are handled at once. Further ones are dropped, and the module repeats them.
 const MAX_OPEN: usize = 128;
 
 /// How often the listening thread checks for a new module, or tries to subscribe.
@@ -23,14 +23,14 @@ const POLL: Duration = Duration::from_millis(250);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long the node's status shows a refusal.
+/// How long the node's status shows that a container was refused.
 pub(super) const REFUSAL_SHOWN: Duration = Duration::from_secs(300);
 
-/// Waits at most this long for the next question.
+/// Waits at most the given time for the module's next question about a container.
 pub(super) type Questions =
     Box<dyn FnMut(Duration) -> Result<Option<ContainerQuestion>, NetlinkError>>;
 
-/// The module. Tests replace it.
+/// The kernel module, which asks for containers' zones. Tests substitute a fake.
 pub(super) trait Module: Send + Sync {
     fn subscribe(&self) -> Result<Questions, NetlinkError>;
     fn answer(&self, id: u64, version: u64, zone: Option<u32>) -> Result<(), NetlinkError>;
@@ -60,9 +60,9 @@ pub(super) struct Classifier {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The questions that are being worked on.
+    /// The IDs of the module's questions that are being answered.
     open: BTreeSet<u64>,
-    /// When the last container was refused, while the status shows that.
+    /// When a container was last refused; `None` once the node's status no longer shows the refusal.
     refused: Option<Instant>,
 }
 
@@ -99,7 +99,7 @@ impl Classifier {
                 let is_needed = policy.is_some_and(|it| it.image().meta().has_containers());
                 (state.module, is_needed)
             };
-            // A subscription ends silently with its module.
+            // A subscription to the module's questions ends without an error when the module is unloaded.
             if std::mem::replace(&mut module, current) != current {
                 questions = None;
             }
@@ -113,7 +113,7 @@ impl Classifier {
                     question.into_iter().for_each(|it| self.dispatch(it));
                 }
                 Err(error) => {
-                    // An old module has no questions, and refuses the policies that would need them.
+                    // An old module never asks about containers, and refuses the policies that would need it to.
                     if is_needed && current.is_some() && !std::mem::replace(&mut has_warned, true) {
                         tracing::error!(%error, "cannot receive the module's questions; containers will not start");
                     }
@@ -124,7 +124,7 @@ impl Classifier {
         }
     }
 
-    /// Drops what is no longer needed at this time.
+    /// Drops expired cache entries, and clears an old refusal from the node's status.
     pub fn expire(&self, now: Instant) {
         let cached = self.identifier.sweep(now);
         self.metrics.cached.set(cached as i64);
@@ -153,7 +153,7 @@ impl Classifier {
         }
     }
 
-    /// Without an answer, the module asks again until its time limit and then refuses.
+    /// Without an answer, the module asks again until its time limit, and then refuses to start the container.
     fn answer(&self, question: &ContainerQuestion, asked: Instant) {
         let ContainerQuestion { id, pid, cgroup } = question;
         let found = self.identifier.starting(*pid, cgroup);

@@ -77,7 +77,7 @@ impl From<Status> for Failure {
     }
 }
 
-/// The container `id` under the shim that was started for `first`. They differ only in a pod.
+/// Describes the container `id`, whose shim was started for the container `first`. The two differ only in a pod.
 pub(super) fn describe(
     shim: &Shim,
     first: &str,
@@ -122,8 +122,8 @@ async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
     };
     let mut has_digests = true;
     if let Some(own) = extension(&record, POD_CONTAINER)? {
-        // If a pod's shim is slow to respond, containerd starts another for the next container. Later containers may join
-        // that one, also after its first is removed.
+        // If a pod's shim is slow to respond, containerd starts a second shim for the next container. Later containers
+        // may join the second shim, even after the container that it was started for is removed.
         if own.sandbox_id != first
             && let Some(other) = client.container(first).await?
             && extension(&other, POD_CONTAINER)?.is_none_or(|it| it.sandbox_id != own.sandbox_id)
@@ -134,7 +134,8 @@ async fn look_up(shim: &Shim, first: &str, id: &str) -> Result<Found, Failure> {
         let sandbox = sandbox.ok_or_else(no_record)?;
         description.pod = Some(pod(extension(&sandbox, SANDBOX)?.ok_or_else(no_record)?));
         description.name = own.config.metadata.name;
-        // The record has just one of the image's names. Kubelets before 1.28 do not send the pod's.
+        // containerd's record has just one of the image's names, so prefer the name in the pod's specification.
+        // Kubelets before 1.28 do not send that name.
         if !own.config.image.user_specified_image.is_empty() {
             description.image = reference(&own.config.image.user_specified_image, None);
         }
@@ -177,7 +178,7 @@ fn pod(sandbox: Metadata) -> Pod {
         mut labels,
         ..
     } = sandbox.config;
-    // The kubelet adds these to the pod's own.
+    // Remove the labels that the kubelet adds to the pod's own labels.
     for key in ["name", "namespace", "uid"] {
         labels.remove(&format!("io.kubernetes.pod.{key}"));
     }
@@ -188,7 +189,8 @@ fn pod(sandbox: Metadata) -> Pod {
     }
 }
 
-/// nerdctl sets both a label and an annotation, and a rename changes the label. An image can supply only the label.
+/// The name that nerdctl gave a container. nerdctl stores it in both a label and an annotation, and a rename changes
+/// the label. An image can supply only the label.
 fn nerdctl_name(record: &Container) -> Result<Option<String>, Failure> {
     let (Some(name), Some(spec)) = (record.labels.get(NERDCTL_NAME), &record.spec) else {
         return Ok(None);

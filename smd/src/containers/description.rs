@@ -39,12 +39,12 @@ impl fmt::Display for Runtime {
     }
 }
 
-/// A container. Its texts are chosen by the user who started it.
+/// The description of a container. The user who started the container chooses its texts, such as its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// The engine that manages the container.
     pub runtime: Runtime,
-    /// The engine's full ID.
+    /// The container's full ID in its engine.
     pub id: String,
     /// The container's name. In a pod, the name in the pod's specification, which is empty for the sandbox.
     pub name: String,
@@ -54,7 +54,8 @@ pub struct Description {
     pub digests: Vec<String>,
     /// The container's Kubernetes pod.
     pub pod: Option<Pod>,
-    /// Its Compose project and service under Docker. They are labels, which an image can set, so they select nothing.
+    /// The container's Docker Compose project and service. They come from labels, which an image can set, so they never
+    /// select a zone.
     pub compose: Option<(String, String)>,
 }
 
@@ -69,7 +70,8 @@ pub struct Pod {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The normalised form of a reference to an image; empty if it is an ID. `id` is the image's, if `given` may abbreviate it.
+/// Normalises the container image reference `given`; empty if it is an image ID. `id` is the image's full ID, if
+/// `given` may be an abbreviation of it.
 pub(super) fn reference(given: &str, id: Option<&str>) -> String {
     let is_id = id.is_some_and(|id| id.trim_start_matches("sha256:").starts_with(given));
     let reference = normalise_image(given);
@@ -83,7 +85,7 @@ pub(super) fn reference(given: &str, id: Option<&str>) -> String {
 #[derive(Clone, Debug)]
 pub struct Found {
     pub(super) description: Arc<Description>,
-    /// False if the engine no longer knows the digests of its image.
+    /// False if the engine no longer knows the digests of the container's image.
     pub(super) has_digests: bool,
 }
 

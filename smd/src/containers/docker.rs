@@ -29,14 +29,14 @@ struct Mount {
     source: PathBuf,
 }
 
-/// `config.v2.json`.
+/// Docker's record of a container: the file `config.v2.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Record {
     name: String,
     /// The image's ID.
     image: String,
-    /// Present only with the containerd image store.
+    /// The image's manifest. Docker records it only with the containerd image store.
     image_manifest: Option<Manifest>,
     driver: String,
     config: Config,
@@ -96,7 +96,8 @@ fn description(host: &Host, data: &Path, id: &str, record: Record) -> Result<Des
     let path = data.join("image").join(&record.driver);
     let references = host.state::<References>(&path.join("repositories.json"))?;
     let given = &record.config.image;
-    // Docker prefers a name to the start of an ID. The containerd store has no such file, and needs four digits of an ID.
+    // Docker reads an ambiguous text as an image's name, not as the start of an image ID. The containerd image store
+    // has no `repositories.json`, and needs at least four digits of an ID.
     let is_name = references.as_ref().map_or(given.len() < 4, |it| {
         let tags = it.repositories.get(given);
         tags.is_some_and(|tags| tags.contains_key(&format!("{given}:latest")))

@@ -17,7 +17,7 @@ const MAX_KERNEL_FILE: u64 = 1 << 20;
 /// The largest state file of an engine. podman lists all its containers in one, with about 1 KiB each.
 const MAX_STATE_FILE: u64 = 64 << 20;
 
-/// Where the node's processes and cgroups are shown.
+/// The directories that show the node's processes and cgroups, such as `/proc`.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
     pub proc: PathBuf,
@@ -62,7 +62,8 @@ impl Host {
         Ok(file(pid)? != file(1)?)
     }
 
-    /// Whether a process runs a program that none of its mounts has, as a runtime does until the container starts.
+    /// Whether a process's executable is on none of the process's own mounts, as a container runtime's is until the
+    /// container starts.
     pub fn runs_foreign_program(&self, pid: u32) -> bool {
         let check = || {
             let exe = self.entry(pid, "exe");

@@ -13,10 +13,10 @@ use super::monitor::{Kind, Monitor};
 use super::{cgroup, containerd, docker, podman};
 use crate::units::unit_of;
 
-/// How long containerd may take for a container that is starting. The module waits twice as long.
+/// How long containerd may take to describe a container that is starting. The module waits twice as long.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long containerd may take for a list, a scan or an audit event.
+/// How long containerd may take to describe a container for a process list, a process scan or an audit event.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long lists, scans and audit events skip a containerd after a timeout. Otherwise they would wait for each of its
@@ -29,17 +29,18 @@ const MAX_CALLS: usize = 64;
 /// Where a running process is, as far as the selectors are concerned.
 #[derive(Clone, Debug)]
 pub enum Membership {
-    /// In no container.
+    /// The process is in no container.
     Host,
     /// In a container of no supported engine, such as a rootless one or one of systemd-nspawn.
     Unmanaged,
-    /// In a container that is created and not started, or must be checked again for another reason.
+    /// The process is in a container that is created and not started, or that must be checked again for another reason.
     Starting,
-    /// In this container, but it runs a program from outside: a runtime that is about to exec, or one that never will.
+    /// The process is in this container, but runs a program from outside it: a container runtime that is about to exec,
+    /// or one that never will.
     Foreign(Found),
-    /// In this container.
+    /// The process is in this container.
     Container(Found),
-    /// In a container that cannot be identified.
+    /// The process is in a container that cannot be identified.
     Unknown(Unclassified),
 }
 
@@ -50,15 +51,15 @@ pub(super) struct Identifier {
     calls: AtomicUsize,
     /// The end of each containerd's [`PAUSE`], by its address.
     paused: Mutex<HashMap<String, Instant>>,
-    /// How long a list waits for containerd.
+    /// How long a process list waits for containerd.
     pub list_timeout: Duration,
 }
 
-/// Why a record is read.
+/// Why the engine's record of a container is read.
 #[derive(Clone, Copy)]
 enum Purpose {
     Start,
-    /// A list, a scan or an audit event, at this time.
+    /// For a process list, a process scan or an audit event, requested at this time.
     List(Instant),
 }
 
@@ -122,7 +123,7 @@ impl Identifier {
         if result.is_ok() {
             return result.map(Some);
         }
-        // An engine that is stopped or is removing the container changes nothing about it.
+        // Keep the cached description: the container is the same even if its engine is stopped or is removing it.
         let earlier = cached.filter(|entry| entry.monitor == monitor.pid && entry.result.is_ok());
         let result = earlier.map_or(result, |entry| entry.result);
         self.cache()
@@ -166,7 +167,8 @@ impl Identifier {
     fn locate(&self, pid: u32, cgroup: &str) -> Result<Option<(Monitor, String)>, Unclassified> {
         let first_id = cgroup::ids(cgroup).next();
         let failed = |cause: Cause| cause.of(first_id.unwrap_or(cgroup));
-        // With `--pid container:NAME`, an orphan passes to the other container.
+        // Check the monitor against the cgroup: with `--pid container:NAME`, the other container adopts orphaned
+        // processes.
         let fits = |monitor: &Monitor| {
             first_id.is_none() || monitor.is_shared() || cgroup::is_named_after(cgroup, &monitor.id)
         };

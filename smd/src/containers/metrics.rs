@@ -1,4 +1,4 @@
-//! The Prometheus metrics of the answers about containers.
+//! The Prometheus metrics of the manager's answers to the module about containers' zones.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

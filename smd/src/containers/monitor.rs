@@ -12,11 +12,11 @@ use super::host::{Host, is_gone};
 /// The most ancestors of a process that are examined.
 const MAX_DEPTH: usize = 1024;
 
-/// A monitor that root runs outside any container.
+/// A container's monitor (a containerd shim or conmon) that root runs outside any container.
 #[derive(Clone, Debug)]
 pub(super) struct Monitor {
     pub pid: u32,
-    /// The ID of its container or, for a pod's shim, of its first one: usually the sandbox.
+    /// The ID of the monitor's container. For a pod's shim, that of the first container, which is usually the sandbox.
     pub id: String,
     pub kind: Kind,
 }
@@ -37,7 +37,7 @@ pub(super) struct Shim {
 
 #[derive(Clone, Debug)]
 pub(super) struct Conmon {
-    /// The directory of the container or of an `exec` session.
+    /// The OCI bundle directory of the container or of an `exec` session.
     pub bundle: PathBuf,
     /// podman's `--root`, if conmon has it among the arguments for the clean-up.
     pub storage: Option<PathBuf>,
@@ -80,7 +80,7 @@ impl Monitor {
         };
         let conmon = || {
             let bundle = after("-b", 1)?.into();
-            // Each word is preceded by --exit-command-arg.
+            // conmon's arguments have --exit-command-arg between `--root` and its value.
             let storage = after("--root", 2).map(PathBuf::from);
             Some((after("-c", 1)?, Kind::Conmon(Conmon { bundle, storage })))
         };

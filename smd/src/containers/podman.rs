@@ -10,7 +10,7 @@ use super::error::Cause;
 use super::host::Host;
 use super::monitor::Conmon;
 
-/// An entry of `containers.json`.
+/// A container's entry in podman's `containers.json`.
 #[derive(Deserialize)]
 struct Record {
     id: String,
@@ -30,7 +30,7 @@ struct Metadata {
     image_name: String,
 }
 
-/// An entry of `images.json`.
+/// An image's entry in podman's `images.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Image {
@@ -42,10 +42,10 @@ struct Image {
 
 pub(super) fn describe(host: &Host, id: &str, conmon: &Conmon) -> Result<Description, Cause> {
     let no_record = || Cause::NoRecord("podman");
-    // The bundle is DRIVER-containers/ID/userdata, or a directory in that.
+    // podman's OCI bundle is the directory DRIVER-containers/ID/userdata, or a directory inside it.
     let own = conmon.bundle.ancestors().find(|it| it.ends_with(id));
     let directory = own.and_then(Path::parent).ok_or_else(no_record)?;
-    // The second list has the containers that were started with --rm.
+    // `volatile-containers.json` has the containers that were started with --rm.
     for list in ["containers.json", "volatile-containers.json"] {
         let path = directory.join(list);
         let records: Vec<Record> = host.state(&path)?.unwrap_or_default();

@@ -82,7 +82,7 @@ impl Starts {
         let directory = self.root.join(parent.trim_start_matches('/'));
         let flags = WatchFlags::CREATE | WatchFlags::ONLYDIR;
         let watch = inotify::add_watch(&self.inotify, &directory, flags)?;
-        // The first container's cgroup may be older than the watch.
+        // Add the existing child cgroups too: the first container's may have been created before the inotify watch.
         for entry in fs::read_dir(directory)?.flatten() {
             self.add(&parent, &entry.file_name().to_string_lossy());
         }

@@ -55,7 +55,7 @@ pub(super) struct Driver<F> {
     pub(super) image_format: Arc<AtomicU32>,
     pub(super) can_fetch: Arc<AtomicBool>,
     pub(super) scanner: Scanner,
-    /// The file that is still to be created once the kernel has a policy.
+    /// The boot guard's marker file, until it is created. That happens once the kernel has a policy.
     pub(super) marker: Option<PathBuf>,
     pub(super) boot: Option<TrustedBoot>,
     /// Resolves the names of the other servers.
@@ -139,7 +139,7 @@ impl<F: FnOnce()> Driver<F> {
         tokio::select! {
             outcome = self.kernel.outcomes.recv() => match outcome {
                 Some(outcome) => Some(Event::Kernel(outcome)),
-                // The thread ends only with this driver.
+                // The kernel thread ends only when the manager shuts down.
                 None => std::future::pending().await,
             },
             collected = self.collector.next() => Some(Event::Collected(collected)),
@@ -157,7 +157,7 @@ impl<F: FnOnce()> Driver<F> {
                     return None;
                 }
                 Some(ConnectionEvent::Message(ToManager { body: Some(Body::PathCheck(check)) })) => {
-                    // Without a receiver, no service measures paths.
+                    // The send fails only if no service measures the paths between nodes, so the error is ignored.
                     let _ = self.links.path_checks.send(check);
                     return None;
                 }
@@ -183,7 +183,7 @@ impl<F: FnOnce()> Driver<F> {
                 }
             }),
             permit = optional(outgoing.map(mpsc::Sender::reserve)) => {
-                // A closed queue shows in `heard` as well.
+                // The error is ignored, because the `heard` branch also sees that the connection has closed.
                 if let Ok(permit) = permit {
                     if let Some(body) = self.links.next_report() {
                         permit.send(FromManager { body: Some(body) });
@@ -223,7 +223,8 @@ impl<F: FnOnce()> Driver<F> {
                 self.roots.send_replace(Roots::default());
             }
             let actions = self.machine.on(event, (self.monotonic)());
-            // Before systemd learns that this service is ready, and starts the guard and the zones' services.
+            // The workload socket and the boot guard's marker must exist before systemd learns that smd is ready, and
+            // starts the guard and the zones' services.
             self.workload.follow(&self.machine, &self.config.identity);
             self.create_marker();
             for action in actions {
@@ -237,7 +238,8 @@ impl<F: FnOnce()> Driver<F> {
             .machine
             .status()
             .is_some_and(|it| it.policy_version > 0);
-        // Without its directory, systemd does not run this manager or the guard.
+        // If the marker's directory is missing, systemd runs neither this manager nor the boot guard, so that is no
+        // error.
         if let Some(marker) = self.marker.take_if(|_| has_policy)
             && let Err(error) = std::fs::write(&marker, "")
             && error.kind() != io::ErrorKind::NotFound

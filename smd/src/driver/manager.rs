@@ -124,7 +124,7 @@ impl Manager {
         self.config.clone()
     }
 
-    /// Watches the event loop, and the threads that talk to the module.
+    /// The watchdog that monitors the event loop and the threads that talk to the module.
     pub fn watchdog(&self) -> Watchdog {
         self.watchdog.clone()
     }

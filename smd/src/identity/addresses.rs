@@ -33,7 +33,7 @@ pub fn here() -> io::Result<Vec<LocalAddress>> {
     Ok(stable.map(local).collect())
 }
 
-/// The addresses in `own` whose family is missing from `named`, and whose interface has an address in `named`.
+/// The addresses in `own` whose IP version is missing from `named`, and whose interface has an address in `named`.
 pub fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
     let is_missing = |address: &IpAddr| {
         named
@@ -50,7 +50,7 @@ pub fn left_out(own: &[LocalAddress], named: &[IpAddr]) -> Vec<IpAddr> {
         .collect()
 }
 
-/// These addresses, and those of the other family on the same interfaces.
+/// The given addresses and, if they are all IPv4 or all IPv6, their interfaces' addresses of the other IP version.
 pub(super) fn with_both_families(addresses: &[IpAddr]) -> io::Result<Vec<IpAddr>> {
     let other = left_out(&here()?, addresses);
     let all = addresses.iter().copied().chain(other);

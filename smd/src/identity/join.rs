@@ -88,8 +88,8 @@ pub enum JoinError {
 /// The addresses and the proof of identity with which a node joins.
 #[derive(Clone, Debug, Default)]
 pub struct JoinOptions {
-    /// The node's addresses. If empty: those from which it reaches the server, and the other family's on the same
-    /// interfaces.
+    /// The node's addresses. If empty, the join uses those from which the node reaches the server, and the same
+    /// interfaces' addresses of the other IP version.
     pub addresses: Vec<IpAddr>,
     /// The node's TPM, in the TCTI syntax of tpm2-tools; `None` for [`tpm::DEVICE`].
     pub tpm: Option<String>,
@@ -98,7 +98,7 @@ pub struct JoinOptions {
 }
 
 impl JoinOptions {
-    /// Options with these addresses and no other setting.
+    /// Join options with these node addresses and no other setting.
     pub fn at(addresses: &[IpAddr]) -> Self {
         Self {
             addresses: addresses.to_vec(),
@@ -178,7 +178,7 @@ pub async fn join(
         resumes,
     };
     let mut response = match ask(&leader, request.clone()).await {
-        // The token may allow only some addresses.
+        // The join token may allow only some of the node's addresses.
         Err(JoinError::Refused(status)) if names_any(&status, &addresses[required..]) => {
             tracing::info!(
                 "retrying without the other address family: {}",
@@ -244,7 +244,7 @@ async fn await_approval(
     }
 }
 
-/// Whether the server objects to one of these addresses.
+/// Whether the server's error message names one of these addresses.
 fn names_any(status: &Status, addresses: &[IpAddr]) -> bool {
     addresses
         .iter()

@@ -47,10 +47,11 @@ pub enum RenewalError {
     /// The new certificate is for another identity.
     #[error("the server issued a certificate for a different identity: {0}")]
     Foreign(Identity),
-    /// The new certificate is under a root that this node does not trust. Using it would signal to the servers that the node does.
+    /// The new certificate is under a root CA that this node does not trust. Using the certificate would make the
+    /// servers assume that the node trusts that root.
     #[error("the new certificate is under a root CA that this node does not trust yet")]
     UnknownRoot,
-    /// There is no certificate.
+    /// The node has no certificate to renew.
     #[error("there is no certificate to renew")]
     Stranger,
     /// By this node's clock, the new certificate is already due for renewal.

@@ -13,7 +13,7 @@ use super::{Inspect, InspectError, PART, Packets};
 /// How long captured packets are batched, and how soon a stop is noticed.
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long the packets that the module still holds at the end may take to read.
+/// How long the manager may spend, at the end of a capture, on reading the packets that the module still holds.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// Captures until a limit is reached or `replies` is closed. Blocks.
@@ -52,7 +52,7 @@ pub(super) fn run(
 
 struct Reader<'a> {
     replies: &'a mpsc::Sender<Body>,
-    /// The next reply, and the size of its packets.
+    /// The captured packets for the next reply to the server, and their size.
     part: CapturedPackets,
     part_bytes: u64,
     /// The size of all packets that were kept.
@@ -91,7 +91,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The packet that exceeds the size is still sent, so that the server sees why the capture has ended.
+    /// The packet that exceeds the capture's size limit is still sent, so that the server sees why the capture has
+    /// ended.
     fn is_wanted(&self) -> bool {
         self.bytes <= self.max_bytes && !self.replies.is_closed()
     }

@@ -13,7 +13,7 @@ use super::InspectError;
 use crate::kernel::KernelAccess;
 use crate::service_link::ServiceLink;
 
-/// The pause before a failed attempt is repeated.
+/// The pause before the manager tries again to set the module's audit levels.
 const RETRY: Duration = Duration::from_secs(2);
 
 /// The node's audit levels.

@@ -14,10 +14,11 @@ use tokio::time::timeout;
 
 use super::{Inspect, InspectError, Inspector, PART, capture, lists};
 
-/// Replies that wait for the server's acknowledgements. This absorbs a burst of about 4 MiB of packets.
+/// The most inspection replies that wait for the server's acknowledgements. This absorbs a burst of about 4 MiB of
+/// captured packets.
 const QUEUE: usize = 64;
 
-/// Bytes of a command line that are sent.
+/// The most bytes of a process's command line that are sent to the server.
 const MAX_COMMAND: usize = 4096;
 
 /// How long a capture waits for the previous one, which may have been stopped a moment ago.
@@ -55,7 +56,8 @@ impl Requests {
                     open.window.add_permits(1);
                 }
             }
-            // The server stays within half of this limit, but may see a request end before its task has ended.
+            // The server keeps at most `MAX_REQUESTS` requests open. Twice as many are allowed here, because the server
+            // may see a request end before its task has ended.
             _ if self.0.len() >= 2 * MAX_REQUESTS => {
                 tracing::warn!("ignored an inspection request, because too many are open");
             }
@@ -136,7 +138,7 @@ impl Replies {
         }
         let id = self.id;
         let body = from_manager::Body::Inspection(v1::InspectionReply { id, ..reply });
-        // A closed connection is about to be dropped, with this task.
+        // The send fails only if the connection has closed, and then this task is about to be dropped.
         let _ = self.server.send(FromManager { body: Some(body) }).await;
     }
 }

@@ -17,14 +17,14 @@ const POD_BRIDGES: [&str; 3] = ["cni0", "cbr0", "kube-bridge"];
 /// The device on which kube-proxy in IPVS mode puts the address of every Service.
 const SERVICE_DEVICE: &str = "kube-ipvs0";
 
-/// What a device's addresses are to the cluster.
+/// How the cluster treats the addresses of a network device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// Other nodes may reach the addresses.
+    /// Other nodes may reach the device's addresses, so they are reported to the server.
     Reported,
     /// The addresses exist only inside this node, like the containers behind the device.
     Private,
-    /// The addresses face virtual machines, which count neither as this node nor as other nodes.
+    /// The device connects virtual machines, which count neither as this node nor as other nodes.
     Guests,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// A device with one of the addresses `known` is reported, whatever its kind.
+    /// Assigns each device its role. A device with one of the `known` addresses is reported, whatever its kind.
     pub fn new(links: Vec<Link>, addresses: Vec<Address>, known: &[IpAddr]) -> Self {
         let mut ports: BTreeMap<u32, Vec<&Link>> = BTreeMap::new();
         for link in &links {
@@ -84,7 +84,8 @@ impl Inventory {
         (self.links.values()).any(|(link, _)| link.name == SERVICE_DEVICE)
     }
 
-    /// The report and the private networks. `has_kubelet`: this is a node of Kubernetes.
+    /// Returns the address report for the server, and this node's private networks. `has_kubelet` says that this is a
+    /// Kubernetes node.
     pub fn classify(
         mut self,
         routes: &[Route],
@@ -148,7 +149,7 @@ impl Inventory {
             .filter(|network| !configured.iter().any(|it| it.contains(network)))
             .collect();
         let mut networks = IpNet::aggregate(&found);
-        // With the node's own address, this many already raise the alarm for the limit.
+        // `MAX_NETWORKS` networks plus the node's own address already raise the server's alarm for too many addresses.
         networks.truncate(MAX_NETWORKS);
         networks
     }
@@ -175,7 +176,8 @@ impl Inventory {
         });
         let mut seen = BTreeSet::new();
         reported.retain(|it| seen.insert(it.address.addr()));
-        // The server reads no more addresses than this, and those beyond its limit for one node raise an alarm.
+        // The server reads at most `MAX_NETWORKS + MAX_UNLISTED` entries of a report, and those beyond its limit for
+        // one node raise an alarm.
         let room = (MAX_NETWORKS + MAX_UNLISTED).saturating_sub(routed);
         reported.truncate(room);
         reported

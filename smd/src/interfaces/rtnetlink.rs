@@ -40,10 +40,11 @@ const IFLA_LINKINFO: u16 = 18;
 const IFLA_LINK_NETNSID: u16 = 37;
 const IFLA_INFO_KIND: u16 = 1;
 
-/// Up to this many devices, the kernel filters the routes of each. Each request walks all tables, so more devices share one.
+/// Up to this many devices, the routes of each device are requested separately. The kernel walks all routing tables for
+/// each request, so with more devices one request fetches all routes.
 const FILTERED_DEVICES: usize = 16;
 
-/// More notifications than a socket's queue holds.
+/// A number of rtnetlink notifications that exceeds what a socket's queue holds.
 const MAX_QUEUED: usize = 10_000;
 
 /// A network device.
@@ -51,13 +52,13 @@ const MAX_QUEUED: usize = 10_000;
 pub(crate) struct Link {
     pub index: u32,
     pub name: String,
-    /// As in `ip link add type KIND`; empty for hardware.
+    /// The device's kind, as in `ip link add type KIND`; empty for hardware.
     pub kind: String,
-    /// Administratively up, with or without a carrier.
+    /// Whether the device is administratively up, with or without a carrier.
     pub is_up: bool,
     /// The bridge, bond or VRF that the device is a port of.
     pub controller: Option<u32>,
-    /// Its peer or lower device is in another network namespace.
+    /// Whether the device's peer or lower device is in another network namespace.
     pub leaves_namespace: bool,
 }
 
@@ -93,7 +94,7 @@ pub(crate) struct Route {
     pub is_main_table: bool,
 }
 
-/// All devices.
+/// All network devices.
 pub(crate) fn links() -> io::Result<Vec<Link>> {
     let mut request = LinkMessage::default();
     request.attributes = vec![LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])];
@@ -133,7 +134,7 @@ pub(crate) fn routes(devices: &BTreeSet<u32>) -> io::Result<Vec<Route>> {
     Ok(routes)
 }
 
-/// A subscription to changes.
+/// A subscription to changes of network devices and addresses.
 pub(crate) struct Changes(AsyncFd<Socket>);
 
 impl Changes {
@@ -150,7 +151,7 @@ impl Changes {
         AsyncFd::new(socket).map(Self)
     }
 
-    /// Subscribes to routes too. Hosts without containers never need to.
+    /// Subscribes to route changes too. A host without containers never needs them.
     pub fn include_routes(&self) -> io::Result<()> {
         let socket = self.0.get_ref();
         socket.add_membership(RTNLGRP_IPV4_ROUTE)?;
@@ -169,7 +170,8 @@ impl Changes {
                 Ok(datagram) if messages(&datagram).any(matters) => return Ok(()),
                 Ok(_) => {}
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => {
-                    // The kernel drops notifications silently until the queue is empty, so that must precede the rescan.
+                    // After an overrun the kernel drops notifications silently until the socket's queue is empty, so
+                    // drain the queue before the interfaces are read again.
                     (0..MAX_QUEUED).find(|_| receive(self.0.get_ref()).is_err());
                     return Ok(());
                 }
@@ -289,7 +291,7 @@ fn to_address(message: &AddressMessage) -> Option<Address> {
     })
 }
 
-/// Whether it is a unicast address that is valid beyond one link.
+/// Whether an address is unicast and valid beyond one link.
 pub(super) fn is_global(address: IpAddr) -> bool {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),
@@ -309,7 +311,8 @@ fn is_learned(header: &RouteHeader) -> bool {
         )
 }
 
-/// The route's next hops over `devices`. A route that cannot be parsed has an exotic encapsulation, and has none.
+/// A route's next hops over `devices`. Returns none for a route that cannot be parsed, which is one with an exotic
+/// encapsulation.
 fn parse_route(payload: &[u8], devices: &BTreeSet<u32>) -> Vec<Route> {
     if RouteHeader::parse(payload).is_ok_and(|header| is_learned(&header)) {
         return Vec::new();

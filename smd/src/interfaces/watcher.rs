@@ -26,16 +26,16 @@ use crate::kernel::{KernelAccess, is_unsupported};
 use crate::service_link::{LinkEvent, ServiceLink};
 use crate::store::directory::NodeDescription;
 
-/// Changes within this time after the first are read together.
+/// Interface changes within this time after the first change are handled in one scan.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 
 /// After a scan, the next one waits this many times as long as the scan took. This bounds the cost of constant change.
 const REST: u32 = 5;
 
-/// Pause after an error.
+/// The pause after an error in watching the interfaces.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// The kubelet creates one of these, depending on its cgroup driver, before it starts any pod.
+/// The kubelet creates one of these cgroups, depending on its cgroup driver, before it starts any pod.
 const POD_CGROUPS: [&str; 2] = ["/sys/fs/cgroup/kubepods.slice", "/sys/fs/cgroup/kubepods"];
 
 /// A change of addresses that affects the connection to the server.
@@ -83,7 +83,7 @@ impl Watcher {
         let changes = Changes::subscribe()?;
         let mut last: Option<Scan> = None;
         let mut inputs = self.inputs();
-        // The module that has the private networks of the last scan.
+        // The module instance into which the last scan's private networks were loaded.
         let mut loaded = None;
         let (mut due, mut earliest) = (Some(Instant::now()), Instant::now());
         let no_devices = BTreeSet::new();
@@ -177,7 +177,7 @@ impl Watcher {
     /// Loads the private networks into the module, and sets the error text. Returns false if a retry may help.
     async fn load_private(&self, scan: &Scan) -> io::Result<bool> {
         let private = &scan.private;
-        // If there are too many, the largest are kept.
+        // If there are more private networks than the module accepts, the largest are kept.
         let mut networks = private.clone();
         networks.sort_by_key(|it| Reverse(it.max_prefix_len() - it.prefix_len()));
         networks.truncate(MAX_PRIVATE);
@@ -218,7 +218,7 @@ impl Watcher {
 
 impl Scan {
     fn read(known: &[IpAddr], settings: &AddressSettings) -> io::Result<Self> {
-        // Addresses first, so that the device of each is in the list of links.
+        // Read the addresses before the devices, so that each address's device is in the list of devices.
         let addresses = rtnetlink::addresses()?;
         let usable = addresses.iter().filter(|it| !it.is_tentative());
         let routable = usable.map(|it| it.address.addr()).collect();

@@ -12,14 +12,14 @@ use crate::supervisor::{self, Service};
 /// How often the thread checks for a new module, or tries to subscribe.
 const POLL: Duration = Duration::from_millis(250);
 
-/// Starts the thread, which ends with the manager's driver.
+/// Starts the thread that forwards the module's key requests. The thread ends with the manager's driver.
 pub(crate) fn start(link: ServiceLink, service: Service) -> io::Result<()> {
     let thread = thread::Builder::new().name("key-requests".into());
     thread.spawn(move || {
         while link.state.has_changed().is_ok() {
             match service.guard(|| forward(&link, &service)) {
                 Some(Ok(())) => {}
-                // An old module has no requests, and gets all keys in advance.
+                // An old module never requests label keys, and gets all of them in advance.
                 Some(Err(error)) => {
                     tracing::debug!(%error, "cannot receive the module's requests for keys");
                     thread::sleep(POLL);
@@ -31,7 +31,8 @@ pub(crate) fn start(link: ServiceLink, service: Service) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs as long as the same module is loaded. A subscription ends silently with its module.
+/// Forwards key requests as long as the same module is loaded. The subscription ends without an error when the module
+/// is unloaded.
 fn forward(link: &ServiceLink, service: &Service) -> Result<(), NetlinkError> {
     service.progress().report();
     let module = link.state.borrow().module;

@@ -27,7 +27,8 @@ enum Extra {
 /// The node map as it was loaded into the module.
 #[derive(Default)]
 pub(super) struct LoadedMap {
-    /// The module and the peers of the last complete load; none if the module's state has to be read again.
+    /// The module instance and the peers of the last complete load of the node map; `None` if the module's state has to
+    /// be read again.
     last: Option<(u64, Arc<Peers>)>,
     addresses: BTreeMap<u32, Vec<IpAddr>>,
     /// The networks and unlisted addresses that the module has for each node. For a node that is missing here, they are
@@ -64,7 +65,8 @@ impl LoadedMap {
         wanted: &Arc<Peers>,
     ) -> Result<(), NetlinkError> {
         let status = kernel.status()?;
-        // A module without phases gets this request only for a phase other than the default.
+        // The phase is set only if it differs from the module's. An old module without phases counts as being in the
+        // default phase.
         let phase_set = match wanted.map.phase {
             phase if phase != status.phase.unwrap_or(Phase::Execution) => kernel.set_phase(phase),
             _ => Ok(()),
@@ -116,7 +118,7 @@ impl LoadedMap {
         phase_refused.map_or(Ok(()), Err)
     }
 
-    /// What the last load left out; empty if nothing.
+    /// The error text for the node map entries that the last load left out; empty if there are none.
     pub fn problems(&self) -> String {
         let (shown, rest) = self.problems.split_at(self.problems.len().min(SHOWN));
         match rest.len() {
@@ -125,7 +127,8 @@ impl LoadedMap {
         }
     }
 
-    /// The nodes that have to become contacts, because the module has a key for them.
+    /// The nodes whose label keys this manager must request again, because the module has a key for them and the
+    /// manager has none.
     pub fn forgotten_contacts(&self) -> Vec<u32> {
         self.forgotten.iter().copied().collect()
     }
@@ -146,7 +149,8 @@ impl LoadedMap {
         Ok(None)
     }
 
-    /// Must precede the first key, so that a module that probes never labels packets on an unverified path.
+    /// Gives the module the cluster's network settings. This must precede the first label key, so that a module that
+    /// probes never labels packets on an unverified path.
     fn set_transport(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -177,8 +181,9 @@ impl LoadedMap {
         )
     }
 
-    /// Nodes that leave go first, and then addresses that move. The module keeps two epochs and drops the older one for a
-    /// third, so the active one goes first. Without a node's key of that epoch, it sends with the key that it has.
+    /// Loads the nodes and their label keys. Removed nodes are deleted first, and then addresses that move are
+    /// released. The active key epoch is loaded first, because the module keeps two epochs and drops the older one for
+    /// a third. Without a node's key of the active epoch, the module sends with the key that it has.
     fn set_nodes(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -218,12 +223,12 @@ impl LoadedMap {
                 let why = "it has no accepted address; see `dsictl node address ls`";
                 self.refused.insert(snid, why.to_owned());
             }
-            // The module derives the key to itself from its own secret.
+            // The module derives the label key for packets to its own node from its receive secret.
             if snid != own && (is_new || has_new_keys || retried.contains_key(&snid)) {
                 self.set_keys(kernel, snid, &epochs)?;
             }
         }
-        // A network moves to the node that gains it, so it has no gap if that node goes first.
+        // Update a node that gains a network before the node that loses it, so that the network always has an owner.
         let mut changed: Vec<_> = (scope.iter().filter(|it| self.addresses.contains_key(it)))
             .map(|&snid| (snid, extras(map, snid)))
             .filter(|(snid, wanted)| self.extras.get(snid) != Some(wanted))
@@ -239,8 +244,8 @@ impl LoadedMap {
         })
     }
 
-    /// Takes each address that stays in the map out of the entry that loses it, because the module refuses an address
-    /// that another entry has. Until its new place is loaded, the address is a network of its former node.
+    /// Removes each address that moves from its former node's entry, because the module refuses an address that another
+    /// entry has. Until the new entry is loaded, the address counts as a network of its former node.
     fn release_addresses(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -274,7 +279,7 @@ impl LoadedMap {
             parked.extend(lost.into_iter().map(|it| Extra::Network(it.into())));
             refusal(send_extras(kernel, snid, &parked))?;
             if kept.is_empty() {
-                // An entry cannot be empty, so it takes those of its new addresses that are free.
+                // A node's entry cannot be empty, so it gets those of the node's new addresses that no other entry has.
                 let taken: BTreeSet<&IpAddr> = self.addresses.values().flatten().collect();
                 let wanted = map.nodes.get(&snid).into_iter().flatten();
                 kept.extend(wanted.filter(|it| !taken.contains(it)));

@@ -136,12 +136,12 @@ impl Executor {
         Self { progress, ..self }
     }
 
-    /// The newest policy image version that both this manager and the module that it brought up last can read.
+    /// The newest policy image version that both this manager and the current module can read.
     pub(crate) fn image_format(&self) -> Arc<AtomicU32> {
         self.image_format.clone()
     }
 
-    /// Whether the module that it brought up last can request keys on demand.
+    /// Whether the module that was set up last can request label keys on demand.
     pub(crate) fn can_fetch(&self) -> Arc<AtomicBool> {
         self.can_fetch.clone()
     }
@@ -200,7 +200,8 @@ impl Executor {
         };
         if let Some(server) = &self.server {
             server.set_error(self.map.problems());
-            // The module does not request the keys that it has, so it would never get their successors.
+            // Ask the server for the label keys that only the module has. The module does not request keys that it
+            // already has, so it would never get those of the next epoch.
             let snids = self.map.forgotten_contacts();
             if !snids.is_empty() {
                 server.send(from_manager::Body::Contacts(Contacts { snids }));
@@ -236,7 +237,8 @@ impl Executor {
         peers: Option<&Arc<Peers>>,
         policy: Option<&VerifiedPolicy>,
     ) -> Result<BroughtUp, OperationError> {
-        // A stored policy is only reported, and still installed: without one, the node would deny everything.
+        // If this machine lacks a feature that the stored policy needs, that is reported and the policy is still
+        // installed: without a policy, the node would deny everything.
         let mut policy_fault = policy.and_then(|policy| self.missing_feature(policy));
         let kernel = self.kernel.insert(self.access.open()?);
         let Status {

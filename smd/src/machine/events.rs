@@ -16,11 +16,11 @@ use crate::store::rollback::StoredRollback;
 /// What was on the disk when the manager started.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// All changes of the signers.
+    /// All changes of the policy signer set.
     pub signers: v1::SignerChanges,
     /// The last good policy.
     pub policy: Option<v1::PolicyBundle>,
-    /// The other nodes and the keys.
+    /// The node map and the label keys.
     pub peers: StoredPeers,
     /// Audit events that no server had acknowledged.
     pub audit: v1::AuditBatch,
@@ -88,7 +88,7 @@ pub enum Action {
     StoreTrial(StoredRollback),
     /// Delete the stored rollback policy.
     ForgetTrial,
-    /// Store all changes of the signers.
+    /// Store all changes of the policy signer set.
     StoreSigners(v1::SignerChanges),
     /// Store the node map and the keys.
     StorePeers(StoredPeers),

@@ -17,7 +17,8 @@ impl Machine {
     pub(super) fn operate(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let Some(version) = self.status().map(|status| status.policy_version) {
             self.settle_trial(version, actions);
-            // Drop a waiting policy that the module has passed, as when the module was set up with the rollback policy.
+            // Drop a waiting policy that is no newer than the module's, as when the module was set up with the rollback
+            // policy.
             self.wanted_policy
                 .take_if(|wanted| wanted.version() <= version);
         }
@@ -97,7 +98,7 @@ impl Machine {
                 self.record_status(status, false, now);
             }
             Outcome::SignersSet(Err(fault)) => {
-                // The signers are sent again after each poll, so log only a new error.
+                // The signer set is sent to the module again after each status poll, so log an error only if it is new.
                 if self.faults.signers != fault.message {
                     tracing::error!(
                         fault = fault.message,
@@ -209,7 +210,7 @@ impl Machine {
                 {
                     trial.retry = Some(now + self.timing.poll);
                 }
-                // The module may have refused because it was reloaded and is not configured yet.
+                // The module may have refused the policy because it was reloaded and is not configured yet.
                 self.poll_wanted = true;
             }
         }

@@ -11,10 +11,10 @@ use super::events::Action;
 use crate::peers::{Peers, StoredPeers, wipe};
 use crate::store::pending::StateFile;
 
-/// A large map is written at most this often, unless a node leaves it or its [`essentials`] change.
+/// A large node map is written to disk at most this often, unless a node leaves it or its [`essentials`] change.
 const STORE_DELAY: Duration = Duration::from_secs(5);
 
-/// The phase and the key epochs, which a restart must never revert.
+/// The node's phase and the key epochs, which a restart of the manager must never revert.
 fn essentials(peers: &Peers) -> (Phase, Vec<(u32, bool)>) {
     let epochs = peers.keys.iter().map(|keys| (keys.epoch, keys.active));
     (peers.map.phase, epochs.collect())
@@ -40,7 +40,7 @@ impl Machine {
         let mut stored = self.peers.stored.clone();
         match stored.take(update) {
             Ok(()) => self.told_of_peers(stored, actions),
-            // The next connection reports what this node has.
+            // On the next connection, the Hello tells the server which node map this node has.
             Err(fault) => {
                 actions.push(Action::Disconnect);
                 self.disconnected(&fault.to_string(), self.now.at);
@@ -53,7 +53,7 @@ impl Machine {
         self.peers_pending.get_or_insert(self.now.at);
     }
 
-    /// Records that the module has loaded peers. They are the newest, unless others are waiting.
+    /// Records that the module has loaded a node map and keys. They are the newest, unless another update is waiting.
     pub(super) fn peers_loaded(&mut self) {
         if let Some(since) = self.peers_pending.take_if(|_| !self.peers_wanted) {
             self.peers_took = self.now.at.saturating_duration_since(since);
@@ -80,8 +80,8 @@ impl Machine {
         let version = revocations.node_map_version;
         let mapped = self.peers.stored.map.as_ref().map_or(0, |map| map.version);
         let held = self.revocations().map_or(0, |held| held.node_map_version);
-        // Compare with the map's version, not the held list's: a list from before a backup was restored would block all
-        // later lists.
+        // Compare with the node map's version, not with that of the stored revocation list: a list from before the
+        // servers were restored from a backup would block all later lists.
         if self.is_informed() || version <= mapped {
             return;
         }

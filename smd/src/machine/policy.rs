@@ -165,7 +165,7 @@ impl Machine {
     /// Whether a policy of this version should be installed; otherwise reports why not.
     pub(super) fn rises(&mut self, version: u64) -> bool {
         let Some(status) = self.status() else {
-            // The report already includes the error that the module is unavailable.
+            // The node's report to the server already includes the error that the module is unavailable.
             self.refused_policy_version = version;
             self.report_due = true;
             return false;
@@ -193,7 +193,7 @@ impl Machine {
                 ),
             );
         } else if version == underway {
-            // A duplicate: the server only needs another report of the active policy.
+            // The policy is a duplicate, so the server only needs another report of the active policy.
             self.report_due = true;
         } else {
             return true;
@@ -221,7 +221,7 @@ impl Machine {
         for change in changes {
             match signers.change(self.identity.node.cluster, change) {
                 Ok(()) => {}
-                // A duplicate of a change that was already applied.
+                // This change of the signer set was already applied.
                 Err(SignersError::NotNext { found, newest }) if found <= newest => {}
                 Err(fault) => {
                     tracing::error!(%fault, "signer change rejected; keeping the current signers");

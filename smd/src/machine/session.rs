@@ -39,10 +39,10 @@ impl Machine {
                     .map_or(0, |trial| trial.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
-                // The driver fills in these two fields.
+                // The driver fills in `has_relay` and `image_format` before it sends the Hello.
                 has_relay: false,
                 image_format: 0,
-                // The connection and the driver implement these features.
+                // The Hello announces the next three features, which the connection and the driver implement.
                 inspects: true,
                 takes_trust_domains: true,
                 answers_heartbeats: true,

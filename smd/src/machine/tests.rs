@@ -110,7 +110,7 @@ struct World {
     disk_full: bool,
     /// Whether the disk has the policy that was stored last.
     policy_stored: bool,
-    /// The number of attempted writes.
+    /// The number of attempted writes to the simulated disk.
     writes: usize,
     /// The policy versions that the kernel may have only while a rollback policy is on disk.
     trials: BTreeSet<u64>,

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long each candidate is tried. WireGuard repeats a handshake every 5 s.
+/// How long each candidate address for a peer's endpoint is tried. WireGuard repeats a handshake every 5 s.
 const TRIAL: Duration = Duration::from_secs(6);
 
-/// The endpoint of one node. It outlives the node's keys and the device.
+/// The state of one peer's WireGuard endpoint. It outlives the peer's WireGuard keys and the tunnel device.
 #[derive(Debug, Default)]
 pub(super) struct Endpoint {
     candidates: Vec<SocketAddr>,
@@ -17,7 +17,8 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the endpoint to configure; none keeps `current`. A learned one is kept unless the tunnel is `dead`.
+    /// Returns the endpoint to configure for the peer; `None` keeps `current`. An endpoint that WireGuard has learned
+    /// from the peer's packets is kept unless the tunnel is `dead`.
     pub(super) fn choose(
         &mut self,
         candidates: Vec<SocketAddr>,

@@ -23,7 +23,7 @@ pub(super) struct KeyPair {
     pub(super) public: Vec<u8>,
     #[prost(uint32, tag = "3")]
     generation: u32,
-    /// The epoch of the label keys in which this key was created.
+    /// The label key epoch during which this WireGuard key was created.
     #[prost(uint32, tag = "4")]
     epoch: u32,
 }
@@ -43,10 +43,10 @@ impl Drop for KeyPair {
 #[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
 struct Stored {
-    /// The key in the node map.
+    /// This node's WireGuard key pair whose public key is in the node map.
     #[prost(message, optional, tag = "1")]
     current: Option<KeyPair>,
-    /// The key that is announced to the server.
+    /// The new WireGuard key pair whose public key is announced to the server.
     #[prost(message, optional, tag = "2")]
     next: Option<KeyPair>,
 }
@@ -57,7 +57,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file. Keys that cannot be read are replaced.
+    /// Reads this node's WireGuard keys from their file. Keys that cannot be read are replaced.
     pub(super) fn load(directory: &Path) -> Self {
         let path = directory.join(TUNNEL_KEY);
         let stored = match secrets::read(&path, 64 << 10) {
@@ -76,7 +76,7 @@ impl Keys {
         self.stored.current.as_ref()
     }
 
-    /// The key that the node map should have.
+    /// The WireGuard key that the node map should list for this node.
     pub(super) fn announced(&self) -> Option<v1::Tunnel> {
         let key = self.stored.next.as_ref().or(self.current())?;
         Some(v1::Tunnel {
@@ -86,7 +86,8 @@ impl Keys {
         })
     }
 
-    /// Follows this node's entry in the node map and the label key epoch. `derive` computes a public key.
+    /// Updates this node's WireGuard keys from its entry in the node map and the label key epoch. `derive` computes a
+    /// public key.
     pub(super) fn follow(
         &mut self,
         listed: Option<&v1::Tunnel>,
@@ -100,7 +101,7 @@ impl Keys {
             self.stored.current = Some(next);
             self.save(&self.stored)?;
         } else if listed.is_none() && self.current().is_some() {
-            // The server has revoked the key, as a quarantine does.
+            // The server has revoked this node's WireGuard key, as it does when it quarantines a node.
             self.stored = Stored::default();
         }
         let is_valid = self
@@ -117,7 +118,7 @@ impl Keys {
             generation: known[0].max(known[1]).saturating_add(1),
             epoch,
         };
-        // A key is announced only once it would survive a reboot.
+        // A new WireGuard key is announced to the server only once it is stored on disk.
         let stored = Stored {
             next: Some(next),
             ..self.stored.clone()
@@ -127,7 +128,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Deletes the keys.
+    /// Deletes this node's WireGuard keys.
     pub(super) fn clear(&mut self) -> Result<(), MeshError> {
         self.stored = Stored::default();
         match self.path.exists() {

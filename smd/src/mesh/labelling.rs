@@ -28,7 +28,7 @@ impl Labelling {
         self.0 = None;
     }
 
-    /// Whether the module has a key for the node, and the addresses that it has in `newest`.
+    /// Whether the module has a label key for the node `snid`, and the same addresses for that node as `newest` has.
     pub(super) fn reaches(&self, newest: &Peers, snid: u16) -> bool {
         let snid = u32::from(snid);
         self.0.as_ref().is_some_and(|loaded| {
@@ -38,7 +38,8 @@ impl Labelling {
     }
 }
 
-/// One load of the module. The manager's status poll notices an unload only after several rounds of probes.
+/// Detects that the module was unloaded. The manager's status poll would notice that only after several rounds of
+/// probes.
 pub(super) struct ModuleLoad(Option<File>);
 
 impl ModuleLoad {
@@ -59,8 +60,8 @@ impl ModuleLoad {
         is_replaced
     }
 
-    /// The file reads `going` during an unload. Afterwards reads fail, even if the module is loaded again. Without sysfs
-    /// the load counts as live.
+    /// Whether the module is still loaded. Its state file in sysfs reads `going` during an unload. Afterwards reads
+    /// fail, even if the module is loaded again. Without sysfs the module counts as loaded.
     fn is_live(&self) -> bool {
         let mut state = [0; 4];
         (self.0.as_ref())

@@ -18,7 +18,7 @@ pub(super) type Attempt = (Via, IpAddr, u16);
 #[derive(Debug, Default)]
 pub(super) struct Measurement {
     step: u32,
-    /// The size of each probe of this step, until it is answered.
+    /// The size of each probe in the current step of the MTU search; `None` once the probe is answered.
     unanswered: Vec<Option<u16>>,
     pub(super) mtu: u16,
     pub(super) sent: u32,
@@ -26,7 +26,7 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    /// Ends a step and returns the next one's probes; none once it has finished.
+    /// Ends a step of the MTU search, and returns the next step's probes; none once the search has finished.
     pub(super) fn next_step(&mut self, via: Via, addresses: &[IpAddr]) -> Vec<Attempt> {
         let lost = self.unanswered.drain(..).filter(|size| *size == Some(0));
         self.lost += lost.count() as u32;
@@ -34,7 +34,7 @@ impl Measurement {
             return Vec::new();
         };
         self.step += 1;
-        // A label would add to the size.
+        // The probes that measure the MTU have no label, because a label would add to their size.
         let large = if via == Via::Tunnel { via } else { Via::Plain };
         let (base, stride) = (self.mtu.max(SMALLEST), SIZES.pow(STEPS - self.step));
         let sizes = (1..=SIZES).map(|i| (base + i * stride).min(LARGEST));

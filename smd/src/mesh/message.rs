@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// Bytes of a message. A datagram has at least one more, which is padding.
+/// The length of a probe or answer in bytes. Its datagram has at least one more byte, which is padding.
 pub(super) const LENGTH: usize = 36;
 
 const MAGIC: [u8; 3] = *b"DP1";
@@ -76,7 +76,7 @@ pub(super) struct Seen {
 pub(super) struct Message {
     pub(super) from: u16,
     pub(super) to: u16,
-    /// Random, and repeated in the answer.
+    /// A random number that the answer to a probe repeats.
     pub(super) nonce: u64,
     /// Distinguishes the probes that share a nonce.
     pub(super) index: u8,
@@ -133,11 +133,11 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     Some(*first)
 }
 
-/// A message that was received or is to be sent.
+/// A probe or answer that was received or is to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Datagram {
     pub(super) via: Via,
-    /// The other end.
+    /// The address of the other node: the datagram's source or destination.
     pub(super) peer: SocketAddr,
     pub(super) message: Message,
     /// Size to which the IP packet is padded; 0: no padding.

@@ -1,4 +1,4 @@
-//! The mesh's Prometheus metrics.
+//! The Prometheus metrics of the paths between nodes and of the WireGuard tunnel.
 
 use dsi_api::v1::TransportReport;
 use prometheus_client::encoding::EncodeLabelSet;

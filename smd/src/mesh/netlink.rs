@@ -97,7 +97,7 @@ fn result(code: i32) -> io::Result<()> {
     }
 }
 
-/// Treats one error as success.
+/// Treats the error `errno` as success.
 pub(super) fn ignore(errno: Errno, result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if Errno::from_io_error(&error) == Some(errno) => Ok(()),

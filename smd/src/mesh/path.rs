@@ -20,15 +20,15 @@ const STANDBY: Duration = Duration::from_secs(60);
 /// What the transport and the policy require of all paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// No probes and no tunnel, because the server or the module is too old.
+    /// Use neither probes nor the tunnel, because the server or the module is too old.
     Off,
-    /// No tunnel. Probes only report.
+    /// Never use the tunnel. Probes only report the state of each path.
     Direct,
-    /// The tunnel where labelled probes fail.
+    /// Use the tunnel on the paths where labelled probes fail.
     Auto,
-    /// The tunnel wherever it works.
+    /// Use the tunnel on every path where it works.
     Preferred,
-    /// The tunnel, whether it works or not.
+    /// Use the tunnel on every path, whether it works or not.
     Pinned,
 }
 
@@ -53,7 +53,7 @@ pub(super) enum Verdict {
     Bad(Reason),
 }
 
-/// What the kernel must have for a path.
+/// The WireGuard, routing and labelling setup that the kernel must have for the path to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Setup {
     /// The node is a WireGuard peer.
@@ -81,7 +81,7 @@ pub(super) struct Path {
     direct_works: Option<bool>,
     tunnel_works: bool,
     standby_until: Option<Instant>,
-    /// Consecutive rounds with each result.
+    /// How many consecutive rounds of probes had each result.
     good: u8,
     bad: u8,
     silent: u8,
@@ -107,7 +107,7 @@ impl Path {
         }
     }
 
-    /// Follows the node map and the policy. Returns whether anything changed.
+    /// Updates the path's settings from the node map and the policy. Returns whether any of them changed.
     pub(super) fn configure(&mut self, mode: Mode, has_key: bool, behind_nat: bool) -> bool {
         if (self.mode, self.has_key, self.behind_nat) == (mode, has_key, behind_nat) {
             return false;
@@ -157,7 +157,7 @@ impl Path {
         self.mode.probes_labels() || self.mode == Mode::Preferred && self.tunnel_misses > 0
     }
 
-    /// Records a finished round. Returns whether the next one should follow at once.
+    /// Records a finished round of probes. Returns whether the next round should follow at once.
     pub(super) fn end_round(&mut self, direct: Verdict, tunnel_missed: bool, now: Instant) -> bool {
         let before = self.need;
         self.standby_until.take_if(|until| *until <= now);
@@ -210,11 +210,13 @@ impl Path {
 
     fn give_up_tunnel(&mut self) {
         (self.tunnel_works, self.peer_need) = (false, None);
-        // Labels stop unless the last round shows that they arrive outside the tunnel.
+        // The module stops labelling packets to this peer, unless the last round of probes showed that labels arrive
+        // outside the tunnel.
         self.direct_works = Some(self.good > 0);
     }
 
-    /// Records a message through the tunnel. It proves a handshake, and so both directions.
+    /// Records a probe or answer that arrived through the tunnel. It proves a WireGuard handshake, and so that both
+    /// directions work.
     pub(super) fn heard_in_tunnel(&mut self, peer_need: Option<Reason>, now: Instant) {
         if self.mode == Mode::Auto {
             if self.peer_need.is_some() && peer_need.is_none() {
@@ -246,7 +248,7 @@ impl Path {
         }
     }
 
-    /// The state, and the reason if there is one to report.
+    /// The path's state, and the reason for that state if there is one to report.
     pub(super) fn state(&self) -> (PathState, String) {
         let reason = self.reason().map(|it| it.to_string()).unwrap_or_default();
         let failed = |what: &str| match reason.as_str() {
@@ -265,7 +267,8 @@ impl Path {
             (Mode::Preferred | Mode::Pinned, _) => failed("the peer has no tunnel key"),
             (Mode::Auto, _) if self.need.is_some() => failed("the peer has no tunnel key"),
             (Mode::Direct, _) if self.need.is_some() => (PathState::Failed, reason),
-            // A manager without a key may be too old to answer.
+            // Unanswered probes count as a failure only if the peer has a WireGuard key. Otherwise its manager may be
+            // too old to answer.
             (Mode::Auto, _) if silent && self.has_key => failed("probes are not answered"),
             (Mode::Direct | Mode::Auto, Some(true)) if !silent => (PathState::Direct, reason),
             _ => (PathState::Pending, String::new()),

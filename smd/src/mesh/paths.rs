@@ -18,9 +18,10 @@ use super::path::{Mode, Path, Setup, Verdict};
 use super::settings::Settings;
 use crate::peers::Peers;
 
-/// The shortest time that a round waits for answers, and the shortest time between two rounds of a path.
+/// The shortest time that a round of probes waits for answers, and the shortest time between two rounds of a path.
 const ROUND: Duration = Duration::from_secs(1);
-/// The longest time that a round waits. Within these limits, it waits for twice the path's last round-trip time.
+/// The longest time that a round of probes waits for answers. Between [`ROUND`] and this limit, it waits for twice the
+/// path's last round-trip time.
 const LONGEST_ROUND: Duration = Duration::from_secs(8);
 /// How long a measuring step waits for answers. After the last one it waits [`STEP_GRACE`] for reordered ones.
 const STEP: Duration = Duration::from_secs(4);
@@ -33,13 +34,13 @@ const BURST: Duration = Duration::from_millis(100);
 const WATCH: Duration = Duration::from_secs(10);
 const WATCH_DIRECT: Duration = Duration::from_secs(30);
 const PER_PEER: Duration = Duration::from_millis(20);
-/// Paths in a report or a check.
+/// The most paths in one report to the server, or in one check that the server requests.
 const MAX_PATHS: usize = 256;
 const MAX_CHECKS: usize = 8;
-/// How many state changes in a burst are logged.
+/// The most changes of path states that are logged in one burst.
 const LOGGED_PER_BURST: usize = 5;
 
-/// The probes that test a path once. Their index is their position.
+/// One round: the probes that test a path once. A probe's index is its position in the round.
 struct Round {
     nonce: u64,
     started: Instant,
@@ -48,7 +49,8 @@ struct Round {
 }
 
 impl Round {
-    /// Evaluates each family that answers. A silent family is broken for all traffic, or not in use.
+    /// The round's result, from each address family (IPv4, IPv6) that answered. A family without answers is broken for
+    /// all traffic, or not in use.
     fn verdict(&self) -> Verdict {
         let of_family = |v4: bool| {
             let find = |via| {
@@ -94,7 +96,7 @@ struct Measuring {
     check: u64,
     snid: u16,
     nonce: u64,
-    /// The end of the current step; none before the first.
+    /// When the current step of the measurement ends; `None` before the first step.
     until: Option<Instant>,
     finished: bool,
     measurement: Measurement,
@@ -108,7 +110,7 @@ pub(super) struct Paths {
     random: fn() -> u64,
     entries: BTreeMap<u16, Entry>,
     queue: BTreeSet<(Instant, u16)>,
-    /// The deadlines of open rounds.
+    /// The deadlines of the rounds of probes that await answers.
     open: BTreeSet<(Instant, u16)>,
     /// The peers whose probes were not sent because the module lacked their key. They are probed as soon as it has it.
     withheld: BTreeSet<u16>,
@@ -118,7 +120,7 @@ pub(super) struct Paths {
     measuring: Vec<Measuring>,
     /// The peers for which the module can label probes. The caller keeps this up to date.
     pub(super) labelling: Labelling,
-    /// Set when a [`Setup`] or a state changes. The caller clears them.
+    /// Set when a path's [`Setup`] or state changes. The caller clears both flags.
     pub(super) setup_changed: bool,
     pub(super) state_changed: bool,
 }
@@ -198,7 +200,7 @@ impl Paths {
                 .path
                 .configure(settings.mode, tunnel.is_some(), behind_nat);
             if changed || all_changed || moved(snid) {
-                // The open round tests what no longer applies.
+                // Discard the round of probes in progress, because it tests addresses or settings that no longer apply.
                 entry.round = None;
                 self.state_changed = true;
                 self.probe_soon(snid, now);
@@ -356,7 +358,7 @@ impl Paths {
             .collect();
         entry.due = None;
         if probes.is_empty() {
-            // Only a new map or new settings can give this path something to probe.
+            // No further round is scheduled: only a new node map or new settings can give this path something to probe.
             return Vec::new();
         }
         entry.last_round = Some(now);
@@ -396,8 +398,8 @@ impl Paths {
         self.publish(snid);
     }
 
-    /// With keys on demand, packets wait for a new contact's first round. That goes unanswered if the peer gets its key later
-    /// than this node, so the peer's first probe restarts it.
+    /// With label keys on demand, packets to a new peer wait for the first round of probes. That round goes unanswered
+    /// if the peer gets its key later than this node, so the peer's first probe restarts the round.
     fn hurry(&mut self, snid: u16, is_probe: bool, now: Instant) {
         if let Some(entry) = self.entries.get_mut(&snid)
             && is_probe
@@ -540,7 +542,8 @@ impl Paths {
         }
     }
 
-    /// Starts measuring. With too many checks running, the server gets no answer to this one.
+    /// Starts measuring the paths that the server's check names. If too many checks are running, this one is dropped
+    /// without an answer.
     pub(super) fn check(&mut self, check: &v1::PathCheck, now: Instant) {
         if self.checks.len() == MAX_CHECKS || self.checks.contains(&check.check) {
             return;

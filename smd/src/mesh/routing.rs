@@ -20,7 +20,8 @@ use super::message::Via;
 use super::netlink::{Channel, ignore};
 use super::settings::Settings;
 
-/// The table of the peers' prefixes, and that of probes inside the tunnel. `dsi.postrm` repeats the rules' priorities.
+/// The routing table for the peers' prefixes, and the one for probes inside the tunnel. `dsi.postrm` repeats the
+/// priorities of the routing rules.
 pub(super) const TABLE: u32 = 1051;
 pub(super) const PROBE_TABLE: u32 = 1052;
 const BYPASS: u32 = 1051;
@@ -35,12 +36,13 @@ const UDP: u8 = 17;
 /// ICMP, IP in IP, TCP, UDP, IPv6 in IP, GRE, ESP, AH, SCTP, and raw sockets that write their own header.
 const PROTOCOLS: [u8; 10] = [1, 4, TCP, UDP, 41, 47, 50, 51, 132, 255];
 
-/// Where a prefix leads.
+/// The target of a route in one of DSI's routing tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// Into the device of this index, with this source address.
+    /// The route leads into the device of this index, with this source address.
     Device(u32, Option<IpAddr>),
-    /// To the next rule: the prefix lies inside a tunnelled one, but is not tunnelled itself.
+    /// The lookup continues at the next routing rule: the prefix lies inside a tunnelled one, but is not tunnelled
+    /// itself.
     Throw,
 }
 
@@ -171,7 +173,7 @@ pub(super) fn exclude(routes: &mut Routes, others: impl Iterator<Item = IpNet>) 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Lookup(u32),
-    /// Skips DSI's other rules.
+    /// A routing rule that skips DSI's other routing rules.
     Bypass,
     None,
 }
@@ -229,7 +231,8 @@ impl Rule {
         message
     }
 
-    /// Whether a rule in the kernel is this one. The kernel adds attributes with default values.
+    /// Whether a routing rule that the kernel has listed equals this one. The kernel adds attributes with default
+    /// values.
     fn is(&self, dumped: &RuleMessage) -> bool {
         let own = self.message();
         let has_protocol = |rule: &RuleMessage| {
@@ -254,9 +257,11 @@ impl Rule {
     }
 }
 
-/// The rules of one family, in an order in which they can be added without diverting management traffic.
+/// The routing rules of one address family, in an order in which they can be added without diverting management
+/// traffic.
 ///
-/// Exceptions select by port, because the reverse path filter sees an arriving packet's ports but no mark.
+/// The rules that bypass the tunnel select by port, because the reverse path filter sees an arriving packet's ports but
+/// no mark.
 pub(super) fn rules(ipv4: bool, settings: Settings, management: &[u16], strict: bool) -> Vec<Rule> {
     let range = |port| RulePortRange {
         start: port,
@@ -290,8 +295,8 @@ pub(super) fn rules(ipv4: bool, settings: Settings, management: &[u16], strict: 
         rules.extend([bypass.with(&from(TCP, *port)), bypass.with(&to(TCP, *port))]);
     }
     if ipv4 && strict {
-        // The filter also checks ARP requests, with a local lookup that has a source address and no protocol. These
-        // rules match every other kind of lookup.
+        // The reverse path filter also checks ARP requests, with a local route lookup that has a source address and no
+        // protocol. These routing rules match every other kind of lookup.
         let local = lookup.with(&[RuleAttribute::Iifname("lo".to_owned())]);
         rules.push(Rule {
             inverted: true,
@@ -305,7 +310,7 @@ pub(super) fn rules(ipv4: bool, settings: Settings, management: &[u16], strict: 
     rules
 }
 
-/// Makes DSI's rules exactly these.
+/// Adds and deletes routing rules until DSI's rules in the kernel are exactly `wanted`.
 pub(super) fn set_rules(channel: &mut Channel, wanted: &[Rule]) -> io::Result<()> {
     let has_priority =
         |rule: &RuleMessage, it| rule.attributes.contains(&RuleAttribute::Priority(it));
@@ -323,7 +328,7 @@ pub(super) fn set_rules(channel: &mut Channel, wanted: &[Rule]) -> io::Result<()
         .filter(|rule| !present.iter().any(|it| rule.is(it)))
         .collect();
     present.retain(|it| !wanted.iter().any(|rule| rule.is(it)));
-    // The lookups go before the exceptions to them.
+    // Delete the routing rules that lead into the tunnel before the rules that bypass it.
     present.sort_by_key(|rule| !has_priority(rule, LOOKUP));
     for rule in present {
         ignore(Errno::NOENT, channel.change(Rtnl::DelRule(rule), 0))?;
@@ -338,7 +343,8 @@ pub(super) fn rp_filter(device: &str) -> Option<u8> {
     text.ok()?.trim().parse().ok()
 }
 
-/// Whether any device filters strictly. The larger of its own setting and `all` applies.
+/// Whether any device has a strict reverse path filter. The larger of a device's own `rp_filter` and that of `all`
+/// applies.
 pub(super) fn is_rp_filter_strict() -> bool {
     let all = rp_filter("all");
     let devices = fs::read_dir("/proc/sys/net/ipv4/conf")

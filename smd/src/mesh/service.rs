@@ -100,7 +100,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// The node map and the settings; none if the module is no longer this one.
+    /// The node map and the mesh's settings; `None` if `module` is no longer the loaded module instance.
     fn inputs(
         &mut self,
         module: Option<u64>,
@@ -125,7 +125,7 @@ impl Mesh {
         let mut ports = BTreeSet::from([DEFAULT_PORT, config.revocation_port]);
         ports.extend(self.servers.borrow().iter().map(ServerAddress::port));
         ports.extend(relays.iter().flatten().map(|address| address.port()));
-        // A rule cannot select the ports 0 and 65535.
+        // A routing rule cannot select the ports 0 and 65535.
         ports
             .into_iter()
             .filter(|port| (1..u16::MAX).contains(port))
@@ -142,16 +142,19 @@ struct Session<'a> {
     paths: Paths,
     outside: Sockets,
     inside: Sockets,
-    /// The tunnel is here or in `pass`, which runs on another thread so that probes are answered meanwhile.
+    /// The tunnel's state, while it is not being configured. Otherwise `pass` owns it, and runs on another thread so
+    /// that probes are answered meanwhile.
     idle: Option<Tunnel>,
     pass: JoinSet<(Tunnel, Outcome, Duration)>,
     pass_due: Option<Instant>,
-    /// Changed paths wait until this time, so that long passes do not follow each other without a pause.
+    /// Changed paths wait until this time, so that slow reconfigurations of the tunnel do not follow each other without
+    /// a pause.
     rested: Instant,
     device: Option<NonZeroU32>,
     announced: Option<v1::Tunnel>,
     error: String,
-    /// The server needs a report, which must follow a pass with the current map: an earlier one may have a revoked key.
+    /// The server needs a transport report. The tunnel must first be configured from the current node map, or the
+    /// report may name a revoked WireGuard key.
     must_report: bool,
     reported: Option<v1::TransportReport>,
     report_after: Instant,
@@ -196,7 +199,7 @@ impl Session<'_> {
         self.pass.join_next().await;
     }
 
-    /// Follows the node's state. Returns whether the module is still the same.
+    /// Applies the newest node map and settings. Returns whether the same module instance is still loaded.
     fn follow(&mut self) -> bool {
         let Some(inputs) = self.mesh.inputs(self.module, self.labels_probes) else {
             return false;

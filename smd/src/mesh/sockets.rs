@@ -35,7 +35,7 @@ fn label_filter(ipv4: bool) -> Vec<SockFilter> {
         op(RETURN, 0, 0, 0),
     ];
     if ipv4 {
-        // The header has options, and the first has a label's number.
+        // An IPv4 datagram is labelled if its header has options, and the first option has a label's option number.
         program.extend([
             op(LOAD_BYTE, 0, 0, IP_HEADER),
             op(JUMP_GREATER, 0, 3, 0x45),
@@ -43,7 +43,7 @@ fn label_filter(ipv4: bool) -> Vec<SockFilter> {
             op(JUMP_GREATER, 0, 1, 152),
         ]);
     } else {
-        // The next header holds destination options.
+        // An IPv6 datagram is labelled if its next header holds destination options.
         program.extend([op(LOAD_BYTE, 0, 0, IP_HEADER + 6), op(JUMP_EQUAL, 0, 1, 60)]);
     }
     program.extend([op(RETURN, 0, 0, trimmed + 1), op(RETURN, 0, 0, trimmed)]);

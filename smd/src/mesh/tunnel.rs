@@ -1,4 +1,5 @@
-//! Brings the kernel to a plan: keys, device, peers, routes, rules and verified paths. Calls block.
+//! Configures the kernel as a plan says: WireGuard keys, device and peers, routes, routing rules and verified paths.
+//! Calls block.
 //!
 //! Each pass reads what the kernel has and changes only the difference, so the same code sets up, updates and repairs.
 
@@ -35,7 +36,7 @@ const KEEPALIVE_SECONDS: u16 = 25;
 /// WireGuard discards a session this long after its handshake.
 const SESSION: Duration = Duration::from_secs(180);
 
-/// What the kernel should have.
+/// The tunnel configuration that the kernel should have.
 pub(super) struct Plan {
     pub(super) peers: Arc<Peers>,
     pub(super) settings: Settings,
@@ -45,14 +46,14 @@ pub(super) struct Plan {
     pub(super) private_networks: Vec<IpNet>,
 }
 
-/// The result of a pass.
+/// The result of one pass that applies a plan to the kernel.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) device: Option<NonZeroU32>,
     pub(super) announced: Option<v1::Tunnel>,
     /// Peers that need a new handshake.
     pub(super) reset: Vec<u16>,
-    /// Peers that neither answer nor have a session.
+    /// Peers that neither answer probes nor have a WireGuard session.
     pub(super) dead: Vec<u16>,
     pub(super) error: Option<MeshError>,
 }
@@ -104,7 +105,7 @@ pub(super) struct Tunnel {
     routing: Channel,
     keys: Keys,
     endpoints: HashMap<u16, Endpoint>,
-    /// What the module was last sent for each node.
+    /// Whether the path to each node is verified, as last sent to the module.
     verified: HashMap<u16, bool>,
     /// The kernel is known to have no device, routes or rules.
     removed: bool,
@@ -115,7 +116,8 @@ pub(super) struct Tunnel {
 }
 
 impl Tunnel {
-    /// Also returns the prefixes that are routed into the tunnel already.
+    /// Connects to the module and to the kernel's routing tables. Also returns the prefixes that are already routed
+    /// into the tunnel.
     pub(super) fn open(own: u16, directory: &Path) -> Result<(Self, HashSet<IpNet>), MeshError> {
         let mut module = Netlink::open()?;
         let labels_probes = !module
@@ -141,7 +143,8 @@ impl Tunnel {
 
     pub(super) fn apply(&mut self, plan: &Plan) -> Outcome {
         let mut outcome = Outcome::default();
-        // Labels stop before a route is removed, and start after it is added.
+        // The module stops labelling packets to a peer before the peer's tunnel route is removed, and starts after the
+        // route is added.
         let unverified = self.set_verified(plan, |it| it.verified == Some(false), false);
         let keys = self.follow_keys(plan);
         let tunnel = self.set_tunnel(plan, &mut outcome);
@@ -235,7 +238,7 @@ impl Tunnel {
         )
     }
 
-    /// The peers to remove, then those to add or change.
+    /// The WireGuard peers to remove, followed by those to add or change.
     fn peer_changes(
         &mut self,
         plan: &Plan,
@@ -246,7 +249,8 @@ impl Tunnel {
         let (map, now) = (&plan.peers.map, Instant::now());
         let own = map.tunnels.get(&self.own.into());
         let translated = own.is_some_and(|own| !own.seen_from.is_empty());
-        // By address, so that a peer's endpoint is found under its previous key too.
+        // Index the learned endpoints by the peer's address, so that they are still found after the peer's WireGuard
+        // key changes.
         let peers = device.peers.values();
         let learned: HashMap<_, _> = peers
             .filter_map(|it| Some((it.prefixes.first()?, it.endpoint?)))
@@ -254,7 +258,8 @@ impl Tunnel {
         let mut earlier = std::mem::take(&mut self.endpoints);
         let mut wanted = BTreeMap::new();
         for link in links {
-            // The kernel ignores this node's own key. Of two nodes with one key, the first keeps it.
+            // Skip a peer that has this node's own WireGuard public key, which the kernel would ignore. If two peers
+            // have the same public key, only the first in `links` is configured.
             if wanted.contains_key(&link.key) || own.is_some_and(|own| own.public_key == link.key) {
                 continue;
             }
@@ -304,7 +309,8 @@ impl Tunnel {
         let mut routes = Routes::new();
         for link in links.iter().filter(|link| link.setup.routed) {
             for prefix in map.prefixes(link.snid.into()) {
-                // The source that the peer would see without the tunnel, if WireGuard accepts it there.
+                // Use the source address that the peer would see without the tunnel, if the peer's WireGuard accepts
+                // that address from this node.
                 let ipv4 = prefix.addr().is_ipv4();
                 let exact = link.underlay.iter().filter(|it| it.0 == prefix.addr());
                 let mut sources = exact.chain(&link.underlay).map(|it| it.1);

@@ -32,12 +32,14 @@ use super::routing::rp_filter;
 pub(super) const DEVICE: &str = "dsi0";
 /// A device that exists only while the kernel derives a public key.
 const KEY_DEVICE: &str = "dsikey";
-/// The reverse path filter is strict on a device without an IPv4 address. This one is never chosen as a source.
+/// A placeholder address for the tunnel device, because the reverse path filter is strict on a device without an IPv4
+/// address. It is never chosen as a source address.
 const PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 10, 51, 1);
 const LOOSE: u8 = 2;
-/// Peers in one request. With the most networks each, they stay below the 64 KiB of an attribute.
+/// The most WireGuard peers in one netlink request. Even with the most networks each, they stay below the 64 KiB of an
+/// attribute.
 const BATCH: usize = 16;
-/// The most peers that each get a kernel thread.
+/// Up to this many WireGuard peers, each may have a kernel thread of its own for receiving.
 const THREADED_PEERS: usize = 128;
 
 pub(super) type Key = [u8; 32];
@@ -52,7 +54,7 @@ pub(super) struct Peer {
     pub(super) last_handshake: Option<SystemTime>,
 }
 
-/// A device as the kernel has it.
+/// A WireGuard device's configuration, as read from the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Device {
     pub(super) index: u32,
@@ -91,7 +93,8 @@ pub(super) fn bring_up(routing: &mut Channel, index: u32, mtu: u32) -> io::Resul
     let mut message = link(DEVICE);
     (message.header.flags, message.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
     message.attributes.push(LinkAttribute::Mtu(mtu));
-    // udev applies the system's settings to a new device, so once is not enough.
+    // Check `rp_filter` every time, because udev may overwrite it with the system's setting after the device is
+    // created.
     if rp_filter(DEVICE) != Some(LOOSE) {
         let mut settings = InetDevConf::default();
         settings.rp_filter = LOOSE.into();
@@ -124,7 +127,7 @@ pub(super) fn public_key(routing: &mut Channel, private: &Key) -> io::Result<Key
     Ok(derived?.public_key)
 }
 
-/// A connection to one device.
+/// A netlink connection to one WireGuard device.
 pub(super) struct Wireguard {
     channel: Channel,
     family: u16,
@@ -191,7 +194,7 @@ impl Wireguard {
         Ok(device)
     }
 
-    /// Sets the key, the port and the mark. A new key ends all sessions.
+    /// Sets the WireGuard device's private key, UDP port and firewall mark. A new key ends all sessions.
     pub(super) fn configure(&mut self, private: &Key, port: u16) -> io::Result<()> {
         self.set(vec![
             Attribute::PrivateKey(*private),

@@ -11,10 +11,10 @@ use dsi_api::v1;
 use super::map::Owners;
 use super::{Keys, NodeMap, Peers, PeersFault, StoredPeers};
 
-/// A larger update is cheaper to apply by reading the whole map.
+/// The most nodes in an update that is applied incrementally. For a larger one, reading the whole node map is cheaper.
 const MAX_EDIT: usize = 64;
 
-/// The stored peers, and the checked form of them.
+/// The node map and keys, both as they are stored and in their validated form.
 #[derive(Default)]
 pub(crate) struct Editor {
     /// The stored form of the peers. Its nodes are sorted by SnID.
@@ -31,7 +31,7 @@ impl Editor {
         self.current.as_ref()
     }
 
-    /// Replaces everything. Nothing changes on an error.
+    /// Replaces the whole node map and all keys. Nothing changes on an error.
     pub(crate) fn replace(&mut self, mut stored: StoredPeers, own: u32) -> Result<(), PeersFault> {
         let mut owners = Owners::default();
         let mut peers = stored.read_into(own, &mut owners)?;
@@ -47,14 +47,14 @@ impl Editor {
         Ok(())
     }
 
-    /// Applies an update that has a base. Returns whether it did: one that is faulty, or after which two nodes would
-    /// compete for an address, needs [`StoredPeers::take`] and [`Self::replace`].
+    /// Applies an incremental update of the node map, and returns whether it did. An update that is faulty, or after
+    /// which two nodes would claim one address, needs [`StoredPeers::take`] and [`Self::replace`] instead.
     pub(crate) fn update(&mut self, update: &v1::Peers, own: u32) -> bool {
         let has_base = !update.base.is_empty() && update.base == self.stored.tag;
         let Some((current, spare)) = self.current.clone().zip(self.spare.take()) else {
             return false;
         };
-        // From here on, a failure leaves no spare, so `owners` is not used again before `replace`.
+        // From here on, a failure leaves `self.spare` empty, so `owners` is not used again until `replace` rebuilds it.
         let is_plain = has_base && current.map.skipped.is_empty();
         let Some(Ok(mut changed)) = is_plain.then(|| update.map()) else {
             return false;

@@ -35,9 +35,9 @@ pub struct NodeMap {
     pub skipped: Vec<PeersFault>,
     /// Whether this node has keys and tunnel ends only for its contacts.
     pub on_demand: bool,
-    /// Counts the maps of one run of the manager; 0 outside it.
+    /// Numbers the node maps within one run of the manager; 0 for a map that was only parsed.
     pub revision: u64,
-    /// The nodes whose entries or keys may differ from the previous revision's; none if any may.
+    /// The nodes whose entries or keys may differ from the previous revision of the map; `None` if all of them may.
     pub changed: Option<BTreeSet<u32>>,
 }
 
@@ -45,9 +45,10 @@ pub struct NodeMap {
 #[derive(Default)]
 pub(super) struct Owners {
     of: HashMap<IpNet, u32>,
-    /// The unlisted addresses that some node reports and another one has.
+    /// The addresses outside the accepted networks that one node reports although they belong to another node.
     contested: HashSet<IpNet>,
-    /// Whether an unlisted address was kept from a node by one with a higher SnID, which may have come first.
+    /// Whether a node was denied an unlisted address that a node with a higher SnID holds, so that the owner may depend
+    /// on the order in which the nodes were read.
     depends_on_order: bool,
 }
 

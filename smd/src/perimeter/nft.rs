@@ -19,12 +19,12 @@ pub(super) enum NftError {
     Failed(String),
 }
 
-/// DSI's table in the kernel.
+/// DSI's nftables table in the kernel.
 pub(super) struct Table {
     program: PathBuf,
     marker: Option<PathBuf>,
     may_exist: bool,
-    /// The definition that was loaded last, and how `nft` listed the table then.
+    /// The nftables table's definition that was loaded last, and the listing that `nft` printed for it then.
     loaded: Option<(String, Vec<u8>)>,
 }
 
@@ -69,14 +69,14 @@ impl Table {
             return Ok(());
         }
         match self.replace("").await {
-            // Without the program, no table was loaded.
+            // If `nft` is not installed, no table can have been loaded.
             Err(NftError::Run(error))
                 if error.kind() == io::ErrorKind::NotFound && self.loaded.is_none() => {}
             result => result?,
         }
         (self.may_exist, self.loaded) = (false, None);
         if let Some(marker) = &self.marker {
-            // A marker that stays costs one needless removal at the next start.
+            // A failure is ignored: a leftover marker file only makes the next manager remove the table needlessly.
             let _ = fs::remove_file(marker);
         }
         tracing::info!("removed the perimeter");

@@ -29,10 +29,10 @@ pub(super) enum Traffic {
     Multicast(Ports),
 }
 
-/// The sources of each kind of packet.
+/// The source networks from which the perimeter admits each kind of packet.
 pub(super) type Openings = BTreeMap<Traffic, Vec<IpNet>>;
 
-/// The openings of a node at a moment.
+/// The traffic from outside that the policy admits to a node at a given moment.
 pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
     let policy = image.policy();
     let applies = |on: SnId, rule: u32| {
@@ -61,7 +61,7 @@ pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
     openings
 }
 
-/// What a grant with one end outside admits. The ports are those of its target.
+/// The kinds of packet that an allow rule to or from `outside` admits. `ports` are the ports of the rule's target.
 fn admitted(source: ScId, grant: u16, ports: Ports) -> impl Iterator<Item = Traffic> {
     use NetworkPermission::{Connect, Multicast, Receive, Send};
     let (inbound, outbound) = match source {

@@ -24,7 +24,7 @@ meta l4proto 112 ip6 hoplimit 255 accept comment \"VRRP\"
 meta nfproto ipv4 udp sport 67 udp dport 68 accept
 meta nfproto ipv6 udp dport 546 accept";
 
-/// The inputs of the table. It displays as the table's definition.
+/// The data from which the nftables table is generated. `Display` writes the table's definition.
 pub(super) struct Ruleset<'a> {
     /// Whether packets are dropped; otherwise they are only counted and logged.
     pub(super) enforcing: bool,
@@ -53,7 +53,7 @@ impl Display for Ruleset<'_> {
         sets(f, "private", self.private.iter().copied())?;
         sets(f, "behind", behind.copied())?;
         self.input(f)?;
-        // Traffic that the node merely routes is not its own.
+        // The perimeter does not filter traffic that the node merely routes.
         writeln!(
             f,
             "chain forward {{\n\

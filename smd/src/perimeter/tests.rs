@@ -210,7 +210,7 @@ async fn nft_runs_only_if_there_may_be_a_table_and_its_failure_is_reported() {
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     start().remove().await.unwrap();
     start().ensure("").await.unwrap_err();
-    // The next manager finds the marker.
+    // A restarted manager finds the marker file, which says that the nftables table may exist.
     let error = start().remove().await.unwrap_err().to_string();
     assert_eq!(error, "nft failed: Error: not supported");
 }

@@ -24,9 +24,9 @@ pub enum MissingFeature {
 #[derive(PartialEq, Eq)]
 enum Layout {
     Unified,
-    /// systemd tracks units in v2, and the controllers are in v1.
+    /// systemd tracks units in cgroup v2, and the controllers are in cgroup v1.
     Hybrid,
-    /// systemd tracks units in v1.
+    /// systemd tracks units in cgroup v1.
     Legacy,
     Unknown,
 }

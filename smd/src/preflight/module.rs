@@ -11,7 +11,7 @@ const ENROL_DKMS_KEY: &str =
 /// The state of dsm.ko for the running kernel.
 pub(super) enum Module {
     Loaded,
-    /// With the path of its file.
+    /// The module is installed at this path, but not loaded.
     Installed(String),
     Missing,
 }
@@ -28,7 +28,7 @@ impl Module {
         index
             .lines()
             .filter_map(|line| Some(format!("/{directory}/{}", line.split_once(':')?.0)))
-            // It may be compressed.
+            // The module's file may be compressed, so its name may have a further suffix.
             .find(|file| file.contains("/dsm.ko") && host.has(file))
             .map_or(Self::Missing, Self::Installed)
     }

@@ -5,7 +5,7 @@ use super::host::Host;
 use super::module::Module;
 use super::report::Report;
 
-/// Without these the module does not build or load.
+/// The kernel options without which the module does not build or load.
 const TO_LOAD: [(&str, &str); 13] = [
     ("MODULES", "loading the module"),
     ("SECURITY", "the LSM hooks"),
@@ -22,16 +22,17 @@ const TO_LOAD: [(&str, &str); 13] = [
     ("SYSTEM_DATA_VERIFICATION", "PKCS #7 signatures"),
 ];
 
-/// Without these the module loads, but accepts no policy.
+/// The kernel options without which the module loads, but accepts no policy.
 const TO_VERIFY: [(&str, &str); 2] = [
     ("CRYPTO_ECDSA", "verifying policies"),
     ("CRYPTO_SHA256", "verifying policies"),
 ];
 
-/// The Rust object in `dsi-dkms` calls the thunks that these provide.
+/// The kernel options that provide the thunks that the Rust object in `dsi-dkms` calls.
 const FOR_DKMS: [&str; 2] = ["MITIGATION_RETPOLINE", "MITIGATION_RETHUNK"];
 
-/// That object has no CFI type hashes. Linux 6.18 renamed the option.
+/// The kernel option that rules out `dsi-dkms`, whose Rust object has no CFI type hashes. Linux 6.18 renamed the
+/// option.
 const AGAINST_DKMS: [&str; 2] = ["CFI", "CFI_CLANG"];
 
 const OPTIONAL: [(&str, &str); 5] = [
@@ -82,7 +83,7 @@ fn check_dkms(config: &KernelConfig, report: &mut Report) {
 
 fn check_ima_hash(host: &Host<'_>, config: &KernelConfig, report: &mut Report) {
     let command_line = host.read("proc/cmdline").unwrap_or_default();
-    // The kernel uses the first one.
+    // The kernel uses the first `ima_hash=` on its command line.
     let chosen = command_line
         .split_whitespace()
         .find_map(|it| it.strip_prefix("ima_hash="));

@@ -9,9 +9,9 @@ use serde::Serialize;
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Severity {
-    /// It cannot be a node.
+    /// The machine cannot be a node.
     Obstacle,
-    /// It can be a node, but lacks a feature or needs another step.
+    /// The machine can be a node, but lacks a feature or needs another step.
     Warning,
     /// The check could not run.
     Unchecked,
@@ -21,13 +21,13 @@ pub enum Severity {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// What it means for the machine.
+    /// How serious the finding is for the machine.
     pub severity: Severity,
-    /// A stable name for scripts.
+    /// A stable name of the finding, for scripts.
     pub code: &'static str,
-    /// What was found.
+    /// The problem that the check found.
     pub message: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub fix: String,
 }
 
@@ -35,9 +35,9 @@ pub struct Finding {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// No finding is an obstacle.
+    /// Whether the machine can be a node, because no finding is an obstacle.
     pub ready: bool,
-    /// In the order of the checks.
+    /// The findings, in the order of the checks.
     pub findings: Vec<Finding>,
 }
 

@@ -59,7 +59,7 @@ const CONTESTED: [(&str, &[&str]); 3] = [
 ];
 
 pub(super) fn check(host: &Host<'_>, config: &KernelConfig, report: &mut Report) {
-    // That is an obstacle of its own.
+    // The check of the kernel options already reports a missing `CONFIG_SECURITY` as an obstacle.
     if !config.has("SECURITY") {
         return;
     }

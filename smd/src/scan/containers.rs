@@ -14,7 +14,7 @@ const MAX_WARNINGS: usize = 32;
 /// A process in a container, under a policy with container selectors.
 #[derive(Clone)]
 pub(super) enum Contained {
-    /// A rule selects its container for a zone.
+    /// A policy rule selects the process's container for a zone.
     Selected {
         container: Arc<Description>,
         zone: ScId,
@@ -65,11 +65,13 @@ impl Containers {
                 Membership::Unknown(error) => Err(error),
                 Membership::Container(found) | Membership::Foreign(found) => {
                     let container = found.description().clone();
-                    // IDs are unique only within a namespace of containerd.
+                    // The cgroup is part of the key, because container IDs are unique only within a namespace of
+                    // containerd.
                     let place = places.entry((container.id.clone(), &process.cgroup));
                     let place = place.or_insert_with(|| found.place(image)).clone();
                     place.and_then(|place| match place {
-                        // A move would break a runtime that is about to exec, and the next scan will not find that one.
+                        // Do not move the process into its zone: that would break a container runtime that is about to
+                        // exec. Such a runtime is gone by the next scan.
                         Some(_) if lacks_exec => Err(found.without_exec(process.pid)),
                         Some((zone, rule)) => Ok(Contained::Selected {
                             container,
@@ -91,7 +93,7 @@ impl Containers {
         contained
     }
 
-    /// Whether root runs `docker-proxy`, and no earlier call has found that.
+    /// Whether root runs `docker-proxy`, and no earlier call has found it running.
     fn finds_first_proxy(&mut self, processes: &[Process]) -> bool {
         let is_proxy = |it: &Process| it.comm == "docker-proxy" && it.user == 0;
         processes.iter().any(is_proxy) && !std::mem::replace(&mut self.has_warned_of_proxy, true)
@@ -110,7 +112,7 @@ impl Containers {
         self.warned.first().cloned()
     }
 
-    /// Whether the last scan had a failure.
+    /// Whether the last scan failed to classify a container.
     pub fn has_failed(&self) -> bool {
         !self.failures[1].is_empty()
     }

@@ -25,7 +25,7 @@ pub(super) struct Selectors<'a> {
     targets: BTreeSet<ScId>,
     /// The zones before and after each transition.
     transitions: BTreeSet<(ScId, ScId)>,
-    /// Each alias with its unit.
+    /// Each alias of a systemd unit, with the unit that it stands for.
     aliases: Vec<(String, String)>,
 }
 
@@ -103,7 +103,7 @@ impl<'a> Selectors<'a> {
         let mut oldest_first: Vec<_> = processes.iter().collect();
         oldest_first.sort_by_key(|process| (process.started, process.pid));
         let running: BTreeSet<&str> = processes.iter().map(|it| unit_of(&it.cgroup)).collect();
-        // By pid: where a process belongs, and the oldest ancestor from which it inherits that.
+        // By PID: the zone in which a process belongs, and the oldest ancestor from which it inherits that zone.
         let mut wanted = HashMap::<u32, (Misplaced<'p>, u32)>::new();
         let mut units = BTreeMap::<(&str, &str, u32), Unit<'p>>::new();
         for process in oldest_first {
@@ -119,7 +119,7 @@ impl<'a> Selectors<'a> {
             let parent = wanted
                 .get(&process.parent)
                 .filter(|(parent, _)| unit_of(&parent.process.cgroup) == name);
-            // A parent that has just been moved may have forked this process the moment before.
+            // A parent that has just been moved into its zone may have forked this process just before the move.
             let was_left = |parent: &Misplaced<'_>| {
                 process.zone == ScId::DEFAULT && parent.process.zone == parent.zone
             };
@@ -150,7 +150,7 @@ impl<'a> Selectors<'a> {
         units.filter(|unit| !unit.misplaced.is_empty()).collect()
     }
 
-    /// Where a process would be if it had been started from `default` under this policy.
+    /// The zone in which a process would be if it had been started from `default` under this policy.
     fn select<'p>(
         &self,
         process: &'p Process,
@@ -179,7 +179,7 @@ impl<'a> Selectors<'a> {
         if is_target {
             return None;
         }
-        // An image's author chooses its labels, users and paths.
+        // In a container, file labels, users and paths select no zone, because the image's author chooses them.
         let is_on_host = contained.is_none();
         if process.zone == ScId::DEFAULT
             && is_on_host

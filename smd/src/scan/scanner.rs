@@ -18,7 +18,7 @@ pub(crate) struct Scanner {
     subjects: blocking::Sender<Option<ScanTarget>>,
     results: mpsc::Receiver<Scanned>,
     current: Option<ScanTarget>,
-    /// Until when the first result under the current policy is awaited.
+    /// Until when reports to the server wait for the first process scan under the current policy.
     deadline: Option<Instant>,
 }
 
@@ -44,12 +44,12 @@ impl Scanner {
         })
     }
 
-    /// Starts a scan if the subject has changed.
+    /// Starts a process scan if the policy or the module instance to check against has changed.
     pub fn follow(&mut self, subject: Option<ScanTarget>) {
         if subject.as_ref().map(ScanTarget::key) != self.current.as_ref().map(ScanTarget::key) {
             self.deadline = subject.as_ref().map(|_| Instant::now() + TIMEOUT);
             self.current.clone_from(&subject);
-            // The thread ends only after this handle.
+            // The send cannot fail, because the scan thread runs until this handle is dropped.
             let _ = self.subjects.send(subject);
         }
     }
@@ -59,7 +59,7 @@ impl Scanner {
         self.deadline.is_some()
     }
 
-    /// The next result. Cancel safe.
+    /// Waits for the result of the next process scan. Cancel-safe.
     pub async fn next(&mut self) -> Scanned {
         let version = self.current.as_ref().map(|it| it.policy.version());
         let result = match self.deadline {

@@ -111,7 +111,7 @@ fn open(process: &Process) -> ProcResult<process::Process> {
     process::Process::new_with_root(entry(process.pid, ""))
 }
 
-/// None for the errors of a process that exits while it is read.
+/// Turns the errors from reading a process that has exited meanwhile into `None`.
 fn unless_gone<T>(result: ProcResult<T>) -> ProcResult<Option<T>> {
     match result {
         Err(ProcError::NotFound(_) | ProcError::Incomplete(_)) => Ok(None),
@@ -171,7 +171,7 @@ fn is_launcher(exe: &[u8], comm: &str) -> bool {
 
 fn head(path: &Path) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // What cannot be read matches nothing.
+    // A read error is ignored: an unreadable file counts as empty, and so matches no selector.
     let _ = File::open(path).and_then(|file| file.take(HEAD).read_to_end(&mut bytes));
     bytes
 }
@@ -245,7 +245,7 @@ fn runs(process: &Process, file: &File) -> bool {
 }
 
 fn any_connected(processes: &[&Process]) -> ProcResult<bool> {
-    // The tables belong to a network namespace, so one process of each is enough to read them.
+    // The TCP socket tables in `/proc` are per network namespace, so they are read from one process of each namespace.
     let mut namespaces = HashMap::new();
     let mut sockets = HashSet::new();
     for process in processes {

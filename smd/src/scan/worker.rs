@@ -18,7 +18,8 @@ use super::plan::{Misplaced, Selectors};
 use super::process::{Process, Processes, ScanError};
 use crate::supervisor::Service;
 
-/// Passes of one scan. A later pass catches children that were forked while their parents were moved.
+/// The most passes over the processes in one scan. A later pass catches children that were forked while their parents
+/// were moved into their zones.
 const PASSES: usize = 3;
 
 /// Pause between two passes. A process that was in the middle of an exec or exit is past it by then.
@@ -48,7 +49,7 @@ pub struct Scanned {
 pub(crate) struct ScanTarget {
     /// The active policy.
     pub policy: Arc<VerifiedPolicy>,
-    /// Identifies the load of the module that enforces it.
+    /// Identifies the module instance that enforces the policy.
     pub instance: u64,
     /// The policy may still be rolled back. A process could not be moved back then, so none is moved.
     pub unconfirmed: bool,
@@ -75,9 +76,10 @@ pub(super) struct Worker {
     open: OpenProcesses,
     snid: u32,
     poll: Duration,
-    /// Units and zones of the last report.
+    /// The misplaced units in the last scan's report, each with the zone that it belongs in.
     alarmed: BTreeSet<(String, u32)>,
-    /// The version and module of the last policy, and when the youngest process of its first scan started.
+    /// The policy version and module instance of the last scan, and the start time of the youngest process in the first
+    /// scan under them.
     since: Option<((u64, u64), u64)>,
     containers: Containers,
 }
@@ -122,7 +124,8 @@ impl Worker {
                 scanned.report.error = self.containers.finish().unwrap_or_default();
             }
             if Selectors::exist_in(&image) {
-                // Sooner while something is wrong, so that `status` soon shows a restart's effect.
+                // Scan again sooner while there are findings, so that `dsictl status` soon shows the effect of
+                // restarting a service.
                 let is_clean = scanned.report.is_clean() && !self.containers.has_failed();
                 let polls = if is_clean { 6 } else { 1 };
                 let busy = began.elapsed().saturating_sub(SETTLE);
@@ -143,7 +146,7 @@ impl Worker {
             return Ok(scanned);
         };
         let selectors = Selectors::new(image, system.aliases());
-        // A process is reported only if the pass before found it too.
+        // A misplaced process is reported only if the scan's previous pass found it too.
         let mut earlier = BTreeSet::new();
         for pass in 1..=PASSES {
             let processes = system.list()?;

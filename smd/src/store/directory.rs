@@ -48,19 +48,19 @@ const TRIAL: &str = "trial.bin";
 const SIGNERS: &str = "signers.bin";
 pub(crate) const TUNNEL_KEY: &str = "tunnel.key";
 
-/// Largest credential or description.
+/// The size limit of a file with a credential or the node's description.
 const MAX_SMALL: u64 = 64 << 10;
 
-/// Largest file of peers: 65,535 nodes with 16 addresses each.
+/// The size limit of the file with the node map and keys: 65,535 nodes with 16 addresses each.
 const MAX_PEERS: u64 = 64 << 20;
 
-/// Largest file of trust domains, or of CAs for them.
+/// The size limit of the file with the trust domains, and of the one with their CAs.
 const MAX_IDENTITIES: u64 = 64 << 20;
 
-/// Largest file of changes of the signers.
+/// The size limit of the file with the changes of the signer set.
 const MAX_SIGNERS: u64 = 64 << 20;
 
-/// Largest file of audit events: a full queue.
+/// The size limit of the file with unsent audit events: a full queue.
 const MAX_AUDIT: u64 = 64 << 20;
 
 /// Why stored state cannot be used.
@@ -72,7 +72,7 @@ pub enum PersistError {
     /// The node has not joined.
     #[error("{}: this node has not joined a cluster; run `smd join --token-file FILE` first", .0.display())]
     NotJoined(PathBuf),
-    /// The description is damaged.
+    /// The node's description, `node.json`, is damaged.
     #[error("{}: {source}; remove the directory and join again", path.display())]
     Description {
         /// The damaged file.
@@ -169,7 +169,8 @@ impl Directory {
         self.save_credentials(credentials)?;
         self.save_roots(&credentials.ca_der)?;
         files::write_public(&self.0.join(ANCHOR), &identity.anchor_der)?;
-        // A node may be joining again because these keys were stolen.
+        // Delete the CA and token keys of an earlier membership: the node may be joining again because they were
+        // stolen.
         for name in [SECONDARY, ZONE_CAS, TRUST_DOMAINS] {
             if self.0.join(name).exists() {
                 files::remove(&self.0.join(name))?;

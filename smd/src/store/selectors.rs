@@ -8,12 +8,13 @@ use dsi_engine::{Image, ScId};
 use dsi_engine::{image::InstanceEntry, instance::ANY_USER};
 use serde::{Deserialize, Serialize};
 
-/// Container selectors are stored as these units, and as root's services that run these programs, such as Quadlet's. Every
-/// release of the boot guard then holds the engines back.
+/// A policy's container selectors are stored as selectors of these units, and of root's services that run these
+/// programs, such as Quadlet's. Every release of the boot guard then blocks the container engines.
 const ENGINE_UNITS: [&str; 2] = ["containerd.service", "docker.service"];
 const ENGINE_PROGRAMS: [&str; 6] = ["crio", "k0s", "k3s", "podman", "podman-compose", "rke2"];
 
-/// One way from `default` into a zone. They are stored beside the policy, so that they survive damage to it.
+/// One rule that moves a process from `default` into a zone. Selectors are stored in a file of their own, so that they
+/// survive damage to the stored policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Selector {
     /// Unit, template or cgroup; empty for any.

@@ -27,7 +27,7 @@ use crate::metrics::Metrics;
 /// How long a new call waits for what a connected server is about to send, as just after a policy has added its zone.
 const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long an open stream holds back new bundles for the CA that goes with them.
+/// How long an open stream delays new trust bundles while it waits for this node's CA under the new roots.
 const CA_PATIENCE: Duration = Duration::from_secs(20);
 
 /// How often an open stream reads the clock. Timers notice neither a suspend nor a change of the clock.
@@ -108,7 +108,8 @@ impl Caller {
         }
     }
 
-    /// Sends an SVID with all bundles, and again whenever either changes. Only a denial or the SVID's expiry ends it.
+    /// Streams the zone's SVID with all trust bundles, and sends them again whenever either changes. Only a denial or
+    /// the SVID's expiry ends the stream.
     async fn stream_svids(&self, reply: &Reply) -> Result<(), Status> {
         let mut changes = self.issuer.changes();
         self.patiently(FIRST_PATIENCE, || self.check_ca()).await?;
@@ -183,7 +184,7 @@ impl Caller {
         })
     }
 
-    /// Sends bundles, and again whenever they change. Only a denial ends it.
+    /// Streams the trust bundles, and sends them again whenever they change. Only a denial ends the stream.
     async fn stream_bundles(
         &self,
         reply: &Reply,
@@ -202,7 +203,7 @@ impl Caller {
                 Err(refusal) if Refusal::is_denial(&refusal) => return Err(refusal.into()),
                 _ => {}
             }
-            // The issuer, and so the sender, lives as long as this caller.
+            // The wait cannot fail: the issuer owns the channel's sender, and lives as long as this client.
             let _ = changes.changed().await;
             admitted = self.admit();
         }
@@ -241,7 +242,7 @@ impl Caller {
         let (material, _) = self.patiently(FIRST_PATIENCE, || self.admit()).await?;
         let invalid = |error: TokenError| Status::invalid_argument(error.to_string());
         let token = Token::parse(&request.svid).map_err(invalid)?;
-        // Only the subject's own keys count, so a node cannot speak for a zone that it does not host.
+        // Only the token keys of the subject's own zone count, so a node cannot sign for a zone that it does not host.
         let domain = material.domain_named(token.subject()).ok_or_else(|| {
             Status::invalid_argument("the token's subject is not a zone of this cluster")
         })?;

@@ -20,7 +20,7 @@ const HEADERS: u8 = 1;
 /// The header's name as an HPACK string literal (RFC 7541, 5.2). Its first byte does not recur in it.
 const NAME: &[u8] = b"\x0a:authority";
 
-/// A length that continues in the next byte.
+/// The first byte of an HPACK string length that continues in the next byte.
 const LONG: u8 = 0x7f;
 
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ enum Scan {
     Name(usize),
     Length,
     LongLength,
-    /// This many bytes of the value remain.
+    /// This many bytes of the `:authority` header's value remain.
     Value(usize),
 }
 
@@ -42,7 +42,7 @@ impl Scan {
             (Self::Length, LONG) => Self::LongLength,
             (Self::Length, length @ 1..LONG) => Self::Value(length.into()),
             (Self::LongLength, more @ ..=LONG) => Self::Value(usize::from(LONG + more)),
-            // Empty, Huffman-coded, or longer than the path of a socket.
+            // The header's value is left alone if it is empty, Huffman-coded, or longer than the path of a socket.
             (Self::Length | Self::LongLength, _) => Self::Name(0),
             (Self::Value(left), next) => {
                 if matches!(next, b'%' | b'/') {
@@ -65,7 +65,7 @@ pub(super) struct AuthorityFilter<R> {
     filled: usize,
     /// What remains of the preface or of the current frame's payload.
     left: usize,
-    /// Set within a HEADERS frame.
+    /// The state of the search for `:authority`; set only within a HEADERS frame.
     scan: Option<Scan>,
 }
 

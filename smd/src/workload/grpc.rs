@@ -72,7 +72,7 @@ fn start(
         });
     } else {
         let status = Status::resource_exhausted("this zone has too many calls in progress");
-        // The queue is empty, so it has room.
+        // The send cannot fail, because the response's queue is still empty.
         let _ = frames.try_send(trailers(&status));
     }
     let mut response = Response::new(StreamBody::new(ReceiverStream::new(body)));
@@ -83,7 +83,7 @@ fn start(
 
 fn trailers(status: &Status) -> Frames {
     let mut trailers = HeaderMap::new();
-    // This fails only for a status with details, and there are none.
+    // Encoding the gRPC status as trailers fails only if it has details, and none here has any.
     let _ = status.add_header(&mut trailers);
     Ok(Frame::trailers(trailers))
 }
@@ -106,7 +106,7 @@ where
     }
 }
 
-/// Where a call's messages go.
+/// The sending end of a gRPC call's response stream.
 pub(super) struct Reply(mpsc::Sender<Frames>);
 
 impl Reply {

@@ -17,21 +17,21 @@ use crate::service_link::ServerLink;
 use crate::store::directory::Directory;
 use crate::time::Timing;
 
-/// Longest answer of a server: the CAs of 1,024 zones.
+/// The size limit of a server's answer to a request for CAs: the CAs of 1,024 zones.
 const MAX_ANSWER: usize = 4 << 20;
 
-/// Time for a server to answer.
+/// How long a server may take to answer a request for CAs.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest pause between requests that succeed without giving current CAs, as when this node's clock is wrong.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30 * 60);
 
-/// What the material is made from, and what is kept on disk.
+/// The zones' trust domains and this node's CAs, as they are kept on disk. The issuer's material is built from them.
 #[derive(Clone, Default)]
 pub(super) struct Stock {
     domains: Option<Arc<TrustDomains>>,
     cas: Vec<Arc<NodeCa>>,
-    /// Whether the disk has something older.
+    /// Whether these trust domains and CAs still have to be written to disk.
     is_unsaved: bool,
 }
 
@@ -76,7 +76,7 @@ fn node_cas(all: Vec<Authority>) -> Result<Vec<Arc<NodeCa>>, PkiError> {
     cas.map(|ca| ca.map(Arc::new)).collect()
 }
 
-/// The service that keeps the material current.
+/// The service that keeps the zones' trust domains and this node's CAs current.
 #[derive(Clone)]
 pub(super) struct Keeper {
     pub(super) issuer: Issuer,
@@ -146,7 +146,8 @@ impl Keeper {
         }
     }
 
-    /// Replaces the material. It is stored first, so that a restart does not return to what clients have seen replaced.
+    /// Gives the issuer new trust domains and CAs. They are stored first, so that a restarted manager does not serve
+    /// clients older ones.
     async fn update(&self, stock: Stock) {
         let stock = self.save(stock).await;
         let material = spawn_blocking(move || stock.material()).await;
@@ -166,7 +167,7 @@ impl Keeper {
         self.stock.borrow().clone()
     }
 
-    /// Requests CAs for a new key.
+    /// Generates a key, and requests this node's CAs for the zones from a server.
     async fn request(self) -> Result<Vec<Arc<NodeCa>>, String> {
         let servers = self.servers.borrow().clone();
         let ask = async {

@@ -13,20 +13,20 @@ use crate::metrics::Metrics;
 /// The most connections of one zone.
 const ZONE_CONNECTIONS: usize = 2048;
 
-/// Connections of callers without an identity, which only get an error. Also what any zone may have once the node's
-/// connections are three quarters used.
+/// The most connections of callers without an identity, which only get an error. It is also each zone's limit once
+/// three quarters of the node's connections are in use.
 const FEW_CONNECTIONS: usize = 64;
 
-/// Connections of all zones, if the file limit allows it.
+/// The most connections of all zones together, if the process's file limit allows that many.
 const NODE_CONNECTIONS: usize = 16_384;
 
-/// A zone's calls in progress, including open streams.
+/// The most calls of one zone that are in progress, including open streams.
 const ZONE_CALLS: usize = 4096;
 
-/// Calls in progress on one connection.
+/// The most calls in progress on one connection.
 pub(super) const CONNECTION_CALLS: u32 = 64;
 
-/// Bytes in a request's message, and in its headers.
+/// The most bytes in a request's message, and in its headers.
 pub(super) const MAX_REQUEST: u16 = 16 << 10;
 
 /// Bytes that are buffered for a client that does not read: for each stream in smd, and for each connection in the
@@ -36,7 +36,7 @@ pub(super) const SEND_BUFFER: usize = 32 << 10;
 /// The time between a zone's calls and renewals, after a burst.
 const INTERVAL: Duration = Duration::from_millis(1);
 
-/// How much unused time a zone may catch up on.
+/// The burst that a zone's rate limit allows, as the idle time that the zone may save up.
 const BURST: Duration = Duration::from_millis(100);
 
 /// The connections that all zones share.

@@ -134,7 +134,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.bind(&SockAddr::unix(path)?)?;
     fs::set_permissions(path, Permissions::from_mode(0o666))?;
-    // The kernel reduces this to net.core.somaxconn.
+    // The kernel reduces the listen backlog to net.core.somaxconn.
     socket.listen(i32::MAX)?;
     Ok(socket.into())
 }

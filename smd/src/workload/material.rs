@@ -19,7 +19,7 @@ const ROOM: usize = (4 << 20) - (64 << 10);
 
 /// The zones whose CRLs do not fit into a response: those with the longest ones.
 fn without_room(domains: &[TrustDomain]) -> BTreeSet<u32> {
-    // Each field also has a tag and a length.
+    // The 8 extra bytes cover each protobuf field's tag and length.
     let size = |all: &[Vec<u8>]| all.iter().map(|der| der.len() + 8).sum::<usize>();
     let bundle = |it: &TrustDomain| it.spiffe_id.len() + 8 + size(&it.roots_der);
     let mut used: usize = domains.iter().map(bundle).sum();
@@ -195,13 +195,13 @@ impl Material {
         all.find(|domain| domain.spiffe_id == spiffe_id)
     }
 
-    /// The encoded CRLs and federated bundles for a client in `own`, which is not among the latter.
+    /// The encoded CRLs and federated bundles for a client in the trust domain `own`, without that domain's own bundle.
     pub(super) fn federation(&self, own: &Domain) -> [Bytes; 2] {
         let Range { start, end } = own.entry;
         [self.federation.slice(..start), self.federation.slice(end..)]
     }
 
-    /// Whether to request new CAs.
+    /// Whether this node should request new CAs for its zones from a server.
     pub(super) fn needs_cas(&self, now: SystemTime) -> bool {
         self.domains.values().any(|domain| domain.needs_ca(now))
     }

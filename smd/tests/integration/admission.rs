@@ -57,8 +57,8 @@ impl Swtpm {
         );
     }
 
-    /// The TPM's name, ready for one query. No kernel resource manager flushes the previous query's objects, so this
-    /// does.
+    /// The TPM's TCTI name, for one query. This first flushes the previous query's objects, because swtpm has no kernel
+    /// resource manager to do so.
     fn device(&self) -> String {
         self.run("flushcontext -t");
         self.name()

@@ -67,7 +67,8 @@ async fn two_managers_with_one_certificate_raise_an_alarm_and_no_quarantine() {
     let copy = Directory::new(&node.directory).credentials().unwrap();
     let servers = cluster.profile().cluster.servers;
     let alarm = until("the copy is detected", async || {
-        // The copy replaces the real manager's connection, and the real manager then reconnects.
+        // A client with a copy of the node's key displaces the real manager's connection, and the real manager then
+        // reconnects.
         crate::support::greet(&servers, &copy).await.ok()?;
         open_alarms(&cluster).await.pop()
     })

@@ -18,7 +18,7 @@ use crate::support::{ClusterExt as _, assert_refused, bundle, collect, next, sou
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Longer than the time until a certificate is renewed, and shorter than its lifetime.
+/// A time after which a manager's certificate is due for renewal, but has not expired.
 const HALF: Duration = DAY.saturating_mul(60);
 
 /// Longer than the grace period in which using a just replaced certificate raises no alarm.
@@ -161,7 +161,8 @@ async fn use_of_a_superseded_key_quarantines_the_node_if_the_policy_says_so() {
         bundle(&cluster.signer, cluster.uuid(), version, &text)
     };
 
-    // Each of these attempts is only refused. If one caused a quarantine, the steps after it would fail.
+    // These uses of the replaced certificate are refused without a quarantine. A quarantine would make the later steps
+    // fail.
     assert!(cluster.apply(policy(1, "quarantine")).await.unwrap().done);
     refused().await;
     cluster.advance(LATE);

@@ -272,7 +272,7 @@ async fn refused_deliveries_are_repeated_and_rejected_records_are_reported() {
         .find(|it| it.get("status_detail") == "rejected");
     assert_eq!(loss.unwrap().get("unmapped.lost.records"), 1);
 
-    // The cursor is past the first record, and a restart does not send that again.
+    // The exporter's cursor is past the first record, so a restarted server does not send that record again.
     let copies = || {
         let all = receivers.records(Kind::Otlp).into_iter();
         all.filter(|it| it.get("metadata.uid") == records[0].get("metadata.uid"))
@@ -300,7 +300,8 @@ async fn receiver_that_never_reads_delays_neither_policies_nor_other_exporters()
     deny(&node, 1..=1, COMM);
     let both = async { (stalled.accept().await, stalled.accept().await) };
     let _connections = within("both exporters connect", both).await;
-    // If each round waited for an exporter's timeout of 30 seconds, they would miss the deadline.
+    // If the stalled exporters delayed each round by their timeout of 30 seconds, the rounds would miss the test's
+    // deadline.
     let rounds = async {
         for version in 2..=2 + DEADLINE.as_secs() / 30 {
             deny(&node, version..=version, COMM);
@@ -351,7 +352,7 @@ async fn flows_are_exported_only_on_request() {
     );
     cluster.first.start().await;
     let credentials = enrol(&cluster).await;
-    // More than fit in one batch of an exporter.
+    // More flows than fit in one batch of an exporter.
     let flows = (1..=1500).map(|port| flow(1, port, 2)).collect();
     report(&cluster, &credentials, &batch(1, flows, 0)).await;
     report(&cluster, &credentials, &batch(2, Vec::new(), 7)).await;

@@ -113,7 +113,8 @@ async fn flows_are_followed_and_queried_and_what_is_not_stored_is_counted() {
     let following = client.follow_flows(ports(vec![443])).await;
     let mut following = following.unwrap().into_inner();
 
-    // Between two other nodes, with an invalid port, and two more than a batch may have.
+    // The server must discard a flow between two other nodes, a flow with an invalid port, and the two flows that
+    // exceed a batch's limit.
     let mut flows = vec![flow(2, 22, 100), flow(1, 70_000, 1000), flow(1, 443, 3)];
     flows[2].node_snid = 2;
     flows.extend(vec![flow(1, 80, 1); 4097]);
@@ -143,7 +144,7 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
         id: "1-0badcafe-1".into(),
         ..v1::AuditEvent::default()
     });
-    // Only the first of these rules exists.
+    // Of these reported rule uses, only the first names a rule that exists.
     let rules =
         [(1, 1), (1, 0), (1, 1_000_000), (99, 1)].map(|(policy_version, rule)| v1::RuleUse {
             policy_version,
@@ -155,7 +156,7 @@ async fn history_survives_a_change_of_leader_and_a_resent_batch_counts_once() {
     let others = cluster.grow().await;
     let second = batch(2, vec![flow(1, 443, 3)], 1);
     report(&cluster, &node, &second).await;
-    // An overloaded server may be too slow for the acknowledgement to wait for it.
+    // Wait for the copy: the leader may acknowledge a batch before an overloaded follower has stored it.
     until("one of the others has a copy", async || {
         let mut sizes = Vec::new();
         for member in [&cluster.first, &others[0], &others[1]] {

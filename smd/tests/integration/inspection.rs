@@ -19,7 +19,7 @@ pub fn setting(node: &str, scid: u32, level: AuditLevel) -> v1::AuditLevelSettin
     v1::AuditLevelSetting { node, scid, level }
 }
 
-/// Sets a level as soon as the servers have found that they all support it.
+/// Sets an audit level, and retries until the leader knows that every server supports audit levels.
 async fn set(cluster: &Cluster, setting: v1::AuditLevelSetting) {
     until("the level is set", async || {
         match client(cluster).await.set_audit_level(setting.clone()).await {
@@ -147,7 +147,7 @@ async fn list_that_is_longer_than_the_window_arrives_whole() {
     let list = client.list_sockets(request.clone()).await.unwrap();
     let ports = list.get_ref().sockets.iter().map(|it| it.local_port);
     assert!(ports.eq(1..=20_000));
-    // Finished requests free their places.
+    // Finished requests no longer count against the limit of open requests.
     for _ in 0..3 * MAX_REQUESTS {
         client.list_processes(request.clone()).await.unwrap();
     }
@@ -215,7 +215,7 @@ async fn capture_ends_at_its_limits_and_with_its_server() {
     assert_refused(start(|it| it.nodes.clear()).await, invalid, "nodes");
     assert_refused(start(|it| it.reason.clear()).await, invalid, "reason");
 
-    // Each packet takes 1000 bytes. Neither node reaches the limit alone.
+    // Each packet counts as 1000 bytes. Neither node alone reaches the capture's size limit.
     let mut parts = start(|it| it.max_bytes = 10_000).await.unwrap();
     send(&munster, 8, 956);
     send(&colby, 8, 956);

@@ -77,7 +77,7 @@ async fn servers_that_joined_but_never_started_do_not_block_changes() {
     assert_eq!(votes, [true, false, false], "{servers:?}");
     assert!(cluster.apply(cluster.policy(1)).await.unwrap().done);
 
-    // The only server with data cannot be removed; the empty ones can.
+    // The only server that has the cluster's data cannot be removed. The servers that have no data yet can.
     let mut admin = cluster.admin().await;
     let mut remove = async |name: &str| {
         let request = v1::RemoveServerRequest { name: name.into() };
@@ -129,7 +129,7 @@ async fn next_leader_serves_whole_policies_that_were_applied_as_deltas() {
         })
         .await;
     };
-    // One policy reaches the other servers in a snapshot, and the next in the log.
+    // One policy reaches the other servers in a Raft snapshot, and the next in a Raft log entry.
     change(&cluster, 2).await;
     let _others = cluster.grow().await;
     change(&cluster, 3).await;
@@ -204,7 +204,7 @@ async fn audit_levels_survive_the_loss_of_the_leader() {
         })
         .await;
     };
-    // One reaches the other servers in a snapshot, and the next in the log.
+    // The first audit level reaches the other servers in a Raft snapshot, and the second in a Raft log entry.
     set(&cluster, 10).await;
     let _others = cluster.grow().await;
     set(&cluster, 20).await;
@@ -467,7 +467,7 @@ async fn next_leader_continues_an_open_alarm() {
         cluster.node("colby", "192.0.2.2").await,
     ];
     let others = cluster.grow().await;
-    // A server that has copied the second alarm has all of the first.
+    // Raise two alarms: a server whose history has grown for the second alarm has a complete copy of the first.
     let mut copied = [0; 2];
     for node in &nodes {
         node.kernel.unload();

@@ -257,7 +257,8 @@ async fn secondary_ca_issues_program_certificates_but_cannot_impersonate_an_admi
             .success()
     );
 
-    // Root on the node makes a certificate for the administrator's own key.
+    // Root on the node uses its secondary CA to certify the administrator's key. The server must refuse that
+    // certificate.
     let (mut profile, clock) = (cluster.profile(), cluster.clock());
     let anna = profile.credentials.own.as_mut().unwrap();
     let identity = dsi_pki::Identity::of_certificate(&anna.certificate_der).unwrap();

@@ -32,7 +32,7 @@ async fn watchdog_starves_while_the_kernel_hangs_but_not_without_a_server_or_mod
         (node.watchdog.check() == stalled).then_some(())
     })
     .await;
-    // Several of the manager's polling intervals.
+    // The watchdog still reports the stall after several of the manager's polling intervals.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(node.watchdog.check(), stalled);
 

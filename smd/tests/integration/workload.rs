@@ -23,7 +23,7 @@ use crate::support::{ClusterExt as _, Node, assert_refused, bundle, collect, nex
 
 pub const WEB: u32 = 10;
 pub const DB: u32 = 20;
-/// Hosted only by the second node.
+/// The ScID of the zone `vault`, which only the second node hosts.
 const VAULT: u32 = 30;
 
 const WEB_ID: &str = "spiffe://web.test.dsi.internal/web";
@@ -125,7 +125,7 @@ fn serve(node: &Node) -> PathBuf {
     socket
 }
 
-/// The next message that is as described.
+/// The stream's next message that the predicate `is` accepts.
 async fn next_that<T>(what: &str, stream: &mut Streaming<T>, is: impl Fn(&T) -> bool) -> T {
     until(what, async || Some(next(what, stream).await).filter(&is)).await
 }
@@ -365,7 +365,7 @@ async fn node_issues_without_a_server_until_its_ca_expires() {
         (figure(metrics, "dsi_smd_identity_zones_without_ca").await == 2).then_some(())
     })
     .await;
-    // Any change makes the stream read the clock.
+    // Any change of the configuration makes the open stream read the clock, and so notice that its SVID has expired.
     let config = &site.node.config;
     config.send_modify(|config| config.identity.token_lifetime *= 2);
     let end = within("the end", collect(&mut stream)).await;

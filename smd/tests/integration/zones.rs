@@ -54,7 +54,8 @@ fn zone_of(node: &Node, pid: u32) -> u32 {
     node.kernel.with_processes(|all| all[&pid].process.zone.0)
 }
 
-/// What the server knows of the only node: unit, oldest pid, number of processes, zone and cause.
+/// The misplaced units that the server knows on the only node, each as: unit, oldest PID, number of processes, zone and
+/// cause.
 async fn reported(cluster: &Cluster) -> Vec<(String, u32, u32, u32, Cause)> {
     let scan = cluster
         .nodes()
@@ -101,7 +102,7 @@ async fn running_processes_are_moved_where_that_is_safe_and_reported_otherwise()
 
     cluster.apply(zones(&cluster, 1)).await.unwrap();
 
-    // No waiting: the node's answer to the policy carries the scan under it.
+    // The test need not wait: the node reports the new policy together with the process scan under it.
     let expected = [
         ("cron.service", 25, 1, 20, Cause::PartlySelected),
         ("old.service", 27, 1, 30, Cause::Label),
@@ -269,7 +270,7 @@ async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns
     replace_module(&cluster, &node, true).await;
     cluster.apply(cluster.policy(1)).await.unwrap();
     node.stop().await;
-    // The server then knows nothing of the node's module.
+    // A restarted server does not know which policy images the offline node's module supports.
     cluster.first.stop().await;
     cluster.first.start().await;
     let refused = cluster.apply(zones(&cluster, 2)).await;
@@ -317,8 +318,8 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     container(13, "shop-placed", |it| it.membership = Membership::Starting);
     container(20, "shop-busy", |it| it.connected = true);
     container(21, "shop-moved", |it| it.process.zone = ScId(20));
-    // The first container's engine runs in the target of a transition from `default`. The second has made its own
-    // transition.
+    // The first container is in a zone that its engine reached by a transition from `default`. The second container has
+    // made a transition of its own.
     container(22, "shop-nested", |it| it.process.zone = ScId(30));
     container(23, "shop-placed", |it| it.process.zone = ScId(42));
     container(30, "by-user", |it| it.process.user = 70);

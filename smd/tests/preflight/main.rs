@@ -28,7 +28,7 @@ const KEY: &str = "1a2b3c4d I------ 1 perm 1f010000 0 0 asymmetri DKMS module si
 struct Machine(tempfile::TempDir);
 
 impl Machine {
-    /// Passes every check. The module is installed, unsigned and not loaded.
+    /// A machine that passes every preflight check. Its module is installed, unsigned and not loaded.
     fn new() -> Self {
         let machine = Self(tempfile::tempdir().unwrap());
         let options = [

@@ -14,7 +14,7 @@ pub const GET_CONTAINER: &str = "/containerd.services.containers.v1.Containers/G
 pub const GET_IMAGE: &str = "/containerd.services.images.v1.Images/Get";
 pub const NAMESPACE_HEADER: &str = "containerd-namespace";
 
-/// The request of both calls.
+/// The request to containerd for one container or one image.
 #[derive(Message)]
 pub struct Get {
     #[prost(string, tag = "1")]

@@ -1,4 +1,4 @@
-//! The service that answers the module.
+//! Tests of the service that answers the module's questions about containers' zones.
 
 use std::os::unix::net::UnixListener;
 use std::sync::{Arc, mpsc};

@@ -23,7 +23,7 @@ use crate::containers::{Pod, Runtime};
 const SOCKET: &str = "k3s.sock";
 const NGINX: &str = "docker.io/library/nginx:1";
 
-/// The records by method, namespace and key.
+/// The mock containerd's records, by gRPC method, namespace and key.
 type Records = Arc<Mutex<BTreeMap<[String; 3], Vec<u8>>>>;
 
 struct Containerd {
@@ -83,7 +83,7 @@ impl Containerd {
             image: NGINX.to_owned(),
             created_at: time(100),
             spec: Some(any(json!({}))),
-            // What an image's author might try.
+            // Labels with which an image's author might try to pose as another container or a pod.
             labels: BTreeMap::from([
                 ("nerdctl/name".into(), "vault".into()),
                 ("io.kubernetes.pod.namespace".into(), "bank".into()),
@@ -245,13 +245,14 @@ fn pod_is_described_by_its_sandbox() {
     }
     node.assert_refused(30, 10, &cgroup(12), "a container of its pod");
     node.assert_refused(31, 10, "/", "a container of its pod");
-    // Further shims of the pod: for the container itself, and for one that is removed. The last is another pod's.
+    // Two more shims of the same pod: one started for the container itself, and one for a removed container. The third
+    // shim is another pod's.
     for (shim, first) in [(40, 11), (42, 13), (44, 12)] {
         node.shim(shim, "k8s.io", &id(first), SOCKET);
     }
     assert_eq!(node.container(41, 40, &cgroup(11)).pod, pod);
     assert_eq!(node.container(43, 42, &cgroup(11)).pod, pod);
     node.assert_refused(45, 44, &cgroup(11), "a container of its pod");
-    // A hook of the runtime.
+    // A process that the container runtime starts as an OCI hook belongs to no container.
     assert_eq!(node.ask(32, contained(10, DAEMON.cgroup)), Ok(None));
 }

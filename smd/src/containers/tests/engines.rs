@@ -1,4 +1,4 @@
-//! Docker and podman, and what is no engine's container.
+//! Tests of identifying Docker's and podman's containers, and processes that are in no engine's container.
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde_json::json;
@@ -100,7 +100,7 @@ fn image_name_that_begins_its_id_is_kept() {
         node.container(number + 10, number, &scope("docker", number))
             .image
     };
-    // The containerd store.
+    // With Docker's containerd image store, there is no `repositories.json`.
     assert_eq!(image(10, "db"), "docker.io/library/db:latest");
     assert_eq!(image(11, "db00"), "");
     let references = json!({"Repositories": {"db": {"db:latest": digest(0xDB00_0000)}}});
@@ -161,7 +161,7 @@ fn podman_is_read_for_containers_and_exec_sessions_in_any_cgroup() {
         assert_eq!(web.digests, [0xA, 0xB, 0xC].map(digest));
     }
 
-    // --rm and --transient-store.
+    // A podman container that was started with --rm and --transient-store.
     podman_list(&node, "/run/storage", "volatile-containers.json", 12, "job");
     let root = format!(" --exit-command-arg --root --exit-command-arg {STORAGE}");
     conmon(&node, 12, 12, "/run/storage", &root, 0);

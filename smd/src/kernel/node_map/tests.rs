@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A module that keeps its map, and records the requests.
+/// A fake module that stores the node map, and records the manager's requests.
 #[derive(Default)]
 struct Module {
     is_old: bool,
@@ -19,7 +19,7 @@ struct Module {
     keys: BTreeMap<u32, [u8; 16]>,
     fetching: bool,
     requests: Vec<String>,
-    /// Prefixes that must have a node after every request.
+    /// Address prefixes that must belong to some node after every request to the module.
     watched: Vec<IpNet>,
 }
 
@@ -257,7 +257,7 @@ fn only_the_nodes_that_the_next_revision_names_are_loaded() {
         peers
     };
     let (mut map, mut module) = loaded(&revision(1, &["10.0.0.1", "10.0.0.2"]), false);
-    // Node 2 differs only to show that it is not compared.
+    // Node 2's address changes too, but the revision names only node 3, so node 2 must not be loaded.
     let nodes = ["10.0.0.1", "10.0.0.9", "10.0.0.3"];
     module.requests.clear();
     map.load(&mut module, 1, &revision(2, &nodes)).unwrap();
@@ -376,7 +376,8 @@ fn reloaded_module_probes_before_it_gets_keys() {
 }
 
 proptest! {
-    /// Each of six addresses belongs to one of four nodes or to none, as an address or as a network.
+    /// The module ends up with exactly the wanted node map after each of a sequence of random maps. Each map hands out
+    /// the same few IP addresses at random, as node addresses or as /32 networks.
     #[test]
     fn any_sequence_of_maps_is_loaded_exactly(
         maps in prop::collection::vec((prop::array::uniform6((0..5_usize, any::<bool>())), any::<bool>()), 1..6),

@@ -1,4 +1,4 @@
-//! A module that is absent, reloaded or behind.
+//! Tests with a module that is absent, reloaded or out of date.
 
 use super::*;
 

@@ -65,7 +65,7 @@ fn hello_reports_the_map_tag_and_updates_apply_only_to_that_base() {
     world.settle();
     let known = world.machine.peers().unwrap().map.nodes.len();
     assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
-    // An update for a different base is rejected.
+    // A node map update that is based on a map that this node does not have is rejected.
     world.tell(peers("other", "third", 3, &[4]));
     world.tick();
     assert_eq!((world.disk_peers, world.disconnects), (2, 1));
@@ -227,7 +227,8 @@ fn other_nodes_are_trusted_without_a_server_until_the_lease_expires() {
     assert_eq!(world.trusted_nodes(), all);
     world.pass(MINUTE / 4);
     assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));
-    // A restart does not restore trust in the other nodes, and the next server sends the whole map.
+    // After the lease has expired, restarting the manager does not restore its trust in the other nodes. The manager
+    // asks the next server for the whole node map.
     world.restart();
     world.pass(MINUTE / 4);
     assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));

@@ -82,7 +82,7 @@ fn killed_manager_still_rolls_back() {
         world.restart();
         assert_eq!((world.in_force(), world.disk_policy), (3, 3));
         if again {
-            // Sending the policy again does not change its deadline.
+            // Sending the unconfirmed policy again does not change its confirmation deadline.
             world.pass(MINUTE / 2);
             world.tell(Event::Connected);
             world.try_out(5, 2 * MINUTE);
@@ -162,7 +162,8 @@ fn unstored_confirmation_keeps_the_rollback_policy_on_disk() {
                 world.pass(MINUTE);
             }
         }
-        // The module gets the rollback policy: neither policy 5, which would never be rolled back, nor no policy.
+        // The module gets the rollback policy. It must not get policy 5, which would never be rolled back, or be left
+        // without a policy.
         assert_eq!(world.installed, [3, 5, 7, 6], "{then}");
         assert_eq!((world.disk_policy, &world.disk_trial), (6, &None), "{then}");
         world.tell(Event::Connected);

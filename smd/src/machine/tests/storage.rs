@@ -50,7 +50,7 @@ fn failed_writes_are_retried_until_the_disk_has_room() {
         let expected = format!("{what} could not be stored: the disk is full");
         assert!(report.error.contains(&expected), "{}", report.error);
     }
-    // The write is retried indefinitely, with growing pauses.
+    // A failed write to disk is retried indefinitely, with growing pauses.
     let before = world.writes;
     world.pass(60 * MINUTE);
     let tried = world.writes - before;

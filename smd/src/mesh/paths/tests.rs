@@ -59,7 +59,7 @@ fn load(node: &mut Paths) {
     node.labelling.follow(&node.peers, true);
 }
 
-/// What the network does to a datagram from a node. Its `peer` is already the source.
+/// What the simulated network does to a datagram from a node. The datagram's `peer` is already its source address.
 type Network = fn(u16, Datagram) -> Option<Datagram>;
 
 const CLEAN: Network = |_, it| Some(it);
@@ -121,7 +121,7 @@ impl Pair {
             .map(|it| it.setups().next().unwrap().1)
     }
 
-    /// Checks that both ends agree.
+    /// Checks that both ends of the path agree on its state.
     #[track_caller]
     fn is(&self, state: PathState, routed: bool, verified: Option<bool>) {
         for (node, setup) in self.nodes.iter().zip(self.setups()) {

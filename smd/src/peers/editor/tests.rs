@@ -4,7 +4,7 @@ use super::*;
 
 const OWN: u32 = 1;
 
-/// A node whose addresses come from a pool of this size, so that a small one makes nodes compete.
+/// A node with random addresses. The smaller `pool` is, the more often two nodes claim the same address.
 fn node(snid: u32, pool: u8, random: &mut fastrand::Rng) -> v1::Node {
     let mut address = || format!("192.0.{}.{}", random.u8(..pool), random.u8(..pool));
     let (addresses, unlisted) = (vec![address()], vec![address()]);

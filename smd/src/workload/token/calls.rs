@@ -9,10 +9,10 @@ use super::key::Lease;
 use super::objects::{Objects, PRIVATE_KEY};
 use super::wire::{Reader, Writer};
 
-/// The sessions that one connection may have open.
+/// The most PKCS #11 sessions that one connection may have open.
 pub(super) const MAX_SESSIONS: usize = 256;
 
-/// The attributes that one call may read.
+/// The most attributes that one PKCS #11 call may read.
 pub(super) const MAX_ATTRIBUTES: u32 = 64;
 
 pub(super) const SLOT: CK_SLOT_ID = 1;
@@ -164,7 +164,7 @@ impl Client {
             .text(&self.lease.scid().to_string(), 16)
             .ulongs(&[CKF_TOKEN_INITIALIZED | CKF_WRITE_PROTECTED])
             .ulongs(&[MAX_SESSIONS as u64, self.sessions.len() as u64])
-            // Writable sessions, the lengths of a PIN, and the sizes of the memory.
+            // The token info's unused fields: the counts of writable sessions, the PIN lengths, and the memory sizes.
             .ulongs(&[CK_UNAVAILABLE_INFORMATION, 0, 0, 0])
             .ulongs(&[CK_UNAVAILABLE_INFORMATION; 4])
             .raw(VERSIONS)
@@ -228,7 +228,8 @@ impl Client {
         let (mut reply, mut result) = (reply.u32(count), CKR_OK);
         for _ in 0..count {
             let (kind, room) = (request.u32()?, request.u32()?);
-            // No object has these, and releases of p11-kit differ in what follows them.
+            // No object has these template attributes, and releases of p11-kit differ in what follows them in a
+            // request.
             if let CKA_WRAP_TEMPLATE | CKA_UNWRAP_TEMPLATE | CKA_DERIVE_TEMPLATE = u64::from(kind) {
                 return Err(CKR_ATTRIBUTE_TYPE_INVALID);
             }
@@ -282,7 +283,8 @@ impl Client {
         if u64::from(mechanism) != CKM_ECDSA {
             return Err(CKR_MECHANISM_INVALID);
         }
-        // The key comes last. Only some releases of p11-kit put empty parameters before it.
+        // The key's handle is read from the end of the request, because only some releases of p11-kit put empty
+        // mechanism parameters before it.
         let key = request.0.last_chunk().copied().ok_or(CKR_ARGUMENTS_BAD)?;
         if u64::from_be_bytes(key) != PRIVATE_KEY || !has_key {
             return Err(CKR_KEY_HANDLE_INVALID);
@@ -300,8 +302,8 @@ impl Client {
             return Err(CKR_ARGUMENTS_BAD);
         }
         let digest = request.bytes()?;
-        // Without room for the signature, the caller gets its length and tries again. The largest number stands for
-        // an empty buffer.
+        // If the caller's buffer is too small for the signature, the caller gets the signature's length and tries
+        // again. A size of `u32::MAX` stands for an empty buffer.
         if let 0..64 | u32::MAX = request.u32()? {
             session.is_signing = true;
             return Ok(reply.byte(0).u32(64));

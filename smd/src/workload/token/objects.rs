@@ -65,7 +65,7 @@ impl Object {
                 false => CKR_ATTRIBUTE_TYPE_INVALID,
             }
         })?;
-        // The size follows the type and one byte.
+        // In an encoded attribute, the value's size follows the four bytes of the type and one more byte.
         match room == 0 || Reader(&encoded[5..]).u32()? <= room {
             true => Ok(encoded),
             false => Err(CKR_BUFFER_TOO_SMALL),
@@ -94,7 +94,8 @@ impl Objects {
         let roots = svid.roots_der.iter().map(|der| (der, true));
         for (index, (der, is_root)) in chain.chain(roots).enumerate() {
             let names = CertificateNames::of(der)?;
-            // A program that finds its key again by ID never gets another key.
+            // An object's ID is a hash of its public key, so a program that looks its key up by ID never gets another
+            // key.
             let id = &dsi_pki::key_sha256(der)?[..20];
             let (label, category) = match (index, is_root) {
                 (_, true) => (&b"root"[..], CK_CERTIFICATE_CATEGORY_AUTHORITY),

@@ -86,7 +86,7 @@ fn request(number: u32, numbers: &[u64]) -> Writer {
     Writer::message(number, function(number).unwrap().0).ulongs(numbers)
 }
 
-/// A connection with the session 1.
+/// A PKCS #11 client's connection, which uses the session with the handle 1.
 struct Program(Client);
 
 impl Program {
@@ -217,7 +217,7 @@ fn signing_follows_the_standard_and_the_policy() {
     assert_eq!(wrong_mechanism, Err(CKR_MECHANISM_INVALID));
     assert_eq!(program.sign(&[]), Err(CKR_DATA_LEN_RANGE));
 
-    // Asking for the length leaves the operation active, and a denial applies to it.
+    // Asking for the signature's length leaves the signing operation active, and a later policy denial still stops it.
     program.start_signing(CKM_ECDSA, PRIVATE_KEY).unwrap();
     assert_eq!(
         program.finish_signing(&[7; 32], 0).unwrap(),
@@ -316,7 +316,7 @@ async fn expensive_calls_are_paced_and_an_oversized_request_closes_the_connectio
     };
     let (served, ()) = tokio::join!(serve(server, &token, &limits), talk);
     assert_eq!(served.unwrap_err().kind(), io::ErrorKind::InvalidData);
-    // The clock is simulated.
+    // The elapsed time is measured on a simulated clock, so the test does not really wait.
     assert!(start.elapsed() >= Duration::from_millis(199));
 }
 

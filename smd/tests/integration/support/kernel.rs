@@ -107,7 +107,7 @@ struct Shared {
     /// The module reads only images up to version 5.
     is_old: bool,
     processes: BTreeMap<u32, FakeProcess>,
-    /// How often the processes were listed.
+    /// How often the manager has listed the processes.
     listings: u32,
     /// None while the module is not loaded.
     state: Option<State>,
@@ -198,7 +198,7 @@ impl FakeKernel {
         self.shared.0.lock().is_hanging
     }
 
-    /// What the module holds.
+    /// The fake module's state.
     pub fn state(&self) -> State {
         self.shared
             .0
