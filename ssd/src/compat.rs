@@ -1,4 +1,5 @@
-//! Released module paths and type names, kept for the crates that use them. This crate does not use them itself.
+//! Module paths and type names of earlier releases, kept for the crates that use them. This crate does not use them
+//! itself.
 
 #[doc(hidden)]
 pub mod arbiter {

@@ -20,7 +20,7 @@ use self::identity::IdentitySettings;
 use crate::audit::AuditLimits;
 use crate::history::HistoryLimits;
 
-/// The configuration, in the server's directory.
+/// The name of the configuration file, in the server's directory.
 pub const CONFIG: &str = "ssd.toml";
 /// The file of the replicated store.
 pub const STORE: &str = "store.redb";
@@ -28,9 +28,10 @@ pub const STORE: &str = "store.redb";
 pub const CA: &str = "ca.pem";
 /// The CA's private key, PEM, private.
 pub const CA_KEY: &str = "ca.key";
-/// The cluster's roots, PEM. Without this file, the founding CA is the root.
+/// The cluster's root CAs, PEM. Without this file, the founding CA is the root.
 pub const ROOTS: &str = "roots.pem";
-/// The key and certificate of this server's issuing CA, PEM, private. Without this file, the founding CA issues.
+/// The key and certificate of this server's issuing CA, PEM, private. Without this file, the founding CA issues the
+/// certificates.
 pub const ISSUER: &str = "issuer.key";
 /// The key of this server's next issuing CA, which awaits its certificate, PEM, private.
 pub const NEXT_ISSUER: &str = "issuer.next.key";
@@ -44,7 +45,7 @@ pub const SERVER_KEY: &str = "server.key";
 /// The default data directory.
 pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/server";
 
-/// The configuration files.
+/// Where the server's configuration files are looked up.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
 /// The private key files that `ssd seal` protects.
@@ -62,7 +63,7 @@ const DEFAULT_FAIL_SAFE: [u16; 1] = [22];
 /// The default for how long nodes accept each other's labels without reaching a server.
 const DEFAULT_LEASE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The default for the largest cluster whose nodes get all keys in advance.
+/// The default for the largest cluster whose nodes get the label keys for all other nodes in advance.
 pub const KEYS_IN_ADVANCE: u16 = 1000;
 
 /// The shortest key lease, long enough for a restart of all servers to do no harm.
@@ -233,7 +234,7 @@ fn default_listen(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)
 }
 
-/// The file that a new cluster starts with.
+/// The text of the `ssd.toml` that a new cluster starts with.
 pub fn template(port: u16) -> String {
     format!(
         "# The security server (ssd). The values shown are the defaults. Keys in /etc/dsi/ssd.toml take precedence.\n\
@@ -298,19 +299,19 @@ pub struct Config {
     pub node_certificates: Duration,
     /// How long nodes accept each other's labels when they reach no server; zero means no limit.
     pub key_lease: Duration,
-    /// The largest number of nodes at which each node gets all keys in advance.
+    /// The largest number of nodes at which each node gets the label keys for all other nodes in advance.
     pub keys_in_advance: u16,
     /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// The size limits of the audit log.
     pub audit: AuditLimits,
-    /// The limits of the history.
+    /// The limits of the history of flows, events and alarms.
     pub history: HistoryLimits,
-    /// The thresholds of the detectors.
+    /// The thresholds of the detectors that raise alarms.
     pub detection: DetectionSettings,
     /// The lifetimes and the rotation of the zones' roots and CAs.
     pub identity: IdentitySettings,
-    /// The exporters.
+    /// The exporters, which send the history to external receivers.
     pub exports: Vec<ExportConfig>,
 }
 

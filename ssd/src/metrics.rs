@@ -11,14 +11,14 @@ use prometheus_client::registry::Registry;
 /// The label for why something was refused. Its values are a small, fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Cause {
-    /// The label's value, such as `unknown-token`.
+    /// The cause of the refusal, such as `unknown-token`.
     pub cause: &'static str,
 }
 
 /// The label for the form in which a policy was sent or parsed. Its values are a small, fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Form {
-    /// `delta`, `announced` or `whole`.
+    /// The policy's form: `delta`, `announced` or `whole`.
     pub form: &'static str,
 }
 
@@ -34,16 +34,16 @@ impl Form {
 /// The state of a path between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct PathState {
-    /// `direct`, `tunnelled`, `failed` or `pending`.
+    /// The path's state: `direct`, `tunnelled`, `failed` or `pending`.
     pub state: &'static str,
 }
 
 /// The kind and severity of alarms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct AlarmLabels {
-    /// A built-in kind, or `external`.
+    /// A built-in kind of alarm, or `external` for the alarms of external detectors.
     pub kind: String,
-    /// `low`, `medium`, `high` or `critical`.
+    /// The alarm's severity: `low`, `medium`, `high` or `critical`.
     pub severity: String,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct MemberMetrics {
 }
 
 impl MemberMetrics {
-    /// A registry with only these metrics.
+    /// A registry with only the metrics that servers and arbiters have in common.
     pub fn registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("dsi_ssd");
         registry.register(
@@ -121,21 +121,21 @@ impl MemberMetrics {
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub(crate) member: MemberMetrics,
-    /// Handshakes that succeeded.
+    /// TLS handshakes that succeeded.
     pub connections: Counter,
-    /// Handshakes that failed.
+    /// TLS handshakes that failed.
     pub handshakes_failed: Counter,
     /// Connections and messages that exceed a limit or violate the protocol, by cause.
     bad_input: Family<Cause, Counter>,
-    /// Managers connected.
+    /// The number of connected managers.
     pub managers: Gauge,
     /// Managers that connected and knew newer policies or signers than the server.
     pub managers_ahead: Counter,
     /// Heartbeats that managers have answered.
     pub heartbeats: Counter,
-    /// Contacts whose keys managers have requested.
+    /// Contacts whose label keys managers have requested.
     pub contacts_served: Counter,
-    /// Nodes that joined since the start.
+    /// Nodes that joined since the server started.
     pub joins: Counter,
     /// Certificates that managers have got for new keys.
     pub certificates_renewed: Counter,
@@ -149,7 +149,7 @@ pub struct Metrics {
     pub joins_refused: Family<Cause, Counter>,
     /// Unauthorized calls of administrators, by cause.
     pub administrators_refused: Family<Cause, Counter>,
-    /// Policies accepted since the start.
+    /// Policies accepted since the server started.
     pub policies: Counter,
     /// Policies refused, by cause.
     pub policies_refused: Family<Cause, Counter>,
@@ -159,7 +159,7 @@ pub struct Metrics {
     pub policies_sent: Family<Form, Counter>,
     /// Version of the newest policy.
     pub policy_version: Gauge,
-    /// Audit events received.
+    /// Audit events that the server has received from managers.
     pub audit_events: Counter,
     /// Audit events that managers had to drop.
     pub audit_dropped_by_managers: Counter,
@@ -189,7 +189,7 @@ pub struct Metrics {
     pub export_failures: Family<ExporterName, Counter>,
     /// Alarms that are not acknowledged.
     pub alarms_open: Family<AlarmLabels, Gauge>,
-    /// New alarms.
+    /// Alarms that were newly raised.
     pub alarms_raised: Family<AlarmLabels, Counter>,
     /// 1 while this server is the leader and runs the detectors.
     pub detection_running: Gauge,

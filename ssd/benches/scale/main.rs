@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use load::flows::{FlowLoad, Workload, measure_flows};
 use load::{Failure, Figure, Load, measure};
 
-/// Services with steady peers, a large cluster with small reports, and a scan in which no flow repeats.
+/// The flow workloads: services with steady peers, a large cluster with small reports, and a scan in which no flow
+/// repeats.
 const WORKLOADS: [Workload; 3] = [
     Workload {
         nodes: 100,
@@ -36,10 +37,10 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
-/// The ports that `scripts/bench-scale` allows for connections.
+/// The number of local ports that `scripts/bench-scale` allows for connections.
 const PORTS: u64 = 64_512;
 
-/// Descriptors and ports for everything but the managers' streams.
+/// The number of file descriptors and ports reserved for everything but the managers' streams.
 const SPARE: u64 = 1000;
 
 #[derive(Debug, Parser)]
@@ -121,7 +122,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             pair: !arguments.alone,
             nodes,
             managers: nodes.min(fitting),
-            // The node that joins during the run must not take a cluster of 1,000 past the limit.
+            // The node that joins during the run must not take a cluster of 1,000 past `keys_in_advance`.
             keys_in_advance: ssd::config::KEYS_IN_ADVANCE + 1,
             rules: arguments.rules,
             changes: arguments.changes,

@@ -13,13 +13,13 @@ use crate::detection::{AlarmError, AlarmStore};
 use crate::distribution::context::Context;
 use crate::state::Command;
 
-/// The longest request: enough to acknowledge every alarm at once.
+/// The maximum size of an `Alarms` request in bytes: enough to acknowledge every alarm at once.
 pub const MAX_REQUEST: usize = 128 << 10;
 
 /// The maximum length of an alarm's kind, in bytes.
 const MAX_KIND: usize = 64;
 
-/// The longest summary or comment, in bytes.
+/// The maximum length of an alarm's summary or of an acknowledgement's comment, in bytes.
 const MAX_TEXT: usize = 512;
 
 /// Implements `Alarms`.
@@ -65,7 +65,8 @@ impl alarms_server::Alarms for AlarmService {
         let comment = text("comment", &request.comment)?;
         let ids: BTreeSet<String> = request.ids.into_iter().collect();
         self.alarms.check(ids.clone()).await?;
-        // The history is outside the Raft log. The journal comes first, so that no acknowledgement is missing from it.
+        // Alarms are stored in the history, outside the Raft log. Write the journal entry first, so that no
+        // acknowledgement is missing from the journal.
         let command = act.command(Command::Nothing);
         let journalled = self.context.store.propose(command, None).await;
         journalled.map_err(|error| status_of(&error))?;
@@ -73,7 +74,8 @@ impl alarms_server::Alarms for AlarmService {
         Ok(Response::new(v1::ListAlarmsResponse { alarms }))
     }
 
-    /// A submission is not journalled, because a busy detector would push the administrators' actions out.
+    /// A submitted alarm is not journalled, because a busy detector would push the administrators' actions out of the
+    /// journal.
     async fn submit_alarm(&self, request: Request<Alarm>) -> Result<Response<Alarm>, Status> {
         let (submitted_by, _) = AdminAction::of(&request)?;
         let alarm = submission(request.into_inner(), submitted_by)?;
@@ -85,7 +87,7 @@ impl alarms_server::Alarms for AlarmService {
     }
 }
 
-/// Checks the fields that a detector may set, and drops the others.
+/// Checks the fields of an alarm that an external detector may set, and drops the others.
 fn submission(alarm: Alarm, submitted_by: String) -> Result<Alarm, Status> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
     if !(1..=MAX_KIND).contains(&alarm.kind.len()) || !alarm.kind.chars().all(is_allowed) {

@@ -29,7 +29,7 @@ type Kind = (SnId, &'static str);
 pub struct Alarms {
     audit: Audit,
     clock: Clock,
-    /// For each kind: when it was last raised, and how many alarms were suppressed since.
+    /// For each kind of alarm: when it was last raised, and how many alarms were suppressed since.
     recent: Mutex<HashMap<Kind, (Instant, u64)>>,
 }
 

@@ -75,7 +75,7 @@ pub struct AdminAction {
     /// The id that the client gave the request.
     id: Option<Uuid>,
     is_done: bool,
-    /// A copy of `act` that the [`Authorizer`] journals if the request is refused.
+    /// A copy of the journal entry `act`, which the [`Authorizer`] writes to the journal if the request is refused.
     journalled: Arc<Mutex<Act>>,
 }
 
@@ -107,7 +107,8 @@ impl AdminAction {
         }
     }
 
-    /// Whether an earlier attempt of this request was carried out. For handlers whose own checks would now fail.
+    /// Whether an earlier attempt of this request was carried out. Handlers need this if their checks would fail on a
+    /// repeat.
     pub fn is_done(&self) -> bool {
         self.is_done
     }
@@ -126,7 +127,7 @@ struct Keeper {
     refusals: Mutex<HashMap<String, Refusals>>,
 }
 
-/// Counts one administrator's journalled and omitted refusals, for the rate limit.
+/// Counts one administrator's refused requests, both those in the journal and those that the rate limit kept out of it.
 struct Refusals {
     since: Instant,
     journalled: u32,
@@ -348,7 +349,7 @@ impl Keeper {
         }
     }
 
-    /// Records a refusal in the journal, within the rate limit.
+    /// Records an administrator's refused request in the journal, within the rate limit.
     async fn note(&self, act: Act, status: &Status) {
         // Without a quorum the journal cannot be written, and a request that only timed out is already journalled.
         if matches!(
@@ -367,8 +368,8 @@ impl Keeper {
         }
     }
 
-    /// Applies the rate limit to an administrator's refusal. Returns `None` if it is not to be journalled, and else the
-    /// number of refusals omitted since the last entry.
+    /// Applies the rate limit to an administrator's refused request. Returns `None` if it is not to be journalled, and
+    /// else the number of refusals omitted since the last entry.
     fn room(&self, name: &str) -> Option<u64> {
         let mut all = self.refusals.lock();
         let refusals = all.entry(name.to_owned()).or_insert_with(|| Refusals {
@@ -397,7 +398,7 @@ fn request_id(headers: &http::HeaderMap) -> Result<Option<Uuid>, Status> {
     id.map_err(|_| invalid(format!("`{}` must be a UUID", dsi_api::REQUEST_ID)))
 }
 
-/// The answer to a repeated request that fails a check because it was carried out.
+/// The answer to a repeated request that fails a check because an earlier attempt was already carried out.
 fn already_done(why: &str) -> Status {
     Status::already_exists(format!(
         "the change was stored by an earlier attempt, and its result cannot be reported: {why}"
@@ -449,7 +450,7 @@ impl http_body::Body for Revocable {
     }
 }
 
-/// What the interceptor has put into a request.
+/// A value that the authentication layers have attached to a request, such as the caller's identity.
 pub(super) fn extension<E: Clone + Send + Sync + 'static, T>(
     request: &Request<T>,
 ) -> Result<E, Status> {

@@ -13,13 +13,14 @@ use crate::distribution::context::Context;
 use crate::history::{Filter, History, HistoryError, Query};
 use crate::store::Standing;
 
-/// Queries that run at the same time; others wait. One may use two cores and about 100 MiB.
+/// The maximum number of flow queries that run at the same time; others wait. A query may use two cores and about 100
+/// MiB.
 const MAX_QUERIES: usize = 2;
 
-/// Clients that follow flows at the same time.
+/// The maximum number of clients that follow flows live at the same time.
 const MAX_FOLLOWERS: usize = 32;
 
-/// Messages that wait for one follower.
+/// The number of messages that are queued for one client that follows flows.
 const FOLLOWER_QUEUE: usize = 32;
 
 type Followed = Result<v1::FollowFlowsResponse, Status>;
@@ -33,7 +34,7 @@ pub struct FlowsService {
 }
 
 impl FlowsService {
-    /// A service whose streams end at `shutdown`.
+    /// Creates the `Flows` service, whose streams end at `shutdown`.
     pub fn new(context: Context, shutdown: CancellationToken) -> Self {
         Self {
             context,
@@ -131,7 +132,7 @@ async fn follow(
         };
         match received {
             Err(RecvError::Closed) => return,
-            // Count a lower bound: each missed group had at least one record.
+            // Count a lower bound of the skipped records: each group that this subscriber missed had at least one.
             Err(RecvError::Lagged(groups)) => skipped += groups,
             Ok(group) => {
                 for record in group.iter() {

@@ -5,13 +5,13 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-/// The name under which clients ask about the whole process.
+/// The service name under which clients ask for the health of the whole process.
 const PROCESS: &str = "";
 
 /// The services that only the leader provides.
 const OF_LEADER: [&str; 2] = [admin_server::SERVICE_NAME, manager_server::SERVICE_NAME];
 
-/// The longest request. It holds only a service's name.
+/// The maximum size of a health request, in bytes. A request holds only a service's name.
 const MAX_REQUEST: usize = 1 << 10;
 
 /// The health that a server or an arbiter reports.

@@ -9,7 +9,7 @@ use super::authz::extension;
 use crate::distribution::context::Context;
 use crate::store::CallingServer;
 
-/// Serves the cluster's current servers. An arbiter must not read the history.
+/// Serves the history to the cluster's current servers. An arbiter must not read the history.
 pub struct HistoryPeersService {
     pub(crate) context: Context,
     pub(crate) shutdown: CancellationToken,

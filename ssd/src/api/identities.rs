@@ -18,7 +18,7 @@ use crate::state::identities::{self, IdentityCommand};
 pub struct IdentityService {
     /// The server's shared handles.
     pub context: Context,
-    /// The lifetime of new roots.
+    /// The lifetime of the zones' new root CAs.
     pub settings: IdentitySettings,
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn compute<T: Send + 'static>(
 }
 
 impl IdentityService {
-    /// The cluster's name and its identities.
+    /// The cluster's name and its zones' identities.
     fn current(&self) -> Result<(String, identities::Identities), Status> {
         let store = &self.context.store;
         let (cluster, identities) = {
@@ -97,7 +97,7 @@ impl Identities for IdentityService {
             false => listed(&names, "`dsictl identity list`"),
         };
         let action = action.saying("zones", named).saying("now", now);
-        // This check also keeps the command away from older servers that do not know it.
+        // This check also keeps the rotation command away from older servers that do not know it.
         if zones.is_empty() {
             return Err(Status::failed_precondition(
                 "no zone has an identity; declare a <zone> in the policy",

@@ -79,7 +79,7 @@ pub(super) fn read(
 }
 
 impl Machine {
-    /// The evidence to request from a node that tried to join without any.
+    /// The evidence of the machine's identity to request from a node that tried to join without any.
     pub(super) fn wanted(&self) -> v1::EvidenceWanted {
         let pcrs = match self {
             Self::Tpm(tpm) => tpm.pcrs().to_vec(),
@@ -88,7 +88,7 @@ impl Machine {
         v1::EvidenceWanted { pcrs }
     }
 
-    /// Verifies that the evidence comes from the required machine.
+    /// Verifies that a joining node's evidence comes from the machine that its token requires.
     pub(super) fn verify(
         &self,
         challenge: &Challenge,

@@ -27,7 +27,7 @@ use crate::distribution::session;
 pub struct ManagerService {
     /// The server's shared handles, which sessions use.
     pub context: Context,
-    /// The notices that are the same for all managers.
+    /// The messages, such as the list of revoked nodes, that are the same for all managers.
     pub notices: Notices,
     /// Checks and renews the managers' certificates.
     pub certificates: NodeCertificates,

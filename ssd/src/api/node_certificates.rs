@@ -34,8 +34,8 @@ const MAX_CERTIFICATES: u32 = 10;
 /// The period to which [`MAX_CERTIFICATES`] applies, unless the lifetime of node certificates is shorter.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
-/// For how many seconds after a renewal the use of the replaced certificate raises no alarm. A connection attempt may
-/// have started before the renewal.
+/// For how many seconds after a node's certificate renewal the use of the replaced certificate raises no alarm. A
+/// connection attempt may have started before the renewal.
 const GRACE_SECONDS: u64 = 60;
 
 /// The minimum interval between attempts to quarantine a node, because each attempt adds a journal entry.
@@ -72,15 +72,17 @@ struct Recent {
     renewals: Quota,
     /// Separate from `renewals`, so that a node that requests too many secondary CA certificates can still renew.
     secondaries: Quota,
-    /// Requests for zones' CAs that no change made necessary.
+    /// The node's quota of requests for its zones' CAs. Requests that a change of policy or root made necessary do not
+    /// count.
     zone_cas: Quota,
-    /// Held during a request for zones' CAs, so that simultaneous requests cannot all count as necessary.
+    /// Held during a node's request for its zones' CAs, so that simultaneous requests cannot all be exempt from the
+    /// quota.
     zone_turn: Arc<tokio::sync::Mutex<()>>,
     /// When the server last tried to quarantine the node.
     held: Option<Instant>,
 }
 
-/// How many certificates were asked for in a [`WINDOW`].
+/// How many certificates a node has requested in a [`WINDOW`].
 #[derive(Default)]
 struct Quota {
     since: Option<Instant>,
@@ -285,7 +287,8 @@ impl NodeCertificates {
         Ok(())
     }
 
-    /// Whether the node's certificate was renewed so recently that a client with the former one may be the node itself.
+    /// Whether the node's certificate was renewed so recently that a client with the former certificate may be the node
+    /// itself.
     fn is_late(&self, snid: SnId) -> bool {
         let state = self.context.store.state();
         let newest = state
@@ -384,8 +387,8 @@ impl NodeCertificates {
     }
 }
 
-/// The issue time of a node's next certificate, which must be later than that of the former one: now, or one second
-/// after the former one if a clock was set back.
+/// The issue time of a node's next certificate, which must be later than that of its former certificate: now, or one
+/// second after that time if a clock was set back.
 pub fn moment(clock: &Clock, former: Option<&Certificate>) -> Result<SystemTime, Status> {
     let now = clock.now();
     let next = former.map_or(0, |former| former.made.saturating_add(1));

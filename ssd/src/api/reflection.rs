@@ -8,7 +8,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic_reflection::server::Builder;
 use uuid::Uuid;
 
-/// The services of a server. The descriptors also contain those of a manager.
+/// The gRPC services that reflection lists for a server. The protobuf descriptors also contain a manager's services.
 const SERVICES: [&str; 12] = [
     v1::admin_server::SERVICE_NAME,
     v1::alarms_server::SERVICE_NAME,
@@ -24,8 +24,9 @@ const SERVICES: [&str; 12] = [
     tonic_reflection::pb::v1alpha::server_reflection_server::SERVICE_NAME,
 ];
 
-/// Both versions of the service, since many clients know only `v1alpha`. The schema is public, so any administrator's
-/// certificate is enough, on any server. The check keeps unauthenticated clients from requesting large responses.
+/// Both versions of the reflection service, since many clients know only `v1alpha`. The schema is public, so any
+/// administrator's certificate is enough, on any server. The check keeps unauthenticated clients from requesting large
+/// responses.
 pub fn routes(cluster: Uuid) -> Routes {
     const VALID: &str = "the descriptors are generated at build time";
     let builder = || {

@@ -1,4 +1,4 @@
-//! Maps rejections and store failures to gRPC status codes.
+//! Maps rejected commands and store failures to gRPC status codes.
 
 use dsi_bundle::signers::SignersError;
 use tonic::Status;

@@ -20,23 +20,24 @@ use crate::state::identities::{Holder, IdentityCommand, NodeCa, Zone};
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
 
-/// A node that has this many CAs on record gets only short-lived ones. With the rate limit, this bounds its record and
-/// its share of the CRLs.
+/// A node that has this many zone CAs on record gets only short-lived ones. With the rate limit, this bounds its record
+/// and its share of the CRLs.
 const MANY: usize = 128;
 
-/// The lifetime of CAs for a node that has [`MANY`] on record.
+/// The lifetime of new zone CAs for a node that has [`MANY`] CAs on record.
 const SHORT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The longest wait for a signing permit. A manager gives up after 60 seconds, and must still be there for the result.
+/// The longest wait for a permit to sign a node's zone CAs. A manager gives up after 60 seconds, and must still be
+/// there for the result.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Issues the nodes' CAs.
+/// Issues the nodes' zone CAs.
 pub struct ZoneCas {
     /// The server's shared handles.
     pub context: Context,
-    /// Counts the issued CAs.
+    /// Counts the zone CAs that were issued to nodes.
     pub metrics: Arc<Metrics>,
-    /// The lifetime and constraints of the CAs.
+    /// The lifetime and constraints of the nodes' zone CAs.
     pub settings: IdentitySettings,
 }
 
@@ -47,7 +48,7 @@ fn is_covered(holder: &Holder, zones: &[(u32, Arc<Zone>)]) -> bool {
     holder.cas.iter().any(|ca| ca.epoch >= changed)
 }
 
-/// Waits for a signing permit, or fails after [`PATIENCE`].
+/// Waits for a permit to sign zone CAs, or fails after [`PATIENCE`].
 async fn signing_turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
     let turn = timeout(PATIENCE, turns.clone().acquire_owned()).await;
     turn.ok().and_then(Result::ok).ok_or_else(|| {
@@ -76,7 +77,7 @@ impl ZoneCas {
         }
     }
 
-    /// Issues and records the CAs. Returns `None` if the node's zones changed meanwhile.
+    /// Issues and records a node's zone CAs. Returns `None` if the node's zones changed meanwhile.
     async fn attempt(
         &self,
         certificates: &NodeCertificates,
@@ -86,7 +87,7 @@ impl ZoneCas {
         let (context, snid) = (&self.context, caller.snid);
         let _own_turn = certificates.zone_turn(snid).await;
         let mut request = CaRequest::new(snid, request_der).map_err(invalid)?;
-        // Wait for the permit before charging the quota, so that a busy server costs the node nothing.
+        // Wait for the signing permit before charging the node's quota, so that a busy server costs the node nothing.
         let turn = signing_turn(&context.turns.zone_cas).await?;
         let (cluster, epoch, holder, zones) = {
             let state = context.store.state();
@@ -99,7 +100,8 @@ impl ZoneCas {
             let cluster = state.cluster().name.clone();
             (cluster, identities.epoch, holder, zones)
         };
-        // The node may have joined again during the wait. If it does so later, the state rejects the record.
+        // The node may have joined again during the wait for the signing permit. If it does so later, the state rejects
+        // the record of its CAs.
         certificates.admit(caller).await?;
         // A request that a change of policy or root makes necessary does not count against the quota.
         if is_covered(&holder, &zones) {

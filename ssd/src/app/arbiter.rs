@@ -101,7 +101,7 @@ impl Arbiter {
         } = self;
         let (health, mut tasks) = (monitor.health.service(), JoinSet::new());
         tasks.spawn(monitor.run(shutdown.clone()));
-        // An arbiter may share its machine, and must vote even if the port is taken.
+        // An arbiter may share its machine, and must vote even if its metrics port is taken.
         if let Some(address) = metrics_address {
             let registry = Arc::new(metrics.registry());
             tasks.spawn(dsi_daemon::metrics::keep(
@@ -149,7 +149,7 @@ impl AcceptObserver for Silent {
     }
 }
 
-/// Tracks the cluster's roots, renews the arbiter's certificate when it is due, and uses both for new connections.
+/// Tracks the cluster's root CAs, renews the arbiter's certificate when it is due, and uses both for new connections.
 async fn keep(
     directory: &Path,
     mut own: Credentials,
@@ -179,7 +179,7 @@ async fn keep(
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Fetches changed roots or a renewed certificate from the leader, and saves them. `None` if there is nothing new.
+/// Fetches changed root CAs or a renewed certificate from the leader, and saves them. `None` if there is nothing new.
 async fn newer(
     directory: &Path,
     mut own: Credentials,
@@ -189,7 +189,7 @@ async fn newer(
     let Some(leader) = store.leader() else {
         return Ok(None);
     };
-    // A leader that is unreachable, or of an earlier release, reports no roots.
+    // A leader that is unreachable, or of an earlier release, reports no root CAs.
     let roots = leader.roots().await.unwrap_or_default();
     if roots.replace(&own.roots_der) {
         own.believe(directory, &roots.ca_der)?;

@@ -1,4 +1,4 @@
-//! The two daemons, assembled from the other modules.
+//! The server and the arbiter, assembled from the other modules.
 
 pub mod arbiter;
 mod components;

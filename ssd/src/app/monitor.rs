@@ -20,7 +20,7 @@ use crate::store::{ArbiterStore, GroupStore, Standing, Store as _};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A probe that takes longer makes the process unhealthy.
+/// A probe of the store that takes longer than this makes the process unhealthy.
 const SLOW: Duration = Duration::from_secs(10);
 
 /// What a server or an arbiter knows about the leader and the voters.
@@ -141,7 +141,8 @@ impl Monitor {
     }
 }
 
-/// The member's view and the size of its file; none if the store has stopped.
+/// What this server or arbiter knows of the leader and the voters, and the size of its store's file; `None` if the
+/// store has stopped.
 async fn probe(member: Member, file: PathBuf) -> Option<(View, u64)> {
     if !member.responds().await {
         return None;
@@ -150,7 +151,7 @@ async fn probe(member: Member, file: PathBuf) -> Option<(View, u64)> {
     tokio::task::spawn_blocking(read).await.ok()
 }
 
-/// Sets the metrics for the expiry of the trusted roots and of the member's own certificates.
+/// Sets the metrics for the expiry of the trusted roots and of this server's or arbiter's own certificates.
 pub(super) fn show_expiry(metrics: &MemberMetrics, credentials: &Credentials) {
     let earliest = |der: &[u8]| {
         let chain = dsi_pki::split(der).unwrap_or_default();

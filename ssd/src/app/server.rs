@@ -51,7 +51,7 @@ impl Server {
     /// See [`StartError`]; nothing is left behind.
     pub async fn build(config: &Config, clock: Clock) -> Result<Self, StartError> {
         let mut ca = Ca::read(&config.directory)?;
-        // A full disk does not prevent a start.
+        // Only warn if the renewal fails, so that a full disk does not keep the server from starting.
         if let Err(error) = ca.renew(&config.directory, &clock) {
             tracing::warn!(%error, "failed to renew the server certificate");
         }
@@ -142,7 +142,7 @@ impl Server {
         })
     }
 
-    /// Changes how long the server computes a delta for a manager before it sends the whole policy.
+    /// Changes how long the server computes a policy delta for a manager before it sends the whole policy.
     pub fn with_delta_limit(mut self, limit: Duration) -> Self {
         let Components {
             context, metrics, ..

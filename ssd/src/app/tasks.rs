@@ -48,7 +48,8 @@ impl Components {
             let standing = driven.store.standing();
             let rotation = || key_rotation::drive(driven.clone());
             tokio::select! {
-                // Stop first on shutdown, or the rotation would see the managers as offline and not wait for them.
+                // Check for shutdown first, or the key rotation would see the managers as offline and not wait for
+                // them.
                 biased;
                 () = stop.cancelled() => {}
                 () = leadership::while_leading(standing, rotation) => {}
@@ -117,7 +118,8 @@ impl Components {
     }
 }
 
-/// Reports progress until a task panics. Its work is then no longer done, so the watchdog restarts the server.
+/// Reports progress to the watchdog until a background task panics. That task's work is then no longer done, so the
+/// watchdog restarts the server.
 pub(super) async fn supervise(tasks: &mut JoinSet<()>, progress: Progress) -> Infallible {
     loop {
         while let Some(ended) = tasks.try_join_next() {

@@ -1,4 +1,5 @@
-//! The events in memory: the ring of recent ones, live subscribers, duplicate batches and the count of denials.
+//! The audit log's state in memory: the ring of recent events, live subscribers, duplicate batches and the count of
+//! denials.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,12 +14,12 @@ use crate::state::SnId;
 /// Room in a subscriber's queue that only alarms may use.
 pub(super) const ALARM_ROOM: usize = 1024;
 
-/// The recent events, and the clients that follow them.
+/// The recent audit events, and the clients that follow them.
 pub(super) struct EventBuffer {
     pub(super) limit: usize,
     pub(super) ring: VecDeque<AuditEvent>,
     pub(super) readers: Vec<Subscriber>,
-    /// The stream id and sequence number of each node's newest batch.
+    /// The stream id and sequence number of each node's newest batch of audit events.
     pub(super) newest: BTreeMap<SnId, (u64, u64)>,
     /// The filter for the denials that are counted, and their count.
     pub(super) counted: (DenialFilter, u64),
@@ -54,7 +55,7 @@ impl EventBuffer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DenialFilter {
     pub(super) policy_version: u64,
-    /// The nodes whose denials are counted. Empty means all nodes.
+    /// The nodes whose denials are counted. An empty set means all nodes.
     pub(super) nodes: BTreeSet<SnId>,
 }
 
@@ -78,7 +79,7 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Queues the events that the subscriber wants. Returns whether it is still connected.
+    /// Queues the audit events that the subscriber wants. Returns whether it is still connected.
     fn offer(&mut self, events: &[AuditEvent]) -> bool {
         for event in events.iter().filter(|event| self.request.wants(event)) {
             if self.queue.capacity() <= ALARM_ROOM && !event.is_alarm() {

@@ -44,7 +44,7 @@ fn contained(pid: u32, name: &str) -> ProcessContext {
     }
 }
 
-/// Node 2 denies a packet from this port of zone 10 on node 1.
+/// An audit event in which node 2 denies a packet that zone 10 on node 1 sent from `source_port`.
 fn denial(source_port: u32) -> AuditEvent {
     AuditEvent {
         id: format!("2-0badcafe-{source_port}"),

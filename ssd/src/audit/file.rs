@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 use super::record::EventRecord;
 use crate::metrics::Metrics;
 
-/// Pause between two attempts to write the file.
+/// Pause between two attempts to write the audit file.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The events of one batch, and the channel that is notified once they are written.
+/// The audit events of one batch, and the channel that is notified once they are written.
 pub(super) struct Job {
     pub(super) events: Vec<AuditEvent>,
     pub(super) written: oneshot::Sender<()>,
@@ -26,9 +26,9 @@ pub(super) struct LogFile {
     pub(super) path: PathBuf,
     limit: u64,
     pub(super) file: File,
-    /// After a failed write: the end of the last successful one, to which the file must be truncated first.
+    /// After a failed write: the end of the last successful write, to which the audit file must be truncated first.
     pub(super) torn: Option<u64>,
-    /// Whether the file ends in a partial line, left by a server that was killed.
+    /// Whether the audit file ends in a partial line, left by a server that was killed.
     open_line: bool,
 }
 
@@ -101,7 +101,7 @@ impl LogFile {
     /// Prepares for a write: truncates a torn write, rotates a full file, and reopens the path if the file was moved.
     fn make_ready(&mut self) -> io::Result<()> {
         if let Some(end) = self.torn {
-            // Another process may have truncated the file meanwhile.
+            // Another process may have truncated the audit file since the failed write.
             let end = end.min(self.file.metadata()?.len());
             self.file.set_len(end)?;
             self.torn = None;

@@ -39,13 +39,13 @@ const MAX_READING: usize = 4;
 /// The size limits of the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditLimits {
-    /// Events kept in memory for replay.
+    /// The number of audit events that are kept in memory for replay.
     pub ring: usize,
     /// The size in bytes at which the audit file is rotated. One older file is kept.
     pub file_bytes: u64,
 }
 
-/// The limit on subscribers is reached.
+/// The audit log already has the maximum number of subscribers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many audit readers: the server's limit is {MAX_READERS}")]
 pub struct TooManyReaders;
@@ -53,7 +53,7 @@ pub struct TooManyReaders;
 /// Why the audit files could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The limit on concurrent readers is reached.
+    /// The audit files already have the maximum number of concurrent readers.
     #[error("too many clients are reading the audit files (the limit is {MAX_READING}); try again")]
     Busy,
     /// An I/O error occurred.
@@ -66,9 +66,9 @@ pub enum HistoryError {
 #[error("the audit writer has stopped")]
 pub struct Ended;
 
-/// A manager's batch that waits to be stored.
+/// A manager's batch of audit events and flows that waits to be stored.
 pub(crate) struct Received {
-    /// The batch, without its flow report.
+    /// The manager's batch of audit events, without its flow report.
     batch: AuditBatch,
     report: Report,
     /// How long the batch's events may wait for other nodes to report the sending processes.
@@ -80,7 +80,7 @@ impl Received {
         self.batch.sequence
     }
 
-    /// Drops the uses of rules that no policy has. They could push the real ones out of the history.
+    /// Drops reported uses of rules that no policy has. They could push the uses of real rules out of the history.
     pub(crate) fn without_unknown_rules(mut self, state: &State) -> Self {
         self.report.rules.retain(|used| {
             let policy = state.policies().get(&used.policy_version);
@@ -96,7 +96,7 @@ pub struct Audit {
     shared: Arc<Mutex<EventBuffer>>,
     file: mpsc::Sender<Job>,
     path: PathBuf,
-    /// Limits the number of concurrent readers of the files.
+    /// Limits the number of concurrent readers of the audit files.
     reading: Arc<Semaphore>,
     owners: Arc<Owners>,
     history: Option<History>,
@@ -165,20 +165,22 @@ impl Audit {
         self.store(name, self.receive(snid, batch)).await
     }
 
-    /// Notes that a node's manager reports the owners of ports, so that events wait for its very first report too.
+    /// Notes that a node's manager reports which process uses which port, so that other nodes' events wait even for its
+    /// first such report.
     pub(crate) fn expect_owners(&self, snid: SnId) {
         self.owners.insert(snid, Vec::new());
     }
 
-    /// The first half of [`Self::take`], which does not wait. Other nodes' events may be waiting for the owners of ports in
-    /// this batch, so it must not queue behind the node's earlier batches.
+    /// Receives a node's audit batch without waiting: the first half of [`Self::take`]. Other nodes' events may be
+    /// waiting for the owners of ports in this batch, so it must not queue behind the node's earlier batches.
     pub(crate) fn receive(&self, snid: SnId, mut batch: AuditBatch) -> Received {
         let now_ms = self.history.as_ref().map_or(i64::MAX, History::now_ms);
         let (report, owners) = report::split(snid, &mut batch, now_ms);
         if let Some(owners) = owners {
             self.owners.insert(snid, owners);
         }
-        // A large batch means a backlog, which waiting would turn into lost events.
+        // Do not hold a large batch back for reports of its senders: it means that the node has a backlog, and waiting
+        // would lose events.
         let wait = (batch.events.len() < AUDIT_BATCH / 2).then_some(owners::WAIT);
         Received {
             batch,
@@ -187,7 +189,7 @@ impl Audit {
         }
     }
 
-    /// The second half of [`Self::take`].
+    /// Stores an audit batch that has been received: the second half of [`Self::take`].
     pub(crate) async fn store(&self, name: &str, received: Received) -> Result<(), Ended> {
         let Received {
             batch,
@@ -263,7 +265,7 @@ impl Audit {
             .take(replay.min(READER_QUEUE / 2))
             .collect();
         for event in newest.into_iter().rev() {
-            // Cannot fail: the queue is new and twice as long as the longest replay.
+            // Sending cannot fail: the subscriber's queue is new and twice as long as the longest replay.
             let _ = queue.try_send(event.clone());
         }
         shared.readers.push(Subscriber {
@@ -297,7 +299,8 @@ impl Audit {
         shared.counted.1
     }
 
-    /// Passes the events in the files to `visit`, oldest first, until it returns false. Blocks only the calling thread.
+    /// Passes the events in the audit files to `visit`, oldest first, until it returns false. Blocks only the calling
+    /// thread.
     ///
     /// # Errors
     /// There are too many concurrent readers, or a file cannot be read.

@@ -13,25 +13,26 @@ use tokio::time::Instant;
 
 use crate::state::SnId;
 
-/// How long after its arrival an event waits for the report of its sender's node.
+/// How long after its arrival an event waits for the sending node to report which process sent the packet.
 pub(super) const WAIT: Duration = Duration::from_secs(3);
 
 /// How long before the event a port's owner may have been recorded, in milliseconds. A port that stays in use is recorded
 /// once a minute, and the clocks of two nodes differ.
 const NEAR_MS: RangeInclusive<i64> = -30_000..=150_000;
 
-/// An owner that was recorded longer before the event may have a successor whose report is on its way.
+/// If a port's owner was recorded more than this many milliseconds before an event, the report of a newer owner may be
+/// on its way.
 const FRESH_MS: i64 = 5000;
 
 /// The memory budget for one generation of port entries over all nodes, and the bounds of one node's share.
 const BYTES: usize = 16 << 20;
 const NODE_BYTES: (usize, usize) = (8 << 10, 1 << 20);
 
-/// The memory of a port's entry, and of a process without its texts.
+/// The estimated bytes of memory for a port's entry, and for a process without its texts.
 const PORT_BYTES: usize = 64;
 const PROCESS_BYTES: usize = 256;
 
-/// The reasons for which the kernel has verified the sender's label.
+/// The reasons of audit events which imply that the kernel has verified the sender's label.
 const AUTHENTICATED: [Reason; 4] = [
     Reason::NoPermission,
     Reason::DeniedByRule,
@@ -45,17 +46,19 @@ enum Port {
     Udp(u32),
 }
 
-/// The newest use of a port.
+/// The process that used a port last, and when.
 struct Use {
     process: Arc<ProcessContext>,
     unix_ms: i64,
-    /// When another container of the zone last used the port. Each has its own ports, so either may be a packet's sender.
+    /// When another container of the zone last used the port. Each container has its own ports, so either container may
+    /// be a packet's sender.
     shared_ms: Option<i64>,
 }
 
 type Generation = HashMap<Port, Use>;
 
-/// The ports of one node. When the new generation is full, it replaces the old one.
+/// The processes that own one node's ports, in two generations. When the new generation is full, it replaces the old
+/// one.
 #[derive(Default)]
 struct Ports {
     new: Generation,
@@ -95,7 +98,7 @@ impl Ports {
     }
 }
 
-/// The owners of ports, by node. A node is listed once it is known to report them.
+/// The processes that own ports, by node. A node is listed once it is known to report them.
 #[derive(Default)]
 pub(super) struct Owners(watch::Sender<HashMap<SnId, Ports>>);
 
@@ -111,7 +114,8 @@ impl Owners {
         });
     }
 
-    /// Names the senders on other nodes. Waits until `deadline` for those that may still be reported.
+    /// Adds the sending process to events about packets from other nodes. Waits until `deadline` for processes that may
+    /// still be reported.
     pub(super) async fn complete(&self, events: &mut [AuditEvent], deadline: Instant) {
         let mut open: Vec<_> = (events.iter_mut())
             .filter_map(|event| Some((remote_port(event)?, event)))
@@ -139,7 +143,8 @@ fn remote_port(event: &AuditEvent) -> Option<Port> {
     }
 }
 
-/// Sets the event's sender if it is known. Returns whether waiting could not improve on that.
+/// Sets the event's sending process if it is known. Returns true if waiting for more reports would not give a better
+/// answer.
 fn name_sender(nodes: &HashMap<SnId, Ports>, port: Port, event: &mut AuditEvent) -> bool {
     let Some(ports) = nodes.get(&event.ssnid) else {
         return true;

@@ -41,7 +41,7 @@ pub(super) struct EventRecord<'a> {
     suppressed: u64,
     #[serde(borrow)]
     hook: Cow<'a, str>,
-    /// Missing in lines that earlier releases wrote.
+    /// This field is missing in the lines of the audit file that earlier releases wrote.
     #[serde(borrow, default)]
     phase: Cow<'a, str>,
     #[serde(borrow, default, skip_serializing_if = "str::is_empty")]

@@ -12,7 +12,7 @@ use super::sanitize::tame_process;
 use crate::history::{Loss, Origin, Report};
 use crate::state::SnId;
 
-/// The most flows in a report, and likewise rules and owners.
+/// The maximum number of flows in a manager's flow report. The same limit applies to its rule uses and its port owners.
 pub(super) const MAX_ENTRIES: usize = 4096;
 
 /// Takes the flow report out of a batch. Returns what the history stores of it, and the owners of ports.

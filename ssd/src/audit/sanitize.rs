@@ -9,7 +9,7 @@ use dsp_schema::text::is_unprintable;
 
 use crate::state::SnId;
 
-/// Longest text in an event; the kernel sends shorter ones.
+/// The maximum length of a text in an audit event. The kernel's texts are shorter.
 pub(super) const MAX_TEXT: usize = 96;
 
 /// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`.
@@ -36,7 +36,7 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
     for event in &mut events {
         event.node_snid = snid;
         event.node_name = name.to_owned();
-        // Only servers raise these classes. Rename them, or a node's event could pass for a server's alarm.
+        // Only servers raise these classes of event. Rename them, or a node's event could pass for a server's alarm.
         if [ADDRESS, CERTIFICATE].contains(&event.class.as_str()) {
             event.class = format!("claimed-{}", event.class);
         }
@@ -59,7 +59,7 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
             (&mut event.source_process, event.sscid, event.ssnid),
             (&mut event.target_process, event.tscid, event.tsnid),
         ] {
-            // A node knows only its own processes.
+            // A node knows only its own processes, so its manager may not name a process on another node.
             process.take_if(|_| ![0, snid].contains(&node) || scid == ScId::OUTSIDE.0);
             process.iter_mut().for_each(tame_process);
         }

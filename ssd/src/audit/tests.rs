@@ -171,7 +171,7 @@ async fn denials_under_a_policy_are_counted_but_staged_events_are_not() {
         audit.take(snid, "n", batch(sequence)).await.unwrap();
     }
     assert_eq!(audit.refusals(3, &seven), 1);
-    // Denials that arrive after the first query are counted too.
+    // Denials that arrive after the count was first queried are counted too.
     for snid in [7, 8] {
         audit.take(snid, "n", batch(3)).await.unwrap();
     }

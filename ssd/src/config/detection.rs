@@ -5,7 +5,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
-/// The highest threshold of a scan. A detector keeps this many ports or targets for each source.
+/// The highest threshold that can be configured for a port scan or a zone scan. A detector keeps this many ports or
+/// targets for each source.
 const MAX_DISTINCT: u64 = 1000;
 
 /// The thresholds of the detectors.

@@ -92,7 +92,7 @@ pub enum Destination {
 pub struct Endpoint {
     /// A DNS name, or an IP address without brackets.
     pub host: String,
-    /// The TCP port.
+    /// The receiver's TCP port.
     pub port: u16,
     /// The TLS settings; `None` means plain text.
     pub tls: Option<TlsFiles>,
@@ -101,7 +101,7 @@ pub struct Endpoint {
 /// How both ends of a TLS connection are authenticated.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
-    /// The trusted CAs; `None` means the system's.
+    /// The CAs that may certify the receiver; `None` means the system's CAs.
     pub ca: Option<PathBuf>,
     /// The name in the receiver's certificate.
     pub server_name: ServerName<'static>,
@@ -112,13 +112,13 @@ pub struct TlsFiles {
 /// An HTTP resource that takes POST requests.
 #[derive(Clone, Debug)]
 pub struct HttpEndpoint {
-    /// Where to connect.
+    /// The receiver's host, port and TLS settings.
     pub endpoint: Endpoint,
-    /// The header `Host`.
+    /// The value of the HTTP header `Host`.
     pub authority: Authority,
     /// The path of the URL.
     pub path: String,
-    /// The file with the header `Authorization`.
+    /// The file with the value of the HTTP header `Authorization`.
     pub authorization_file: Option<PathBuf>,
 }
 

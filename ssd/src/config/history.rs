@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::no_time;
 use crate::history::HistoryLimits;
 
-/// The smallest size limit. Each kind of record then has room for a few blocks.
+/// The smallest size limit that the history can be given, in bytes. Each kind of record then has room for a few blocks.
 const SMALLEST: u64 = 1 << 20;
 
 /// The limits of the history.

@@ -11,13 +11,13 @@ use crate::history::{History, Progress, RETRY};
 use crate::state::servers::Server;
 use crate::store::{GroupStore, MAX_FROM_SERVER, Store as _};
 
-/// How long one pull may take.
+/// How long one pull of another server's history may take.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The pause before a server of an earlier release is asked again.
+/// The pause before a server of an earlier release is asked for its history again.
 const UNSUPPORTED: Duration = Duration::from_secs(10);
 
-/// Keeps one task running for each other server that is not an arbiter.
+/// Keeps one task that copies the history running for each other server that is not an arbiter.
 pub async fn keep(store: Arc<GroupStore>, history: History) {
     let mut revisions = store.revisions();
     let (mut current, mut tasks) = (Vec::new(), JoinSet::new());

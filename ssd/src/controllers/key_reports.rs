@@ -7,10 +7,12 @@ use tokio::task::JoinSet;
 use crate::distribution::context::Context;
 use crate::state::{Command, format};
 
-/// Up to this many reports get a command each, so that a small cluster keeps the format of its store.
+/// Up to this many reports of key epochs get a Raft command each, so that a small cluster keeps the format of its
+/// store.
 const FEW: usize = 8;
 
-/// Stores the reports while this server is the leader. If a commit fails, the manager's next report repeats it.
+/// Stores the managers' reports of key epochs while this server is the leader. If a commit fails, the manager's next
+/// report repeats it.
 pub(super) async fn store(context: &Context) {
     loop {
         let mut reports = context.hub.take_key_epochs().await;

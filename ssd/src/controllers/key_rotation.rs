@@ -65,7 +65,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches for changes from now on.
+    /// Watches for changes of the managers' reports and of the cluster state from now on.
     pub fn new(context: &Context) -> Self {
         Self {
             changes: context.hub.changes(),
@@ -73,8 +73,8 @@ impl Watch {
         }
     }
 
-    /// Waits for a change, and returns false if no more can come. In a large cluster it lets changes accumulate,
-    /// because the caller then looks at every node.
+    /// Waits for a change of a manager's report or of the cluster state, and returns false if no more can come. In a
+    /// large cluster it lets changes accumulate, because the caller then looks at every node.
     pub(crate) async fn changed(&mut self, context: &Context) -> bool {
         let goes_on = tokio::select! {
             // Missed notifications do not matter, because the caller checks all nodes anyway.

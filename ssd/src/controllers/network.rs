@@ -18,20 +18,21 @@ use crate::state::network::{NetworkCommand, NodeReport, PrefixMap, Refusal};
 use crate::state::{Command, Node, Outcome, SnId, State};
 use crate::store::ProposeError;
 
-/// The maximum number of reports in one command. Each command evaluates all nodes' claims, and can produce a new node
-/// map for every manager.
+/// The maximum number of network reports in one Raft command. Each command evaluates all nodes' address claims, and can
+/// produce a new node map for every manager.
 const BATCH: usize = 4096;
 
-/// After a batch of more reports than this, many managers are connecting, and the pause grows with the cluster.
+/// A batch of more network reports than this means that many managers are connecting. The pause before the next batch
+/// then grows with the cluster's size.
 const RUSH: usize = 32;
 
-/// The pause between two commands, in which reports accumulate.
+/// The pause between two Raft commands that store network reports, in which more reports accumulate.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause before a step that failed, or is not possible yet, is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Why reports were not stored.
+/// Why the managers' network reports were not stored.
 #[derive(Debug, thiserror::Error)]
 enum ReportError {
     #[error(transparent)]
@@ -67,7 +68,7 @@ impl OutsideRules {
         Ok(())
     }
 
-    /// The narrowest network that overlaps each claim.
+    /// For each network that a node claims, the narrowest of the policy's `outside` networks that overlaps it.
     fn naming(&self, claims: impl Iterator<Item = IpNet>) -> BTreeMap<IpNet, IpNet> {
         let narrowest = |claim| {
             let rules = self.networks.overlapping(claim).map(|(rule, ())| rule);
@@ -89,7 +90,8 @@ fn networks_of(image: &Image<'_>) -> PrefixMap<()> {
     image.entries().filter_map(network).collect()
 }
 
-/// Stores the reports while this server is the leader. Calls `alarm` once for each refused attempt to take an address.
+/// Stores the managers' network reports while this server is the leader. Calls `alarm` once for each refused attempt to
+/// take an address.
 pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal)) {
     enable(&context).await;
     let mut revisions = context.store.revisions();
@@ -137,17 +139,17 @@ async fn enable(context: &Context) {
     }
 }
 
-/// The result of storing one batch of reports.
+/// The result of storing one batch of network reports.
 #[derive(Default)]
 struct Stored {
-    /// The number of reports that changed something.
+    /// The number of network reports that changed the cluster state.
     reports: usize,
-    /// The claims that this batch newly refused.
+    /// The nodes' address claims that were newly refused in this batch of reports.
     refused: Vec<(SnId, IpNet, Refusal)>,
 }
 
-/// Stores one batch, unless it changes nothing. `checked` has the versions of the policy and the node map at which no
-/// waiting claim was outdated.
+/// Stores one batch of network reports, unless it changes nothing. `checked` has the versions of the policy and the
+/// node map at which no waiting address claim was outdated.
 async fn store_reports(
     context: &Context,
     rules: &mut OutsideRules,

@@ -44,7 +44,7 @@ pub async fn drive(context: Context) {
 fn too_many_refusals(context: &Context, pending: &Pending) -> Option<String> {
     let canary = pending.canary.as_ref()?;
     let most = canary.abandon_after;
-    // Query even if there is no limit, because the first query starts the count.
+    // Query the number of denials even if the canary has no limit on them, because the first query starts the count.
     let refusals = context.audit.refusals(pending.version, &canary.nodes);
     (most > 0 && refusals >= most).then(|| format!("{refusals} denials"))
 }

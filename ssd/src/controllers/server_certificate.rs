@@ -52,7 +52,7 @@ pub(crate) async fn keep(
                 }
             }
         };
-        // Check again after a change of the roots or after the timeout, whichever comes first.
+        // Check again after a change of the cluster's root CAs or after the timeout, whichever comes first.
         let _ = tokio::time::timeout(LOOK, changed).await;
     }
 }

@@ -14,9 +14,10 @@ use crate::config::detection::DetectionSettings;
 use crate::state::SnId;
 
 pub struct Denials {
-    /// Denials by the node that denied. Its kernel counts suppressed events for the whole node, not by zone.
+    /// Counts denials for each denying node, to detect bursts. A node's kernel counts suppressed events for the whole
+    /// node, not by zone.
     bursts: Threshold<SnId>,
-    /// The time of each node's previous event.
+    /// The time of each node's previous audit event.
     previous_ms: HashMap<SnId, i64>,
     window_ms: u64,
     forgeries: Threshold<Subject>,
@@ -36,7 +37,8 @@ impl Denials {
     }
 
     pub fn observe(&mut self, event: &AuditEvent, now_ms: i64, found: &mut Vec<Finding>) {
-        // Use the node's time, because a manager sends its backlog at once after an outage.
+        // Use the time at which the node recorded the event, because a manager sends its backlog at once after an
+        // outage.
         let at_ms = (event.time_unix_ns / 1_000_000).min(now_ms);
         match event.class.as_str() {
             // Only a server creates events of these two classes.
@@ -76,7 +78,8 @@ impl Denials {
             return None;
         }
         let (subject, authenticated) = match event.reason.as_str() {
-            // Anyone can send invalid labels, so the subject is the receiver and not the node that the label names.
+            // Anyone can send invalid labels, so the alarm is about the receiving node and not the node that the label
+            // names.
             "bad-label" | "bad-mac" | "wrong-source" | "kernel-label" => {
                 (Subject::Node(event.node_snid), false)
             }
@@ -110,7 +113,8 @@ impl Denials {
             return None;
         }
         let target = match (event.class.as_str(), event.permission.as_str()) {
-            // `ps` is denied once for each other zone. The kernel does not log that again for ten minutes.
+            // Count tracing by target zone: `ps` is denied once for each other zone, and the kernel does not log that
+            // denial again for ten minutes.
             ("process", "trace") => Some(event.tscid),
             // Ordinary daemons try these capabilities and continue without them.
             ("system", "net_admin" | "set_time") => return None,
@@ -137,7 +141,7 @@ impl Denials {
     }
 }
 
-/// The client has proved that it has the node's key or token, so one event is enough.
+/// The client has proved that it has the node's key or token, so one event is enough to raise an alarm.
 fn copied_identity(event: &AuditEvent) -> Finding {
     Finding {
         kind: DUPLICATE_IDENTITY,

@@ -28,16 +28,16 @@ pub enum Subject {
     Outside(Option<IpAddr>),
 }
 
-/// One occurrence of a pattern.
+/// One occurrence of an attack pattern that a detector has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub kind: &'static str,
     pub severity: Severity,
     pub subject: Subject,
     pub authenticated: bool,
-    /// The node that reported the latest evidence, if that may be another node than the subject's.
+    /// The node that reported the latest evidence, if it may differ from the node that the alarm is about.
     pub reporter: Option<SnId>,
-    /// The rest of a sentence that begins with the subject.
+    /// What happened, worded as the rest of a sentence that begins with the alarm's subject.
     pub predicate: String,
 }
 

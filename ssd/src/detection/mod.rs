@@ -30,7 +30,7 @@ use crate::distribution::context::Context;
 use crate::export::NameCache;
 use crate::metrics::Metrics;
 
-/// How often the nodes are checked and new alarms are stored.
+/// How often the node detectors run and new alarms are stored.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The detectors that read the history's records.
@@ -101,7 +101,7 @@ pub async fn run(
             let health = context.hub.take_health();
             let found = {
                 let state = context.store.state();
-                // A node that never had keys has joined, but its manager has not been started yet.
+                // A node that never had label keys has joined, but its manager has not been started yet.
                 let members = state.admitted().map(|it| (it.snid, it.verifies_epoch > 0));
                 nodes.observe(members, &health, began.elapsed())
             };

@@ -13,7 +13,7 @@ use crate::state::SnId;
 
 pub struct Nodes {
     silent_after: Duration,
-    /// Since when each offline node is known to be offline; none once that was reported.
+    /// Since when each offline node is known to be offline; `None` once the node has been reported as silent.
     offline: BTreeMap<SnId, Option<Duration>>,
     replacements: Threshold<SnId>,
 }

@@ -19,19 +19,19 @@ const UDP: u32 = 17;
 /// The lowest port from which UDP clients send. Resolvers choose from the whole range above it.
 const FIRST_CLIENT_PORT: u32 = 1024;
 
-/// The size of one generation of [`Habits`].
+/// The maximum number of entries in one generation of [`Habits`].
 const MAX_HABITS: usize = 1 << 15;
 
-/// What a source zone has been allowed to do.
+/// A habit: traffic that a source zone has been allowed before, so that its failure is no evidence of a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Habit {
-    /// The zone uses this protocol and port. If the port is closed, a service has stopped.
+    /// The zone uses this protocol and port. If the port is closed, that is a stopped service and not a scan.
     Uses(u32, u32),
-    /// The zone answers UDP requests. A late answer finds its client's port closed.
+    /// The zone answers UDP requests. A late answer finds its client's port closed, which is not a scan.
     Answers,
 }
 
-/// The most recent habits, by ScID, in two generations.
+/// The traffic that each zone was most recently allowed, by ScID, in two generations.
 #[derive(Default)]
 struct Habits([HashSet<(u32, Habit)>; 2]);
 
@@ -49,7 +49,7 @@ impl Habits {
     }
 }
 
-/// The failed flows of one class of sources.
+/// The failed flows of one class of sources: zones, or outside addresses.
 struct Probes {
     /// The distinct protocols and ports at which each source has failed.
     ports: Threshold<Subject, (u32, u32)>,
@@ -59,7 +59,8 @@ struct Probes {
 
 pub struct Scans {
     from_zones: Probes,
-    /// Kept apart from `from_zones`, so that spoofed addresses cannot displace the evidence about zones.
+    /// The failed flows from outside addresses. They are kept apart from `from_zones`, so that spoofed addresses cannot
+    /// displace the evidence about zones.
     from_outside: Probes,
     habits: Habits,
     scanner_networks: Vec<IpNet>,
@@ -115,7 +116,8 @@ impl Scans {
                 predicate: format!("probed {amount}"),
             });
         };
-        // Use the node's time, because a manager sends its backlog at once after an outage.
+        // Use the time at which the node recorded the flow, because a manager sends its backlog at once after an
+        // outage.
         let at_ms = flow.last_unix_ms.min(now_ms);
         let port = (flow.protocol, flow.port);
         if [TCP, UDP].contains(&flow.protocol) && probes.ports.add_distinct(subject, port, at_ms) {
@@ -130,7 +132,8 @@ impl Scans {
         }
     }
 
-    /// Whether a flow is a failed attempt that its source's habits do not explain. Learns habits from the other flows.
+    /// Whether a flow is a failed attempt that its source's earlier allowed traffic does not explain. Learns that
+    /// traffic from the other flows.
     fn is_probe(&mut self, flow: &Flow) -> bool {
         let uses = Habit::Uses(flow.protocol, flow.port);
         if flow.reply {

@@ -12,21 +12,21 @@ use crate::clock::Clock;
 use crate::history::{History, HistoryError};
 use crate::metrics::{AlarmLabels, Metrics};
 
-/// How often the history is read again. A previous leader may deliver its last alarms late.
+/// How often the stored alarms are read from the history again. A previous leader may deliver its last alarms late.
 const RELOAD: Duration = Duration::from_secs(30);
 
 /// Why alarms were not read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum AlarmError {
-    /// No alarm has the ID.
+    /// No alarm has the requested ID.
     #[error("alarm `{}` not found; see `dsictl alarms`", .0.escape_debug())]
     NotFound(String),
-    /// External detectors have reached their limit.
+    /// External detectors have reached their limit of open alarms.
     #[error(
         "external detectors have {MAX_SUBMITTED} open alarms, which is the limit; acknowledge some with `dsictl alarms ack`"
     )]
     Full,
-    /// The history has failed.
+    /// The history, which stores the alarms, cannot be read or written.
     #[error("cannot access the stored alarms: {0}")]
     History(#[from] HistoryError),
     /// The server is shutting down.
@@ -54,7 +54,7 @@ struct Shared {
 struct Term {
     table: AlarmTable,
     loaded: Option<Instant>,
-    /// The label sets that have had a value.
+    /// The label sets of the alarm metrics that have had a value.
     exported: Vec<AlarmLabels>,
 }
 
@@ -70,7 +70,7 @@ impl Drop for TermGuard<'_> {
 }
 
 impl AlarmStore {
-    /// Creates the store. The history is not read until the store is used.
+    /// Creates the alarm store. The history is not read until the store is used.
     pub fn new(history: History, clock: Clock, metrics: Arc<Metrics>) -> Self {
         Self(Arc::new(Shared {
             history,
@@ -89,11 +89,11 @@ impl AlarmStore {
 
     /// Records a detector's finding. [`Self::synchronize`] stores it.
     pub(super) fn raise(&self, alarm: Alarm) {
-        // Only submitted alarms can be refused.
+        // Raising cannot fail here, because only the alarms of external detectors can be refused.
         let _ = self.0.raise(alarm);
     }
 
-    /// Stores the alarms that are due.
+    /// Stores the alarms whose state is due to be written to the history.
     pub(super) async fn synchronize(&self) -> Result<(), AlarmError> {
         self.with_history(Shared::store_due).await
     }
@@ -122,7 +122,7 @@ impl AlarmStore {
     /// Records an external detector's alarm. A new alarm is stored before this returns.
     ///
     /// # Errors
-    /// The limit is reached, or the history has failed.
+    /// The limit on open alarms is reached, or the history has failed.
     pub async fn submit(&self, alarm: Alarm) -> Result<Alarm, AlarmError> {
         self.with_history(|shared| {
             let alarm = shared.raise(alarm)?;
@@ -165,7 +165,8 @@ impl AlarmStore {
         .await
     }
 
-    /// Runs `work` on a loaded table, in a thread of its own. Once begun, it finishes even if the caller is cancelled.
+    /// Runs `work` on the table of alarms once it is loaded, in a thread of its own. Once begun, it finishes even if
+    /// the caller is cancelled.
     async fn with_history<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared) -> Result<T, AlarmError> + Send + 'static,

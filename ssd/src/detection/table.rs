@@ -11,17 +11,18 @@ pub const MAX_SUBJECTS: usize = 100;
 /// The most open alarms of all external detectors, which choose their own kinds.
 pub const MAX_SUBMITTED: usize = 1000;
 
-/// The most acknowledged alarms that are listed.
+/// The maximum number of acknowledged alarms that are listed.
 pub const MAX_ACKNOWLEDGED: usize = 1000;
 
 /// The shortest time between two stored states of an alarm that only recurs.
 pub const UPDATE_INTERVAL_MS: u64 = 60_000;
 
-/// Alarms that share [`MAX_SUBJECTS`]: those of one submitter and kind. Subjects that can be spoofed are counted apart
-/// from authenticated ones.
+/// A group of alarms to which the limit [`MAX_SUBJECTS`] applies: those of one submitter and kind. Subjects that can be
+/// spoofed are counted apart from authenticated ones.
 type Group = (String, String, bool);
 
-/// A node, a zone and an address. The default stands for all subjects that exceed the limit.
+/// What an alarm is about: a node, a zone and an address. The default value stands for all subjects beyond
+/// [`MAX_SUBJECTS`].
 type Subject = (u32, u32, String);
 
 fn key(alarm: &Alarm) -> (Group, Subject) {
@@ -50,8 +51,8 @@ pub struct AlarmTable {
 }
 
 impl AlarmTable {
-    /// Records one occurrence, and returns its alarm, which is new if its count is 1. None: the alarm would exceed
-    /// [`MAX_SUBMITTED`].
+    /// Records one occurrence of an alarm, and returns the alarm, which is new if its count is 1. Returns `None` if the
+    /// alarm would exceed [`MAX_SUBMITTED`].
     pub fn raise(&mut self, mut new: Alarm, now_ms: i64) -> Option<&Alarm> {
         let (group, mut subject) = key(&new);
         let known = self.index.get(&group);
@@ -110,7 +111,7 @@ impl AlarmTable {
         for alarm in stored {
             match self.entries.get_mut(&alarm.id) {
                 Some(entry) if !is_open(&entry.alarm) => {}
-                // The entry in memory is at least as recent as the stored state.
+                // The alarm in memory is at least as recent as the stored state.
                 Some(entry) if is_open(&alarm) && alarm.count <= entry.alarm.count => {
                     if alarm.count > entry.stored_count {
                         entry.stored_count = alarm.count;
@@ -160,7 +161,7 @@ impl AlarmTable {
         self.all().filter(|alarm| is_open(alarm))
     }
 
-    /// The open alarms first, then by severity, then the most recent first.
+    /// Sorts the alarms: the open ones first, then by severity, then the most recent first.
     pub fn list(&self, acknowledged_too: bool) -> Vec<Alarm> {
         let listed = self.all().filter(|it| acknowledged_too || is_open(it));
         let mut alarms: Vec<Alarm> = listed.cloned().collect();

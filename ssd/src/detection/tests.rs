@@ -131,7 +131,7 @@ fn ordinary_flows_are_no_scan() {
         |it| it.reply = true,
         |it| it.multicast = true,
         |it| it.count = 0,
-        // A backlog with one port a minute.
+        // A backlog with one failed port a minute is too slow to be a scan.
         |it| it.last_unix_ms -= (1000 - i64::from(it.port)) * 60_000,
     ];
     for change in changes {
@@ -145,7 +145,7 @@ fn ordinary_flows_are_no_scan() {
     let many_clients = |n| from_outside(n, 443);
     assert_eq!(detectors().flows(10_000, many_clients), []);
 
-    // Health checks of services that have stopped on many nodes.
+    // Health checks of services that have stopped on many nodes are not a scan.
     let mut monitored = detectors();
     assert_eq!(monitored.flows(50, |n| flow(FlowVerdict::Allowed, n)), []);
     assert_eq!(
@@ -157,7 +157,7 @@ fn ordinary_flows_are_no_scan() {
     );
     assert_eq!(monitored.flows(30, |n| closed(50 + n)).len(), 1);
 
-    // A name server's late answers.
+    // A name server's late answers to closed client ports are not a scan.
     let mut answering = detectors();
     assert_eq!(answering.flows(30, |n| udp(closed(2000 + n))).len(), 1);
     answering.flows(1, |_| Flow {
@@ -307,7 +307,7 @@ fn alarm(kind: &str, address: usize) -> Alarm {
     }
 }
 
-/// Stores what is due, and returns it.
+/// Marks the alarms that are due as stored, and returns them.
 fn store_due(table: &mut AlarmTable, now_ms: i64) -> Vec<Alarm> {
     let due = table.due(now_ms);
     table.merge(due.clone(), now_ms);
@@ -340,7 +340,7 @@ fn recurring_alarm_is_stored_at_a_limited_rate_and_continued_by_the_next_leader(
     let third = store_due(&mut next, NOW);
     assert_eq!((&third[0].id, third[0].count), (&first[0].id, 3));
 
-    // An older state that arrives late does not reopen it.
+    // An older state that arrives late does not reopen an acknowledged alarm.
     next.merge(vec![acknowledged(&third[0]), first[0].clone()], NOW);
     assert_eq!((next.list(false).len(), next.list(true).len()), (0, 1));
     assert_ne!(next.raise(alarm("a", 1), NOW).unwrap().id, first[0].id);

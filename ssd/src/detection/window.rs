@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// The most subjects that one counter tracks.
+/// The most subjects, such as zones or addresses, that one detector's counter tracks.
 pub const MAX_SUBJECTS: usize = 4096;
 
 /// A threshold that each subject `K` can reach, either with a sum or with different items `I`.
@@ -32,7 +32,8 @@ impl<I> Window<I> {
         }
     }
 
-    /// Records of different nodes arrive out of order, so a window also covers the period before it.
+    /// Records of different nodes arrive out of order, so a window also covers one period before the time at which it
+    /// opened.
     fn covers(&self, at_ms: i64, period: Duration) -> bool {
         u128::from(at_ms.abs_diff(self.opened_ms)) < period.as_millis()
     }
@@ -78,7 +79,8 @@ impl<K: Copy + Eq + Hash, I: Eq + Hash> Threshold<K, I> {
         is_reached
     }
 
-    /// Keeps the half with the most evidence, so that a flood of one-time sources does not hide a scan.
+    /// Keeps the half of the tracked subjects with the most evidence, so that a flood of one-time sources does not hide
+    /// a scan.
     fn make_room(&mut self, at_ms: i64) {
         let mut windows: Vec<_> = self.windows.drain().collect();
         windows.retain(|(_, window)| window.covers(at_ms, self.period));

@@ -23,7 +23,7 @@ pub struct Context {
     pub store: Arc<dyn Store>,
     /// The current node map, and its recent changes.
     pub changes: Arc<NodeMapHistory>,
-    /// Which nodes have which other nodes as contacts.
+    /// Which nodes have which other nodes as contacts, that is, get label keys for them on demand.
     pub introductions: Arc<Introductions>,
     /// Concurrency limits for expensive per-manager work.
     pub turns: Arc<ConcurrencyLimits>,

@@ -29,29 +29,31 @@ const SLOTS: usize = 8;
 /// The base version and the target version of a delta.
 type Pair = (u64, u64);
 
-/// The result for a pair: `None` while it is unknown, then the encoded delta, or `Some(None)` if none is worth sending.
+/// The result for a pair of policy versions: `None` while it is unknown, then the encoded delta, or `Some(None)` if
+/// none is worth sending.
 type Found = Option<Option<Bytes>>;
 
-/// The slot for one pair's delta, finished or pending.
+/// The cache slot for the delta between two policy versions, finished or pending.
 struct Slot {
     pair: Pair,
     found: watch::Receiver<Found>,
 }
 
 impl Slot {
-    /// Whether the computation has finished or failed.
+    /// Whether the delta's computation has finished or failed.
     fn is_over(&self) -> bool {
         self.found.borrow().is_some() || self.has_failed()
     }
 
-    /// Whether the computation ended without a result, so that the next request may try again.
+    /// Whether the delta's computation ended without a result, so that the next request may try again.
     fn has_failed(&self) -> bool {
-        // Check in this order, because the task sends its result before it drops the sender.
+        // Check for a closed channel before the result, because the computing task sends its result before it drops the
+        // sender.
         self.found.has_changed().is_err() && self.found.borrow().is_none()
     }
 }
 
-/// Finds the form of each policy for each manager.
+/// Chooses whether each manager gets a policy whole or as a delta, and caches the deltas.
 #[derive(Clone)]
 pub struct Deliveries {
     store: Arc<dyn Store>,
@@ -137,7 +139,8 @@ impl Deliveries {
         newest.any(|version| *version == base)
     }
 
-    /// Finds or starts the computation of a pair's delta, and returns its receiver. `None` if all slots are busy.
+    /// Finds or starts the computation of the delta between two policy versions, and returns its receiver. `None` if
+    /// all cache slots are busy.
     fn slot(&self, pair: Pair) -> Option<watch::Receiver<Found>> {
         let mut slots = self.slots.lock();
         slots.retain(|slot| !slot.has_failed());
@@ -164,8 +167,9 @@ impl Deliveries {
     }
 }
 
-/// Returns the delta in which a policy was stored, or waits for the permit and computes one. Files are read only with
-/// the permit, so that at most one pair's files are in memory for this. `None` if they cannot be read.
+/// Returns the delta in which a policy was stored, or waits for the permit to compute a delta and computes one. Files
+/// are read only with the permit, so that at most one pair's files are in memory for this. `None` if they cannot be
+/// read.
 async fn compute_delta(store: &dyn Store, turn: Arc<Semaphore>, (base, version): Pair) -> Found {
     if let Ok(Some(stored)) = store.policy_delta(version).await
         && stored.base_version == base
@@ -176,7 +180,7 @@ async fn compute_delta(store: &dyn Store, turn: Arc<Semaphore>, (base, version):
     let old = read(store, base).await?;
     let new = read(store, version).await?;
     let made = tokio::task::spawn_blocking(move || {
-        // Hold the permit until the work is done, even if no manager waits for it any more.
+        // Hold the permit until the delta is computed, even if no manager waits for it any more.
         let _turn = turn;
         let new = new.parts(version);
         let delta = delta::make(old.parts(base), new)?;
@@ -281,7 +285,8 @@ mod tests {
         assert!(deliveries.deltas(Some(oldest), [NEWEST]).await.is_some());
     }
 
-    /// Checks two deltas from the same base: the first is just short enough to be sent, and the second is not.
+    /// Checks two deltas from the same base: the first is just short enough to be sent instead of the whole policy, and
+    /// the second is not.
     async fn last_but_one_only(comment: fn(u64) -> String) {
         let (store, deliveries) = start(comment);
         store.open();

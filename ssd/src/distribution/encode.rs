@@ -39,31 +39,32 @@ impl<const N: usize> Delivery<N> {
 
 /// The protobuf field numbers of the messages that this module assembles.
 mod number {
-    /// In `ToManager`.
+    /// Field numbers in `ToManager`.
     pub const POLICY: u32 = 1;
     pub const KEYS: u32 = 3;
     pub const TRIAL: u32 = 5;
     pub const POLICY_DELTA: u32 = 7;
     pub const PEERS: u32 = 8;
     pub const TRUST_DOMAINS: u32 = 18;
-    /// In `Peers`.
+    /// Field numbers in `Peers`.
     pub const PEERS_NODES: u32 = 3;
     pub const PEERS_KEYS: u32 = 5;
     pub const PEERS_DEFLATED_NODES: u32 = 9;
-    /// In `Trial`.
+    /// Field numbers in `Trial`.
     pub const TRIAL_POLICY: u32 = 1;
     pub const TRIAL_WAY_BACK: u32 = 2;
     pub const TRIAL_DELTAS: u32 = 4;
-    /// In `PolicyBundle`.
+    /// Field numbers in `PolicyBundle`.
     pub const BUNDLE_IMAGE: u32 = 2;
     pub const BUNDLE_SOURCE: u32 = 3;
     pub const BUNDLE_SIGNATURE: u32 = 4;
 }
 
-/// Pieces shorter than this are copied, which is cheaper than sending them as separate frames.
+/// Pieces of an encoded message that are shorter than this are copied, which is cheaper than sending them as separate
+/// frames.
 const SHORT: usize = 1024;
 
-/// A message or a part of one, in pieces.
+/// An encoded message for a manager, or a part of one, as a list of byte buffers.
 #[derive(Clone, Debug, Default)]
 pub struct Encoded(Vec<Bytes>);
 
@@ -88,12 +89,12 @@ impl Encoded {
         all.in_field(number::PEERS)
     }
 
-    /// The keys of one epoch, for a manager that gets nodes and keys in separate messages.
+    /// Encodes the label keys of one epoch, for a manager that gets nodes and keys in separate messages.
     pub fn keys(keys: Bytes) -> Self {
         Self(vec![keys]).in_field(number::KEYS)
     }
 
-    /// The zones' trust domains, from pieces of their encoding.
+    /// Builds the message with the zones' trust domains from pieces that are already encoded.
     pub fn trust_domains(pieces: Vec<Bytes>) -> Self {
         Self(pieces).in_field(number::TRUST_DOMAINS)
     }

@@ -49,7 +49,7 @@ impl fmt::Display for TooNew {
     }
 }
 
-/// The first few names, and where to `see` the others.
+/// The names of the first few nodes, and where to `see` the others.
 pub fn listed(names: &[String], see: &str) -> String {
     match names.split_at_checked(MAX_NAMED) {
         Some((first, rest)) if !rest.is_empty() => {
@@ -71,7 +71,7 @@ pub fn check<'a>(
 ) -> Result<(), TooNew> {
     let (mut old, mut offline) = (Vec::new(), Vec::new());
     for node in nodes {
-        // A node that never had keys has only just joined. It has no policy to be left behind with.
+        // A node that never had label keys has only just joined. It has no policy to be left behind with.
         let has_run = node.verifies_epoch > 0;
         match hub.image_format(node.snid) {
             Some(reads) if reads >= format => {}

@@ -14,7 +14,8 @@ use tonic::Status;
 use super::encode::Encoded;
 use crate::state::SnId;
 
-/// The seconds between a manager's heartbeats, fewer than between two pings. Each second serves a share of the nodes.
+/// The seconds between a manager's heartbeats, fewer than between two HTTP/2 pings. Each second, the server sends
+/// heartbeats to a share of the nodes.
 const PERIOD: u64 = 16;
 
 /// The time of a node's next heartbeat after `now`, a whole number of seconds after `began`.
@@ -28,7 +29,8 @@ fn next(began: Instant, now: Instant, snid: SnId) -> Instant {
 pub async fn send(began: Instant, snid: SnId, outgoing: &mpsc::Sender<Result<Encoded, Status>>) {
     loop {
         sleep_until(next(began, Instant::now(), snid)).await;
-        // Skip the heartbeat if messages are queued: they show that the server is alive, and need the room.
+        // Skip the heartbeat if messages are queued: they show that the server is alive, and need the room in the
+        // manager's queue.
         if outgoing.capacity() == outgoing.max_capacity() {
             let heartbeat = to_manager::Body::Heartbeat(Heartbeat {});
             let _ = outgoing.try_send(Ok(Encoded::message(heartbeat)));

@@ -18,10 +18,10 @@ use super::registry::one_line;
 use crate::state::SnId;
 use crate::store::Store;
 
-/// Longest error text that is kept of a reply.
+/// The maximum length of the error text that is kept from a manager's inspection reply.
 const MAX_ERROR: usize = 300;
 
-/// Why a node does not answer a request.
+/// Why a node does not answer an inspection request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InspectError {
     /// The node is not connected, or has disconnected.
@@ -30,10 +30,10 @@ pub enum InspectError {
     /// The node's manager does not support inspection requests.
     #[error("its manager is too old; upgrade its dsi package")]
     Unsupported,
-    /// The node has the maximum number of open requests.
+    /// The node has the maximum number of open inspection requests.
     #[error("it is busy with other requests; try again")]
     Busy,
-    /// The reply does not fit the request.
+    /// The manager's reply does not fit the inspection request.
     #[error("its manager sent an invalid reply")]
     Invalid,
     /// The manager reports an error.
@@ -41,17 +41,17 @@ pub enum InspectError {
     Failed(String),
 }
 
-/// A request is boxed, because each session's channel allocates room for 32 of them.
+/// An inspection request is boxed, because each session's channel allocates room for 32 of them.
 type Request = Box<v1::InspectionRequest>;
 
-/// The connected managers' open requests.
+/// The connected managers' open inspection requests.
 #[derive(Default)]
 pub struct Inspections {
     links: Mutex<BTreeMap<SnId, Arc<Link>>>,
     serial: AtomicU64,
 }
 
-/// One session's open requests.
+/// One session's open inspection requests.
 struct Link {
     is_supported: bool,
     requests: mpsc::Sender<Request>,
@@ -80,12 +80,12 @@ impl Inspections {
         (replies, to_send)
     }
 
-    /// Whether a node's manager is connected and accepts requests.
+    /// Whether a node's manager is connected and accepts inspection requests.
     pub fn check(&self, snid: SnId) -> Result<(), InspectError> {
         usable(&self.links.lock(), snid).map(drop)
     }
 
-    /// Sends a request to a node's manager.
+    /// Sends an inspection request to a node's manager.
     pub fn request(&self, snid: SnId, body: Body) -> Result<OpenRequest, InspectError> {
         // Hold the lock to the end, so that a session that is closing sees this request.
         let links = self.links.lock();
@@ -124,7 +124,7 @@ fn message(id: u64, body: Body) -> Request {
     Box::new(v1::InspectionRequest { id, body })
 }
 
-/// Takes the replies of one session. Dropping it fails the session's open requests.
+/// Takes the inspection replies of one manager's session. Dropping it fails the session's open requests.
 pub struct Replies {
     inspections: Arc<Inspections>,
     snid: SnId,
@@ -132,9 +132,10 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// Passes a reply on, without waiting. Returns false if the manager has exceeded the window.
+    /// Passes a manager's reply on to the client, without waiting. Returns false if the manager has sent more than
+    /// [`WINDOW`] unacknowledged replies.
     pub fn take(&self, reply: v1::InspectionReply) -> bool {
-        // Ignore a reply to a request that has ended: the manager may have sent it before it got the stop.
+        // Ignore a reply to a request that has ended: the manager may have sent it before it got the message to stop.
         let open = self.link.open.lock();
         let sent = open.get(&reply.id).map(|to| to.try_send(reply).is_ok());
         sent.unwrap_or(true)
@@ -152,18 +153,18 @@ impl Drop for Replies {
     }
 }
 
-/// A request that a manager is answering. Dropping it stops the manager's work.
+/// An inspection request that a manager is answering. Dropping it stops the manager's work.
 pub struct OpenRequest {
     link: Arc<Link>,
     id: u64,
     replies: mpsc::Receiver<v1::InspectionReply>,
-    /// A reserved queue slot for the stop message; `None` after the last reply.
+    /// A reserved queue slot for the message that tells the manager to stop; `None` after the last reply.
     stop: Option<mpsc::OwnedPermit<Request>>,
     owes_acknowledgement: bool,
 }
 
 impl OpenRequest {
-    /// Acknowledges the previous reply and returns the next; none after the last.
+    /// Acknowledges the manager's previous reply and returns the next; none after the last.
     pub async fn next(&mut self) -> Result<Option<inspection_reply::Body>, InspectError> {
         if self.stop.is_none() {
             return Ok(None);

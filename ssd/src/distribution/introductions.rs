@@ -1,5 +1,6 @@
-//! Makes contacts mutual. A node that only receives still needs the sender's tunnel end, has to answer its probes, and
-//! opens the tunnel itself if it is behind NAT.
+//! Makes contacts mutual: when one node asks for another's label key, the other gets the first node's key too. A node
+//! that only receives still needs the sender's tunnel end, has to answer its probes, and opens the tunnel itself if it
+//! is behind NAT.
 //!
 //! Nothing here is stored: managers report their contacts to each new leader.
 
@@ -11,21 +12,21 @@ use parking_lot::Mutex;
 use super::contacts::Contacts;
 use crate::state::{MAX_SNID, SnId};
 
-/// Which nodes have which other nodes as contacts.
+/// Which nodes have which other nodes as contacts, that is, get label keys for them on demand.
 #[derive(Default)]
 pub struct Introductions(Mutex<Graph>);
 
 #[derive(Default)]
 struct Graph {
     nodes: BTreeMap<SnId, Entry>,
-    /// The nodes whose managers get all keys in advance, and so never name a contact.
+    /// The nodes whose managers get all label keys in advance, and so never name a contact.
     know_all: BTreeSet<SnId>,
 }
 
 #[derive(Default)]
 struct Entry {
     session: Weak<Contacts>,
-    /// The nodes that have this one as a contact, sorted.
+    /// The nodes that have this node as a contact, sorted.
     known_to: Vec<SnId>,
 }
 
@@ -38,7 +39,8 @@ impl Entry {
 }
 
 impl Introductions {
-    /// Registers a new session, which has no `contacts` if its manager is too old for them.
+    /// Registers a manager's new session, which has no `contacts` if its manager is too old to get label keys on
+    /// demand.
     pub fn connect(&self, snid: SnId, contacts: Option<&Arc<Contacts>>, is_large: bool) {
         let Graph { nodes, know_all } = &mut *self.0.lock();
         let entry = nodes.entry(snid).or_default();
@@ -65,7 +67,8 @@ impl Introductions {
             if let Err(at) = entry.known_to.binary_search(&snid) {
                 entry.known_to.insert(at, snid);
             }
-            // Request even if already recorded: a session forgets a quarantined node while the cluster is small.
+            // Request the node's label key even if the contact is already recorded: a session forgets a quarantined
+            // node while the cluster is small.
             entry.request(&[snid]);
         }
     }

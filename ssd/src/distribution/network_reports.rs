@@ -22,20 +22,20 @@ use crate::state::network::{NodeReport, Reported, Tunnel, TunnelReport, is_usabl
 /// The maximum number of peers in one path check.
 pub const MAX_PATHS: usize = 256;
 
-/// Paths of one node that are kept for the status.
+/// The maximum number of one node's network paths that are kept for the cluster's status.
 const KEPT_PATHS: usize = 8;
 
-/// Longest text that is kept of a report.
+/// The maximum length of a text that is kept from a manager's network report.
 const MAX_TEXT: usize = 300;
 
-/// Path checks that one manager may have to answer at once.
+/// The maximum number of path checks that one manager may have to answer at once.
 const MAX_CHECKS: usize = 4;
 
-/// One node's reports are stored this far apart on average, after a burst of [`BURST`].
+/// One node's network reports are stored this far apart on average, after a burst of [`BURST`] reports.
 const INTERVAL: Duration = Duration::from_secs(2);
 const BURST: u32 = 20;
 
-/// The reports of all connected managers.
+/// The address and transport reports of all connected managers.
 #[derive(Default)]
 pub struct NetworkReports {
     shared: Mutex<Shared>,
@@ -45,7 +45,7 @@ pub struct NetworkReports {
 #[derive(Default)]
 struct Shared {
     nodes: BTreeMap<SnId, Live>,
-    /// When each node's rate limit will allow a full burst again. This outlives connections.
+    /// When each node's rate limit will allow a full burst of reports again. This outlives connections.
     rested: BTreeMap<SnId, Instant>,
     /// The counter that numbers sessions, reports and checks.
     serial: u64,
@@ -62,7 +62,7 @@ struct Live {
     session: u64,
     addresses: Option<Vec<Reported>>,
     tunnel: TunnelReport,
-    /// The serial of the last change of `addresses` or `tunnel`, until that change is stored.
+    /// The serial number of the last change of a node's `addresses` or `tunnel`, until that change is stored.
     unstored: Option<u64>,
     transport: Option<v1::TransportReport>,
     checks: mpsc::Sender<v1::PathCheck>,
@@ -78,7 +78,7 @@ pub enum CheckError {
     /// The manager has sent no transport report.
     #[error("its manager does not measure paths; upgrade its dsi package")]
     Unsupported,
-    /// The manager has the maximum number of checks in progress.
+    /// The manager has the maximum number of path checks in progress.
     #[error("it is busy with other checks; try again")]
     Busy,
 }
@@ -112,18 +112,19 @@ impl NetworkReports {
         (reporter, to_send)
     }
 
-    /// Waits for a new report.
+    /// Waits for a new address or transport report from a manager.
     pub async fn arrival(&self) {
         self.arrived.notified().await;
     }
 
-    /// Whether a report waits to be stored.
+    /// Whether a manager's network report waits to be stored.
     pub fn has_unstored(&self) -> bool {
         let shared = self.shared.lock();
         shared.nodes.values().any(|live| live.unstored.is_some())
     }
 
-    /// The oldest waiting reports of nodes that are within their rate, each with its serial for [`Self::stored`].
+    /// The oldest unstored network reports of nodes that are within their rate limit, each with its serial number for
+    /// [`Self::stored`].
     pub fn due(&self, most: usize) -> Vec<(u64, NodeReport)> {
         let now = Instant::now();
         let Shared { nodes, rested, .. } = &mut *self.shared.lock();
@@ -149,7 +150,7 @@ impl NetworkReports {
         due.into_iter().take(most).map(report).collect()
     }
 
-    /// Records that a report is stored.
+    /// Records that a node's network report is stored in the cluster state.
     pub fn stored(&self, snid: SnId, serial: u64) {
         if let Some(live) = self.shared.lock().nodes.get_mut(&snid) {
             live.unstored.take_if(|unstored| *unstored == serial);
@@ -188,7 +189,8 @@ impl NetworkReports {
     }
 }
 
-/// Receives the reports of one session. Dropping it discards them, because the manager repeats them when it reconnects.
+/// Receives the network reports of one manager's session. Dropping it discards them, because the manager repeats them
+/// when it reconnects.
 pub struct Reporter {
     reports: Arc<NetworkReports>,
     snid: SnId,
@@ -197,7 +199,8 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Takes an address report. Returns false if a part of it is malformed or beyond the limits; the rest counts.
+    /// Takes an address report. Returns false if a part of it is malformed or beyond the limits; the rest of the report
+    /// is still used.
     pub fn addresses(&self, report: &v1::AddressReport) -> bool {
         let addresses = report.addresses.iter().enumerate().map(|(at, text)| {
             let net: IpNet = text.parse().ok()?;
@@ -229,7 +232,7 @@ impl Reporter {
         is_valid
     }
 
-    /// Takes a transport report. Returns false if its tunnel key is malformed.
+    /// Takes a transport report. Returns false if its WireGuard key is malformed.
     pub fn transport(&self, mut report: v1::TransportReport) -> bool {
         let tunnel = report.tunnel.as_ref().map(|tunnel| {
             let public_key = <[u8; 32]>::try_from(tunnel.public_key.as_slice()).ok();
@@ -319,7 +322,7 @@ mod tests {
         }
     }
 
-    /// Stores what is due, and returns it.
+    /// Marks the network reports that are due as stored, and returns them.
     fn store(reports: &NetworkReports) -> Vec<NodeReport> {
         let due = reports.due(100).into_iter();
         due.inspect(|(serial, report)| reports.stored(report.snid, *serial))
@@ -332,7 +335,7 @@ mod tests {
         let reports = Arc::new(NetworkReports::default());
         let mut stored = 0;
         for host in 1..100 {
-            // Reconnecting does not reset the rate.
+            // Reconnecting does not reset the node's rate limit.
             let (reporter, _) = reports.connect(1, None);
             reporter.addresses(&report(&[&format!("192.0.2.{host}/24")]));
             stored += store(&reports).len();

@@ -1,7 +1,7 @@
 //! The node map that a manager is sent: all nodes, or those that changed since its last update.
 //!
-//! In a small cluster, an update has a key and a tunnel for each of its nodes. In a large one it is *on demand*: every
-//! manager gets all addresses, but keys and tunnels only for its [contacts](super::contacts).
+//! In a small cluster, an update has a label key and a tunnel for each of its nodes. In a large one it is *on demand*:
+//! every manager gets all addresses, but keys and tunnels only for its [contacts](super::contacts).
 
 mod entries;
 mod history;
@@ -25,19 +25,20 @@ use crate::state::{SnId, State};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tag {
     hash: Hash,
-    /// Whether the manager has keys only for its contacts.
+    /// Whether the manager has label keys only for its contacts.
     on_demand: bool,
 }
 
 impl Tag {
-    /// An on-demand tag is longer, so that older servers do not recognize it.
+    /// The node map tag of a manager that gets keys on demand is one byte longer, so that older servers do not
+    /// recognize it.
     fn to_vec(self) -> Vec<u8> {
         let marker = self.on_demand.then_some(1);
         self.hash.into_iter().chain(marker).collect()
     }
 }
 
-/// Reads a manager's tag.
+/// Reads the tag that identifies a manager's node map.
 pub fn tag(bytes: &[u8]) -> Tag {
     match bytes.split_first_chunk() {
         Some((&hash, marker @ ([] | [1]))) => Tag {
@@ -48,26 +49,28 @@ pub fn tag(bytes: &[u8]) -> Tag {
     }
 }
 
-/// The nodes and keys to send to one manager.
+/// The node map entries and label keys to send to one manager.
 pub struct NodeMapUpdate {
-    /// The update without the keys.
+    /// The node map update, without the label keys.
     pub peers: v1::Peers,
-    /// The manager's keys, encoded.
+    /// The manager's label keys, encoded.
     pub keys: Vec<Bytes>,
 }
 
-/// An update whose shared part may not be compressed yet.
+/// A node map update whose address entries, which all managers share, may not be compressed yet.
 pub struct Prepared {
     update: NodeMapUpdate,
     shared: Option<Arc<SharedNodes>>,
-    /// The number of requested contacts that this update answers.
+    /// The number of requested contacts that this node map update answers.
     pub new_contacts: usize,
-    /// The manager's contacts, if it gets keys on demand for the first time. They may not know of its node yet.
+    /// The manager's contacts, if it gets keys on demand for the first time. Those nodes may not have the manager's
+    /// node as a contact yet.
     pub first_contacts: Vec<SnId>,
 }
 
 impl Prepared {
-    /// Waits until the shared part is compressed, and returns the complete update.
+    /// Waits until the address entries that all managers share are compressed, and returns the complete node map
+    /// update.
     pub async fn finish(mut self) -> NodeMapUpdate {
         if let Some(shared) = self.shared {
             self.update.peers.deflated_nodes = shared.deflated().await;
@@ -78,7 +81,7 @@ impl Prepared {
 
 /// The current node map, and which nodes changed in its recent versions.
 pub struct NodeMapHistory {
-    /// A cluster with more admitted nodes is large.
+    /// In a cluster with more admitted nodes than this, managers get label keys on demand.
     keys_in_advance: usize,
     known: Mutex<Known>,
 }
@@ -90,7 +93,8 @@ impl Default for NodeMapHistory {
 }
 
 impl NodeMapHistory {
-    /// Creates the history for a server that sends keys on demand if more than `keys_in_advance` nodes are admitted.
+    /// Creates the node map's history for a server that sends label keys on demand if more than `keys_in_advance` nodes
+    /// are admitted.
     pub fn new(keys_in_advance: u16) -> Self {
         Self {
             keys_in_advance: keys_in_advance.into(),
@@ -98,15 +102,15 @@ impl NodeMapHistory {
         }
     }
 
-    /// Whether the cluster is so large that managers get keys on demand, if they support that.
+    /// Whether the cluster is so large that managers get label keys on demand, if they support that.
     pub fn is_large(&self, state: &State) -> bool {
         let mut known = self.known.lock();
         known.look_at(state);
         known.count() > self.keys_in_advance
     }
 
-    /// The update for a node that has `base`: everything, if that tag is unknown. None if the node is no member.
-    /// `contacts` is none for a manager that does not accept keys on demand.
+    /// The node map update for a node whose map has the tag `base`: the whole map, if that tag is unknown. `None` if
+    /// the node is not a member. `contacts` is `None` for a manager that does not accept label keys on demand.
     pub fn since(
         &self,
         state: &State,
@@ -140,8 +144,8 @@ impl NodeMapHistory {
                 keyed = new;
                 keyed.extend(changes.among(&all));
                 keyed.extend(changes.among(&[snid].into()));
-                // List these nodes, because the manager replaces the keys and the tunnel of each node that an update
-                // lists.
+                // List the nodes whose label keys are sent, because the manager replaces the keys and the tunnel of
+                // each node that an update lists.
                 listed = keyed.clone();
             } else {
                 addresses = known.all_addresses(state);
@@ -259,7 +263,7 @@ mod tests {
     }
 
     impl Manager {
-        /// Applies the next update, and returns the number of nodes that it lists or removes.
+        /// Applies the next node map update, and returns the number of nodes that it lists or removes.
         fn look(&mut self, changes: &NodeMapHistory, state: &State) -> usize {
             let NodeMapUpdate {
                 peers: received,
@@ -289,7 +293,7 @@ mod tests {
             number
         }
 
-        /// Whether this manager has exactly what a new manager would be sent.
+        /// Whether this manager has exactly the nodes and keys that a new manager would be sent.
         fn has_all(&self, state: &State) -> bool {
             let mut other = Self::default();
             other.look(&NodeMapHistory::default(), state);
@@ -328,7 +332,7 @@ mod tests {
         }
         assert_eq!(away.look(&changes, &state), 5, "1, 2, 3, 4 and 10");
         assert_eq!(away, there);
-        // Another server recognizes the manager's tag too.
+        // Another server recognizes the tag of the manager's node map too.
         assert_eq!(there.look(&NodeMapHistory::default(), &state), 0);
     }
 
@@ -380,7 +384,7 @@ mod tests {
         change(&mut state, Change::DropNode { snid: 9 });
         manager.look(&changes, &state);
         assert_eq!(before.clone().look(&changes, &state), 8 + KEPT);
-        // A rotation changes the keys of all nodes.
+        // A rotation changes the label keys of all nodes.
         let epochs = KeyEpochs {
             active: 2,
             next: None,

@@ -1,5 +1,5 @@
-//! Messages that are the same for all managers, sent when they connect and on every change. They are built once for
-//! all.
+//! Messages that are the same for all managers, sent when they connect and on every change. They are built once for all
+//! managers.
 
 use dsi_api::v1::to_manager::Body;
 use dsi_api::v1::{Revocations, Servers};
@@ -11,10 +11,10 @@ use super::encode::Encoded;
 use crate::identity::ca;
 use crate::store::Store;
 
-/// A receiver of the current notices.
+/// A receiver of the current notices, which are the messages that are the same for all managers.
 pub type Notices = watch::Receiver<Vec<Body>>;
 
-/// Rebuilds the notices whenever the state or the CA changes.
+/// Rebuilds the messages that all managers share whenever the state or the CA changes.
 pub async fn keep(store: &dyn Store, mut ca: ca::Current, notices: watch::Sender<Vec<Body>>) {
     let mut news = store.news();
     let mut revocations = None;
@@ -63,7 +63,7 @@ fn revoke(store: &dyn Store, server: &OwnCredentials, signed: &mut Option<Revoca
     }
 }
 
-/// Sends the notices to one manager, until it disconnects or the server stops.
+/// Sends the messages that all managers share to one manager, until it disconnects or the server stops.
 pub async fn send(mut notices: Notices, outgoing: &mpsc::Sender<Result<Encoded, Status>>) {
     notices.mark_changed();
     while notices.changed().await.is_ok() {

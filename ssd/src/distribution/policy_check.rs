@@ -29,8 +29,8 @@ const MAX_REPORT: usize = 4096;
 /// that were signed at the same time and never applied.
 const MAX_AHEAD: u64 = 16;
 
-/// How many versions the server may have lost, as by restoring an old backup. A node that reports a version further
-/// ahead is ignored, because a lying node could otherwise exhaust the version numbers.
+/// How many policy versions the server may have lost, as by restoring an old backup. A node that reports a version
+/// further ahead is ignored, because a lying node could otherwise exhaust the version numbers.
 const MAX_LOST: u64 = 1 << 16;
 
 fn listed(found: &[CutOff]) -> String {
@@ -60,7 +60,7 @@ pub enum PolicyError {
         listed(.0)
     )]
     CutsOff(Vec<CutOff>),
-    /// The version skips too many numbers. No policy could follow one with the highest possible version.
+    /// The policy's version skips too many numbers. No policy could follow one with the highest possible version.
     #[error(
         "policy version {offered} is more than {MAX_AHEAD} above the cluster's newest version ({newest}); sign it as \
          version {}",
@@ -69,7 +69,7 @@ pub enum PolicyError {
     LeavesOut {
         /// The version of the submitted policy.
         offered: u64,
-        /// The cluster's newest version.
+        /// The cluster's newest policy version.
         newest: u64,
     },
     /// Nodes have newer policies than the server, and would reject this one.
@@ -81,16 +81,16 @@ pub enum PolicyError {
     Passed {
         /// The version of the submitted policy.
         offered: u64,
-        /// The newest version that a node has.
+        /// The newest policy version that a node has.
         nodes: u64,
     },
-    /// The image differs from the result of compiling the source.
+    /// The policy's image differs from the result of compiling the source.
     #[error(
         "the policy image does not match its compiled source (first difference at byte {at}); sign an image compiled \
          by the `dsictl` of this server's release"
     )]
     OtherImage {
-        /// Offset of the first byte that differs.
+        /// The offset of the first byte at which the submitted image differs from the compiled one.
         at: usize,
     },
 }
@@ -139,7 +139,7 @@ impl AcceptedPolicy {
         self.verified.meta().encrypts()
     }
 
-    /// Whether a stored policy's image has the same format.
+    /// Whether a stored policy's image has the same format as this policy's image.
     pub fn has_format_of(&self, other: &PolicyFiles) -> bool {
         let magic = ..header::TOTAL_LEN;
         self.verified.bundle().image.get(magic) == other.image.get(magic)
@@ -173,8 +173,9 @@ pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
         .max()
 }
 
-/// Refuses a version that skips too many numbers, or that nodes with newer policies than the server (`lost`) have
-/// passed. Call it before proposing to the store: a committed command must stay valid, whatever a later release checks.
+/// Refuses a policy version that skips too many numbers, or that nodes with newer policies than the server (`lost`)
+/// have passed. Call it before proposing to the store: a committed command must stay valid, whatever a later release
+/// checks.
 ///
 /// # Errors
 /// [`PolicyError::LeavesOut`], [`PolicyError::Passed`].
@@ -320,7 +321,8 @@ pub fn hold_open(
 ) -> Result<(), PolicyError> {
     let unreadable = |error: AnalysisError| PolicyError::Source(error.to_string());
     let image = &accepted.verified.bundle().image;
-    // The images suffice to decide. The documents take far longer to parse, and are needed only for the error message.
+    // The compiled images suffice for the lockout check. The XML documents take far longer to parse, and are needed
+    // only for the error message.
     let decides = Compiled::of_image(image.clone(), ports).map_err(unreadable)?;
     let before = in_force
         .as_ref()
@@ -375,9 +377,9 @@ mod tests {
             (&[40, 5, 30], 41, "taken"),
             (&[40, 5, 30], 56, "taken"),
             (&[40, 5, 30], 57, "leaves out"),
-            // The store, not this check, rejects a version that does not rise.
+            // The store, not this check, rejects a policy version that does not rise.
             (&[40], 5, "taken"),
-            // Versions this far ahead are implausible, and are ignored.
+            // Policy versions that nodes report this far ahead of the server are implausible, and are ignored.
             (&[u64::MAX, 6 + MAX_LOST], 6, "taken"),
             (&[u64::MAX, 6 + MAX_LOST], 22, "leaves out"),
         ] {

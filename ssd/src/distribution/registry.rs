@@ -23,7 +23,7 @@ const MAX_TEXT: usize = 1024;
 const MAX_UNIT: usize = 255;
 const MAX_COMM: usize = 16;
 
-/// The number of changes by which a watcher may lag before it has to check all nodes again.
+/// The number of node status changes by which a subscriber may lag before it has to check all nodes again.
 const CHANGES: usize = 1024;
 
 /// The status that a manager reported last.
@@ -39,9 +39,9 @@ pub struct ManagerReport {
     pub key_epoch: u32,
     /// The version of the node map in the node's kernel.
     pub node_map_version: u64,
-    /// The version of the policy signers in the node's kernel.
+    /// The version of the signer set in the node's kernel.
     pub signers_version: u64,
-    /// The version of the policy signers that the manager has.
+    /// The version of the signer set that the manager has.
     pub known_signers_version: u64,
     /// Why the manager could not apply the last update.
     pub error: String,
@@ -95,7 +95,7 @@ pub struct Health {
     pub is_connected: bool,
     /// The node's manager has begun to report that the module is missing.
     pub lost_module: bool,
-    /// Connections that were still open when another one replaced them.
+    /// The number of the manager's connections that were still open when a new one replaced them.
     pub replaced_connections: u64,
 }
 
@@ -138,7 +138,7 @@ pub struct ManagerRegistry {
 struct Shared {
     nodes: BTreeMap<SnId, Live>,
     sessions: u64,
-    /// See [`ManagerRegistry::take_key_epochs`].
+    /// The key epochs that managers have reported since the last call of [`ManagerRegistry::take_key_epochs`].
     key_epochs: BTreeMap<SnId, (u32, u32)>,
 }
 
@@ -154,7 +154,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Whether every connected node has answered.
+    /// Whether every connected node has either accepted or refused the policy.
     pub fn is_done(self) -> bool {
         self.enforcing + self.refused >= self.expected
     }
@@ -210,7 +210,7 @@ impl ManagerRegistry {
         self.metrics.heartbeats.inc();
     }
 
-    /// Counts the contacts whose keys a manager has requested and is sent.
+    /// Counts the contacts whose label keys a manager has requested and is sent.
     pub fn count_contacts(&self, contacts: usize) {
         self.metrics.contacts_served.inc_by(contacts as u64);
     }
@@ -251,7 +251,7 @@ impl ManagerRegistry {
         shared.nodes.get(&snid).map(|live| live.image_format)
     }
 
-    /// The last report of each connected node.
+    /// The last status report of each connected node.
     pub fn connected(&self) -> BTreeMap<SnId, ManagerReport> {
         let shared = self.shared.lock();
         let connected = shared
@@ -274,8 +274,8 @@ impl ManagerRegistry {
         nodes.map(|(snid, live)| (*snid, take(live))).collect()
     }
 
-    /// Waits for reports, and returns those since the last call: for each node, the newest epoch that its kernel has
-    /// verified and the oldest with which it sends.
+    /// Waits for managers to report key epochs, and returns those since the last call: for each node, the newest epoch
+    /// that its kernel has verified and the oldest with which it sends.
     pub(crate) async fn take_key_epochs(&self) -> BTreeMap<SnId, (u32, u32)> {
         self.has_key_epochs.notified().await;
         std::mem::take(&mut self.shared.lock().key_epochs)
@@ -286,7 +286,8 @@ impl ManagerRegistry {
         self.changes.subscribe()
     }
 
-    /// The newest policy version that a member has reported, even if it is offline now, if this state has none as new.
+    /// The newest policy version that a member has reported, even if it is offline now, if it is newer than every
+    /// policy of this server.
     pub fn lost_policy(&self, state: &State) -> Option<u64> {
         let shared = self.shared.lock();
         let members = state.nodes().keys();
@@ -316,7 +317,8 @@ impl ManagerRegistry {
         progress
     }
 
-    /// Whether a node has refused a policy, or has one above `highest` and will not take it.
+    /// Whether a node has refused a policy, or will not take it because its own is above `highest`, this server's
+    /// highest policy version.
     pub fn has_refused(&self, snid: SnId, version: u64, highest: u64) -> bool {
         self.shared.lock().nodes.get(&snid).is_some_and(|live| {
             live.report.is_unknown(highest) || live.report.refused_policy_version >= version

@@ -18,12 +18,13 @@ use crate::identity::zone_roots;
 use crate::state::SnId;
 use crate::state::identities::{Holder, Identities, Zone};
 
-/// What the leader distributes now. None on other servers, and in a cluster that has never had an identity.
+/// The trust domains that the leader distributes now. `None` on other servers, and in a cluster that has never had an
+/// identity.
 pub type Publisher = watch::Sender<Option<Arc<Published>>>;
 
-/// The trust domains and their holders, as they were in one state.
+/// The zones' trust domains and the nodes that host each zone, as they were in one revision of the cluster state.
 pub struct Published {
-    /// That state's [`Identities::epoch`].
+    /// The [`Identities::epoch`] of the cluster state from which these trust domains were built.
     pub epoch: u64,
     domains: Arc<Domains>,
     holders: BTreeMap<SnId, Arc<Holder>>,
@@ -32,11 +33,12 @@ pub struct Published {
 /// All trust domains, encoded as the content of `TrustDomains`.
 struct Domains {
     zones: BTreeMap<u32, Arc<Zone>>,
-    /// Each zone's message, kept so that an unchanged zone keeps its CRLs.
+    /// Each zone's trust domain message, kept so that an unchanged zone keeps its CRLs.
     described: BTreeMap<u32, v1::TrustDomain>,
-    /// The encoded domains without token keys, and with them for nodes that host the zone.
+    /// Two encodings of the trust domains: one without the keys that sign JWTs, and one with them for nodes that host
+    /// the zone.
     buffers: [Bytes; 2],
-    /// Each zone's ScID, and where it ends in the two buffers.
+    /// Each zone's ScID, and the offset at which its trust domain ends in each of the two buffers.
     ends: Vec<(u32, [usize; 2])>,
 }
 
@@ -68,7 +70,7 @@ impl Domains {
             described.insert(scid, domain);
             ends.push((scid, end));
         }
-        // Allocated once, because growing it would leave copies of the keys behind.
+        // Allocate the buffer once, because growing it would leave copies of the token keys behind.
         let mut secret = Zeroizing::new(Vec::with_capacity(end[1]));
         hosted.iter().for_each(|it| secret.extend_from_slice(it));
         Ok(Self {
@@ -79,7 +81,8 @@ impl Domains {
         })
     }
 
-    /// The message for a node that hosts these zones: one slice for each run of zones that it hosts or does not host.
+    /// The trust domains message for a node that hosts these zones: one slice for each run of zones that it hosts or
+    /// does not host.
     fn message(&self, scids: &[u32]) -> Encoded {
         let buffer = |scid: &u32| usize::from(scids.binary_search(scid).is_ok());
         let mut start = [0; 2];
@@ -94,7 +97,7 @@ impl Domains {
 }
 
 impl Published {
-    /// Encodes the identities, and reuses what is unchanged since `former`.
+    /// Encodes the zones' identities, and reuses what is unchanged since `former`.
     ///
     /// # Errors
     /// A stored key cannot be used.
@@ -124,16 +127,16 @@ impl Published {
     }
 }
 
-/// Follows the publisher for one manager.
+/// Follows the published trust domains, and sends their changes to one manager.
 pub struct Feed {
     snid: SnId,
     published: watch::Receiver<Option<Arc<Published>>>,
-    /// The domains that the manager was last sent, and the zones that it hosted then.
+    /// The trust domains that the manager was last sent, and the zones that it hosted then.
     sent: Option<(Arc<Domains>, Option<Arc<Holder>>)>,
 }
 
 impl Feed {
-    /// Creates the feed for a manager that has just connected.
+    /// Creates the feed of trust domains for a manager that has just connected.
     pub fn new(publisher: &Publisher, snid: SnId) -> Self {
         Self {
             snid,
@@ -142,8 +145,8 @@ impl Feed {
         }
     }
 
-    /// Waits until the manager lacks something and its queue is empty, and sends the newest message. It is safe to
-    /// cancel, so a policy that becomes due meanwhile goes first. None: the stream or the server is ending.
+    /// Waits until the manager lacks the newest trust domains and its queue is empty, and sends them. It is safe to
+    /// cancel, so a policy that becomes due meanwhile goes first. Returns `None` if the stream or the server is ending.
     pub async fn send(&mut self, outgoing: &mpsc::Sender<Result<Encoded, Status>>) -> Option<()> {
         let is_due = |published: &Option<Arc<Published>>| match (published, &self.sent) {
             (Some(new), Some((domains, holder))) => {

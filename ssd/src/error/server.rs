@@ -24,7 +24,7 @@ pub enum StartError {
         /// The error from reading the certificate or key.
         source: PkiError,
     },
-    /// Certificate, key and CA do not fit together.
+    /// The server's certificate, key and CA do not fit together.
     #[error("server certificate: {0}")]
     Tls(#[from] CredentialError),
     /// The server has no issuing CA under the cluster's root, so it could issue no certificate.
@@ -52,7 +52,7 @@ pub enum StartError {
     Export {
         /// The exporter's name.
         name: String,
-        /// The setting, and what is wrong.
+        /// The exporter's setting that names the unusable file, and what is wrong.
         source: ExportSettingError,
     },
 }

@@ -57,7 +57,7 @@ pub enum StoreError {
         /// The file's format version.
         format: u32,
     },
-    /// A server is not known to support a command.
+    /// A command needs a store format that some server has not confirmed that it supports.
     #[error(
         "this change needs store format {format}, which is not available until every server has been upgraded and is \
          reachable (see `dsictl server ls`); nothing was changed"
@@ -111,7 +111,8 @@ pub enum StoreError {
         /// The leader's address, if it is known.
         leader: Option<ServerAddress>,
     },
-    /// The server lost the leadership with the command in its log. Another server may have it too, and commit it.
+    /// The server lost the leadership with the command in its Raft log. Another server may have the command too, and
+    /// commit it.
     #[error(
         "the leader changed while the change was being replicated; check whether it took effect before you try again"
     )]

@@ -17,7 +17,7 @@ use super::record::{Content, Record, rfc3339};
 /// How often open alarms are repeated.
 pub(super) const REPEAT: Duration = Duration::from_secs(30);
 
-/// How long an alert fires unless it is repeated. It outlasts an election, and a restart of all servers.
+/// How long an alert fires unless it is repeated. This time outlasts an election, and a restart of all servers.
 const LIFETIME_MS: i64 = 10 * 60 * 1000;
 
 /// The `current` state of each alarm in `changes`. With `repeat`, also of all other open alarms.

@@ -1,4 +1,4 @@
-//! TCP and TLS connections to receivers. Their certificates are independent of the cluster's.
+//! TCP and TLS connections to the receivers of exported records. Their certificates are independent of the cluster's.
 
 use std::path::Path;
 use std::sync::Arc;

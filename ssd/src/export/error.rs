@@ -1,4 +1,4 @@
-//! Why a delivery fails.
+//! Why an exporter's delivery fails.
 
 use std::io;
 use std::time::Duration;

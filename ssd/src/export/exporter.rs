@@ -23,11 +23,11 @@ use crate::state::journal::hex;
 /// How often an idle exporter checks the history.
 const POLL: Duration = Duration::from_millis(500);
 
-/// The longest wait between retries.
+/// The longest wait between an exporter's retries of a failed delivery.
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
-/// The smallest and the largest number of records in a batch. A failure halves the size, in case the receiver is slow
-/// or limits requests.
+/// The smallest and the largest number of records in an exporter's batch. A failure halves the size, in case the
+/// receiver is slow or limits requests.
 const MIN_BATCH: usize = 16;
 const MAX_BATCH: usize = 1024;
 
@@ -72,7 +72,7 @@ impl Exporter {
         configs.iter().map(create).collect()
     }
 
-    /// Exports until it is cancelled. Only the leader may run it.
+    /// Exports the history until it is cancelled. Only the leader may run it.
     pub async fn run(&self, context: &Context) {
         let exporter = &self.config.name;
         let mut session = None;
@@ -108,8 +108,8 @@ impl Exporter {
         }
     }
 
-    /// Exports one page, and returns how many records it read or sent. A failure ends the session, so that the next
-    /// attempt loads renewed certificates and repeats the open alarms.
+    /// Exports one page of the history, and returns how many records it read or sent. A failure ends the session, so
+    /// that the next attempt loads renewed certificates and repeats the open alarms.
     async fn step(
         &self,
         context: &Context,
@@ -166,7 +166,7 @@ impl Exporter {
         })
     }
 
-    /// The records to send for a page, and the number of expired ones that they report.
+    /// The records to send for a page of the history, and the number of expired records that they report as lost.
     async fn select(
         &self,
         context: &Context,
@@ -208,7 +208,8 @@ impl Exporter {
             return Ok(0);
         };
         let rejected = count.map_or(sent, |count| count.min(sent));
-        // A receiver that also refuses this report is misconfigured, so the batch is kept for a retry.
+        // A receiver that also refuses the report of the rejected records is misconfigured, so the batch is kept for a
+        // retry.
         let report = vec![self.missed(session, rejected, "rejected")];
         if self.send(context, session, report).await?.is_some() {
             return Err(ExportError::Refused(reason));
@@ -230,7 +231,8 @@ impl Exporter {
         session.sink.send(encoded).await
     }
 
-    /// A record of a loss at the session's position. Any server gives the same loss the same ID.
+    /// A record that reports undelivered records at the exporter's position in the history. Any server gives the same
+    /// loss the same ID.
     fn missed(&self, session: &Session, count: u64, cause: &'static str) -> Record {
         let identity = serde_json::json!([self.config.name, session.position, count]);
         let digest = Sha256::digest(identity.to_string());

@@ -14,7 +14,7 @@ pub(super) fn encode(events: impl Iterator<Item = Event>) -> Vec<u8> {
     lines.into_bytes()
 }
 
-/// Checks that the file can be written. A full disk is not a bad setting.
+/// Checks that the export file can be written. A full disk does not count as a configuration error.
 pub(super) fn check(path: &Path) -> Result<(), ExportSettingError> {
     let Err(error) = open(path) else {
         return Ok(());
@@ -44,7 +44,7 @@ pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     let length = file.metadata()?.len();
     let mut last = [b'\n'];
     file.read_at(&mut last, length.saturating_sub(1))?;
-    // A crash may have left half a line.
+    // A crash may have left half a line at the end of the export file.
     let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
     let written = (file.write_all(separator))
         .and_then(|()| file.write_all(lines))

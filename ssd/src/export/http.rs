@@ -84,7 +84,7 @@ async fn exchange(
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let response = async {
         let (head, body) = sender.send_request(request).await?.into_parts();
-        // The status decides; a body that is too long or cut off does not change it.
+        // The HTTP status decides whether the delivery succeeded, even if the response's body is too long or cut off.
         let body = Limited::new(body, MAX_RESPONSE).collect().await;
         Ok((
             head.status,

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::record::{Content, Record};
 use crate::store::Store;
 
-/// The number of policy versions whose names are cached, and that one batch may load.
+/// The number of policy versions whose zone and rule names are cached, and that one batch may load.
 const CACHED_POLICIES: usize = 4;
 
 /// The cluster, node, zone and rule names that one batch of records needs.
@@ -30,7 +30,7 @@ impl BatchNames {
         self.nodes.get(&snid).map(String::as_str)
     }
 
-    /// The names in a policy; version 0 means the newest. An unknown policy has only the reserved names.
+    /// The zone and rule names in a policy; version 0 means the newest. An unknown policy has only the reserved names.
     pub(super) fn policy(&self, version: u64) -> &Names {
         let names = self.policies.get(&self.or_newest(version));
         names.map_or(&self.reserved, |names| names)
@@ -45,7 +45,8 @@ impl BatchNames {
     }
 }
 
-/// The names in recent policies. All exporters share it, because parsing a large policy is expensive.
+/// A cache of the zone and rule names in recent policies. All exporters share it, because parsing a large policy is
+/// expensive.
 #[derive(Default)]
 pub(crate) struct NameCache(Mutex<BTreeMap<u64, Arc<Names>>>);
 
@@ -73,7 +74,7 @@ impl NameCache {
         names
     }
 
-    /// The names in the newest policy, if there is one.
+    /// The zone and rule names in the newest policy, if there is one.
     pub(crate) async fn newest(&self, store: &dyn Store) -> Option<Arc<Names>> {
         let version = store.state().newest_policy();
         self.policy(store, version).await

@@ -15,7 +15,7 @@ use crate::config::export::Topic;
 
 const SCHEMA_VERSION: &str = "1.8.0";
 
-/// A class or an activity: its ID and its caption.
+/// An OCSF class or activity: its ID and its caption.
 type Named = (u32, &'static str);
 
 const BASE_EVENT: Named = (0, "Base Event");
@@ -58,7 +58,7 @@ impl Severity {
 
 /// An OCSF event, with the parts that syslog and OTLP repeat in their headers.
 pub(super) struct Event {
-    /// `denial`, `flow`, `alarm` or `loss`.
+    /// The kind of record: `denial`, `flow`, `alarm` or `loss`.
     pub(super) code: &'static str,
     pub(super) unix_ms: i64,
     pub(super) severity: Severity,
@@ -71,7 +71,7 @@ pub(super) struct Event {
 }
 
 impl Event {
-    /// Maps a record to an event. `now_ms` dates the records that have no time of their own.
+    /// Maps a record to an OCSF event. `now_ms` dates the records that have no time of their own.
     pub(super) fn new(record: &Record, names: &BatchNames, now_ms: i64) -> Self {
         let mut event = match &record.content {
             Content::Stored(body @ Body::Event(it)) if topic(body) == Topic::Losses => {
@@ -135,7 +135,7 @@ impl Event {
     }
 }
 
-/// One end of a denial or a flow.
+/// The source or the target of a denial or a flow.
 struct End<'a> {
     scid: u32,
     snid: u32,
@@ -151,7 +151,7 @@ impl<'a> End<'a> {
         Self {
             scid,
             snid,
-            // ScID 0 usually means that there is no socket or process, rather than the kernel.
+            // Name no zone for ScID 0: it usually means that there is no socket or process, rather than the kernel.
             zone: (names.policy(policy_version).context(scid)).filter(|_| scid != 0),
             node: names.node(snid),
             address: "",
@@ -175,7 +175,8 @@ impl<'a> End<'a> {
         })
     }
 
-    /// The attributes of this end that are the same in every event class. OCSF has no place for the target's process.
+    /// The attributes of this source or target that are the same in every OCSF event class. OCSF has no place for the
+    /// target's process.
     fn details(&self) -> Value {
         json!({
             "scid": self.scid,
@@ -217,7 +218,7 @@ fn process(process: &ProcessContext) -> Value {
     })
 }
 
-/// The attributes that denials and flows share.
+/// The OCSF attributes that denials and flows share.
 fn decision(ends: &[End<'_>; 2], names: &BatchNames, policy_version: u64, rule: u32) -> Value {
     let known = names.policy(policy_version).rule(rule);
     json!({
@@ -252,7 +253,7 @@ fn add_connection(json: &mut Value, ends: &[End<'_>; 2], protocol: Option<u32>) 
 
 const PROTOCOLS: [Named; 4] = [(1, "icmp"), (6, "tcp"), (17, "udp"), (58, "ipv6-icmp")];
 
-/// An action and a disposition of the profile `security_control`.
+/// An action and a disposition of the OCSF profile `security_control`.
 type Outcome = (Named, Named);
 
 const ALLOWED: Outcome = ((1, "Allowed"), (1, "Allowed"));
@@ -333,7 +334,8 @@ fn flow(flow: &Flow, names: &BatchNames) -> Event {
     let server = usize::from(!flow.reply);
     ends[server].port = flow.port;
     ends[1 - server].port = flow.client_port;
-    // The receiver's node counts a flow, unless the flow leaves the cluster.
+    // The flow's address is that of the source, because the receiver's node counts a flow. For a flow that leaves the
+    // cluster, it is that of the target.
     ends[usize::from(ScId(flow.tscid) == ScId::OUTSIDE)].address = &flow.address;
     let (verdict, outcome, activity) = match flow.verdict() {
         FlowVerdict::Allowed => ("allowed", ALLOWED, (6, "Traffic")),

@@ -77,7 +77,7 @@ fn log_record(mut event: Event, now_ms: i64) -> LogRecord {
     }
 }
 
-/// Adds each leaf under its dotted path, because many backends cannot search nested attributes.
+/// Adds each leaf of an OCSF event under its dotted path, because many backends cannot search nested attributes.
 fn flatten(key: String, value: Value, attributes: &mut Vec<KeyValue>) {
     match value {
         Value::Null => {}
@@ -117,7 +117,7 @@ pub(super) async fn send(
         Ok(body) => body,
         Err(rejection) => return Ok(Some(rejection)),
     };
-    // Some receivers confirm with a body in another format.
+    // Some receivers confirm a delivery with a body that is not protobuf.
     let response = ExportLogsServiceResponse::decode(body).unwrap_or_default();
     let partial = response.partial_success.unwrap_or_default();
     Ok((partial.rejected_log_records > 0).then(|| Rejection {

@@ -17,7 +17,7 @@ pub(super) struct Record {
 }
 
 pub(super) enum Content {
-    /// A record of the history.
+    /// A record that was read from the history.
     Stored(Body),
     /// The number of records that this exporter did not deliver, and why: `expired` or `rejected`.
     Missed(u64, &'static str),
@@ -30,7 +30,7 @@ pub(super) struct Rejection {
     pub(super) reason: String,
 }
 
-/// The value of the `records` setting that selects a record.
+/// The value of an exporter's `records` setting that selects a record.
 pub(super) fn topic(body: &Body) -> Topic {
     match body {
         Body::Event(event) if event.reason == "lost" => Topic::Losses,
@@ -41,7 +41,7 @@ pub(super) fn topic(body: &Body) -> Topic {
     }
 }
 
-/// Limits a node's timestamp to what all formats can express.
+/// Limits a node's timestamp to what all export formats can express.
 pub(super) fn clamp_time(unix_ms: i64) -> u64 {
     unix_ms.clamp(0, LAST_MS).unsigned_abs()
 }

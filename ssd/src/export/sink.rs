@@ -16,7 +16,7 @@ use crate::error::ExportSettingError;
 /// How long a receiver on the network may take for one batch.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A destination whose files are loaded.
+/// An exporter's destination whose certificate and key files are loaded.
 pub(super) enum Sink {
     Syslog(Connector),
     Otlp(HttpClient),

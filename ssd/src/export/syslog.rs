@@ -17,7 +17,7 @@ use super::record::rfc3339;
 /// The facility "log audit".
 const FACILITY: u8 = 13;
 
-/// A receiver that refuses a client after the handshake may discard a batch below this size while it closes.
+/// A syslog receiver that refuses a client after the handshake may discard a batch below this size while it closes.
 const SMALL_BATCH: usize = 64 << 10;
 
 /// How long to wait before sending a small batch, so that a receiver that refuses this client closes first.

@@ -1,5 +1,5 @@
-//! Streams and blocks. A block holds consecutive records of one kind from one node. It is the unit that is stored,
-//! copied and expired.
+//! The history's streams and blocks. A block holds consecutive records of one kind from one node. It is the unit that
+//! is stored, copied and expired.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use prost::Message as _;
 
 use super::row::{MAX_ROW, Row};
 
-/// The version of the block format. A server skips blocks of another version.
+/// The version of the format of the history's blocks. A server skips blocks of another version.
 const FORMAT: u8 = 1;
 
 pub(super) const HEADER: usize = 34;
 
-/// redb gives a large value a page whose size is a power of two. This much fits into 16 KiB.
+/// redb gives a large value a page whose size is a power of two. A history block of this size fits into 16 KiB.
 const FLOW_BYTES: usize = (16 << 10) - 128;
 
 /// The number of records in a block of events or alarms. It is a count, not a size, so that servers split a batch
 /// alike.
 const RECORDS: usize = 32;
 
-/// The age at which an empty stream is deleted.
+/// The age at which an empty stream of the history is deleted.
 const STREAM_LIFE: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
-/// The kinds of records. Each has streams and a share of the size limit of its own.
+/// A lane is a kind of record in the history. Each lane has its own streams and its own share of the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     Flows,
@@ -39,24 +39,24 @@ impl Lane {
         Self::ALL[(stream & 3) as usize]
     }
 
-    /// The lane's share of a size limit of `bytes`.
+    /// The share that this kind of record gets of a history size limit of `bytes`.
     pub(super) fn share(self, bytes: u64) -> u64 {
         bytes / 100 * [75, 20, 3, 2][self as usize]
     }
 }
 
-/// A stream is what one server appends to one lane between opening and closing its file. A restored copy of the file
-/// therefore never gives a second record the same number. From the highest bit, the ID has the time of creation in seconds
-/// (32 bits), a random number (30) and the lane (2).
+/// A stream is what one server appends to one lane (kind of record) between opening and closing its history file. A
+/// restored copy of the file therefore never gives a second record the same number. From the highest bit, the ID has
+/// the time of creation in seconds (32 bits), a random number (30) and the lane (2).
 pub(super) type StreamId = u64;
 
-/// A stream for each lane.
+/// Creates a new stream ID for each kind of record.
 pub(super) fn new_streams(now_ms: i64) -> [StreamId; 4] {
     let random = u64::from(uuid::Uuid::new_v4().as_fields().0);
     Lane::ALL.map(|lane| ((now_ms / 1000) as u64) << 32 | random & !3 | lane as u64)
 }
 
-/// Whether a stream is old enough to be deleted once it is empty.
+/// Whether a stream of the history is old enough to be deleted once it is empty.
 pub(super) fn is_retired(stream: StreamId, now_ms: i64) -> bool {
     (stream >> 32) + STREAM_LIFE.as_secs() < (now_ms / 1000) as u64
 }
@@ -66,7 +66,7 @@ pub(super) fn is_retired(stream: StreamId, now_ms: i64) -> bool {
 pub(crate) struct Origin {
     /// The latest time in the batch, by the node's clock.
     pub(crate) unix_ms: i64,
-    /// A hash of the batch. It is 0 for records that are never sent twice.
+    /// A hash of the manager's batch. It is 0 for records that are never sent twice.
     pub(crate) digest: u64,
 }
 
@@ -74,10 +74,10 @@ pub(crate) struct Origin {
 pub(super) struct Header {
     /// This server has the same records in another stream, because two leaders stored the batch. Queries skip the block.
     pub(super) duplicate: bool,
-    /// The node against whose share the block counts; 0 for the servers.
+    /// The node against whose share of the history's size limit the block counts; 0 for the servers.
     pub(super) node: u32,
     pub(super) records: u32,
-    /// When the leader stored the block. This never decreases within a stream.
+    /// When the leader stored this block of the history. This never decreases within a stream.
     pub(super) stored_ms: i64,
     pub(super) origin: Origin,
 }
@@ -116,7 +116,7 @@ pub(super) fn cost(length: usize) -> u32 {
     page as u32 + 96
 }
 
-/// What a node could not record.
+/// The numbers of flows and other details that a node could not record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub(crate) flows: u64,
@@ -155,7 +155,7 @@ pub(super) fn records(
     })
 }
 
-/// A block that has no place in a stream yet.
+/// A block of history records that has not been appended to a stream yet.
 pub(super) struct NewBlock {
     pub(super) lane: Lane,
     pub(super) header: Header,
@@ -175,7 +175,7 @@ impl NewBlock {
     }
 }
 
-/// Packs records into blocks.
+/// Packs records into the history's blocks.
 pub(super) struct Packer {
     origin: Origin,
     pub(super) blocks: Vec<NewBlock>,
@@ -187,7 +187,8 @@ impl Packer {
         Self { origin, blocks }
     }
 
-    /// Adds a record. An event or alarm counts against the share of `node`; flows and losses name their node.
+    /// Adds a record. An event or alarm counts against the share that `node` has of the history; flows and losses name
+    /// their node.
     pub(super) fn push(&mut self, node: u32, record: HistoryRecord) {
         let block = match &record.body {
             None => return,

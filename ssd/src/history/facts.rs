@@ -8,27 +8,27 @@ use dsi_api::peers::HistoryFact;
 use dsi_api::v1::{Alarm, RuleUse};
 use prost::Message as _;
 
-/// The most pairs of a policy version and a rule whose last use is kept.
+/// The most pairs of a policy version and a rule whose last use is kept in the history.
 const MAX_RULE_USES: usize = 200_000;
 
-/// The most alarms that are kept.
+/// The most alarms that are kept in the history.
 const MAX_ALARMS: usize = 20_000;
 
-/// The first byte of a key.
+/// The kind of a fact in the history, which is the first byte of the fact's key.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(super) enum Kind {
     /// An alarm's newest state, by its ID.
     Alarm = b'a',
-    /// When the first flow report arrived. The version is the negated time, so that the earliest wins.
+    /// When the first flow report arrived. The fact's version is the negated time, so that the earliest wins.
     Began = b'b',
-    /// An export position, by its name.
+    /// An exporter's position in the history, by the exporter's name.
     Cursor = b'c',
-    /// The version is the time since which no flow has expired on any server.
+    /// This fact's version is the time since which no flow has expired on any server.
     FlowHorizon = b'f',
-    /// The version is the time since which no rule use has expired on any server.
+    /// This fact's version is the time since which no rule use has expired on any server.
     RuleHorizon = b'h',
-    /// The version is the time at which a rule was last used.
+    /// This fact's version is the time at which a rule was last used.
     Rule = b'r',
 }
 
@@ -37,7 +37,7 @@ impl Kind {
         [&[self as u8], name].concat()
     }
 
-    /// The only fact of this kind, which has just a version.
+    /// Builds the fact for a kind that has only one key, and a version but no value.
     pub(super) fn at(self, version: i64) -> HistoryFact {
         HistoryFact {
             key: self.key(&[]),
@@ -56,7 +56,7 @@ pub(super) fn rule_use(used: &RuleUse) -> HistoryFact {
     }
 }
 
-/// Of two values for one key, the one with the higher rank wins.
+/// Of two values for one key of the history's facts, the one with the higher rank wins.
 fn rank(key: &[u8], version: i64, value: &[u8]) -> (bool, i64) {
     let is_acknowledged = key.first() == Some(&(Kind::Alarm as u8))
         && Alarm::decode(value).is_ok_and(|alarm| !alarm.acknowledged_by.is_empty());
@@ -72,7 +72,7 @@ pub(super) struct Fact {
 #[derive(Default)]
 pub(super) struct Facts {
     by_key: BTreeMap<Vec<u8>, Fact>,
-    /// The keys in the order in which they changed, for other servers to copy.
+    /// The facts' keys in the order in which they changed, for other servers to copy.
     by_change: BTreeMap<u64, Vec<u8>>,
     changes: u64,
 }
@@ -107,7 +107,8 @@ impl Facts {
         }
     }
 
-    /// About `bytes` of the facts that changed after `change`, and the last change among them.
+    /// About `bytes` of the facts that changed after the change numbered `change`, and the number of the last change
+    /// among them.
     pub(super) fn since(&self, mut change: u64, bytes: usize) -> (Vec<HistoryFact>, u64) {
         let (mut facts, mut size) = (Vec::new(), 0);
         for (&number, key) in self.by_change.range(change.saturating_add(1)..) {
@@ -154,13 +155,13 @@ impl Facts {
         })
     }
 
-    /// Whether there are so many facts that [`Self::excess`] should not wait for its usual time.
+    /// Whether there are so many facts that the [`Self::excess`] ones should be removed before the next regular expiry.
     pub(super) fn is_overfull(&self) -> bool {
         self.by_key.len() > 2 * MAX_RULE_USES
     }
 
-    /// The keys that exceed the limits, and the rule horizon that follows from removing them. Acknowledged alarms expire
-    /// if they last changed before `oldest_ms`, and before any open one.
+    /// The keys of the facts that exceed the limits, and the time since which rule uses are complete once they are
+    /// removed. Acknowledged alarms expire if they last changed before `oldest_ms`, and before any open one.
     pub(super) fn excess(&self, oldest_ms: i64) -> (Vec<Vec<u8>>, Option<HistoryFact>) {
         let is_open = |fact: &Fact| {
             Alarm::decode(&*fact.value).is_ok_and(|alarm| alarm.acknowledged_by.is_empty())

@@ -16,26 +16,28 @@ use redb::{
 
 use super::block::{HEADER, Header, Lane, StreamId};
 
-/// redb's cache. Scans are served from the kernel's page cache.
+/// The size of redb's cache for the history. Scans are served from the kernel's page cache.
 const CACHE: usize = 32 << 20;
 
-/// A stream, and the number of a block's first record.
+/// The key of a history block: its stream, and the number of its first record.
 pub(super) type BlockKey = (StreamId, u64);
 
-/// A block's lane, its origin's time and digest, and its key.
+/// The index key of a history block: its kind of record, the time and hash of the batch that it came from, and its
+/// block key.
 pub(super) type IndexKey = (u8, i64, u64, StreamId, u64);
 
-/// The number of each stream's next record. Lower numbers are stored or have expired.
+/// The table with the number of each stream's next record. Lower numbers are stored or have expired.
 pub(super) type Heads = BTreeMap<StreamId, u64>;
 
 pub(super) const BLOCKS: TableDefinition<'_, BlockKey, &[u8]> = TableDefinition::new("blocks");
 
-/// The node and cost of each block. It finds batches that are already stored, and a node's oldest blocks.
+/// The table with each block's node and the room that the block takes. It finds batches that are already stored, and a
+/// node's oldest blocks.
 pub(super) const INDEX: TableDefinition<'_, IndexKey, (u32, u32)> = TableDefinition::new("index");
 
 pub(super) const HEADS: TableDefinition<'_, StreamId, u64> = TableDefinition::new("heads");
 
-/// The version and value of each fact.
+/// The table with the version and value of each fact.
 pub(super) const FACTS: TableDefinition<'_, &[u8], (i64, &[u8])> = TableDefinition::new("facts");
 
 pub(super) fn index_key((stream, first): BlockKey, header: &Header) -> IndexKey {
@@ -43,7 +45,7 @@ pub(super) fn index_key((stream, first): BlockKey, header: &Header) -> IndexKey 
     (lane, origin.unix_ms, origin.digest, stream, first)
 }
 
-/// Opens or creates the file, and verifies its checksums.
+/// Opens or creates the history's file, and verifies its checksums.
 pub(super) fn open(path: &Path) -> Result<Database, Error> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).mode(0o600);
@@ -70,7 +72,7 @@ pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, E
         .unwrap_or_else(|_| Err(Error::Corrupted("the database is unreadable".to_owned())))
 }
 
-/// Whether an error will stay as long as this file does, unlike a full disk.
+/// Whether an error will last until the history's file is replaced, unlike a full disk.
 pub(super) fn is_damage(error: &Error) -> bool {
     match error {
         Error::Io(error) => {
@@ -93,7 +95,7 @@ pub(super) fn header(block: &[u8]) -> Result<Header, Error> {
     Header::read(block).ok_or_else(|| Error::Corrupted("a block has an invalid header".to_owned()))
 }
 
-/// A stored block.
+/// A block of records as it is stored in the history.
 pub(super) struct Block {
     pub(super) first: u64,
     pub(super) header: Header,
@@ -129,7 +131,7 @@ impl Block {
     }
 }
 
-/// A consistent, read-only view of the blocks.
+/// A consistent, read-only view of the history's blocks.
 pub(super) struct Snapshot {
     pub(super) heads: Heads,
     blocks: ReadOnlyTable<BlockKey, &'static [u8]>,
@@ -159,8 +161,8 @@ impl Snapshot {
         Ok(begun.map(Ok).into_iter().chain(rest.map(Block::new)))
     }
 
-    /// Visits a lane's blocks that were stored from `since_ms` on, newest first and without duplicates, while `visit`
-    /// returns true.
+    /// Visits the blocks of one kind of record that were stored from `since_ms` on, newest first and without
+    /// duplicates, while `visit` returns true.
     pub(super) fn visit(
         &self,
         lane: Lane,
@@ -196,13 +198,13 @@ impl Snapshot {
         Ok(true)
     }
 
-    /// A lane's streams, newest first.
+    /// The streams of one kind of record, newest first.
     pub(super) fn streams(&self, lane: Lane) -> impl Iterator<Item = StreamId> {
         let streams = self.heads.keys().rev().copied();
         streams.filter(move |stream| Lane::of(*stream) == lane)
     }
 
-    /// The highest number below `number` at which a block of the stream starts.
+    /// The highest record number below `number` at which a block of the stream starts.
     pub(super) fn last_block_below(
         &self,
         stream: StreamId,

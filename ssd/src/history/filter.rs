@@ -4,10 +4,10 @@ use dsi_api::v1::{Flow, FlowFilter, FlowVerdict};
 
 use super::row::Row;
 
-/// The maximum number of entries in one list of a filter.
+/// The maximum number of entries in one list of a flow filter.
 const MAX_ENTRIES: usize = 4096;
 
-/// A filter that cannot be used.
+/// A flow filter that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FilterError {
     #[error("invalid filter: `{field}` has {value}, but must be between {min} and {max}")]
@@ -23,7 +23,7 @@ pub(crate) enum FilterError {
     Period,
 }
 
-/// Sorted values. An empty list matches all.
+/// The sorted values that one field of a flow filter accepts. An empty list matches every value.
 #[derive(Debug)]
 struct List(Vec<u32>);
 
@@ -58,7 +58,7 @@ impl List {
     }
 }
 
-/// A valid filter.
+/// A flow filter that has been validated.
 #[derive(Debug)]
 pub(crate) struct Filter {
     scids: List,

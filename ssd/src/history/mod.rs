@@ -56,13 +56,14 @@ use crate::metrics::Metrics;
 /// The history's file, in the server's directory.
 pub const FILE: &str = "history.redb";
 
-/// The number of messages by which a subscriber may lag.
+/// The number of messages by which a subscriber to the history may lag.
 const LIVE_QUEUE: usize = 256;
 
-/// Threads that may wait for the history at once. The Raft log needs the same pool.
+/// The maximum number of threads that may wait for the history at once. The Raft log needs the same thread pool.
 const MAX_THREADS: usize = 32;
 
-/// The flows and rule uses of managers that may be packed and waiting for the writer. An event counts as [`EVENT_WEIGHT`].
+/// The maximum number of managers' flows and rule uses that may be waiting for the history's writer. An event counts as
+/// [`EVENT_WEIGHT`] of them.
 const MAX_QUEUED: usize = 65_536;
 const EVENT_WEIGHT: usize = 8;
 
@@ -96,7 +97,7 @@ fn stopped() -> HistoryError {
     HistoryError::Unavailable("its writer is not running".to_owned())
 }
 
-/// A sanitized batch of a manager.
+/// A manager's batch of events and flows, sanitized for the history.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) node: u32,
@@ -125,7 +126,7 @@ struct Handle {
 impl Handle {
     fn close(&self) {
         if let Some(thread) = self.thread.lock().take() {
-            // The send and the join fail only if the writer has panicked.
+            // The send and the join fail only if the history's writer thread has panicked.
             let _ = self.writer.send(Message::Close);
             let _ = thread.join();
         }
@@ -176,7 +177,7 @@ impl History {
         Self::start(directory, limits, Clock::system(), Arc::default())
     }
 
-    /// Stores what is queued, and closes the file.
+    /// Stores the queued changes, and closes the history's file.
     pub fn close(&self) {
         self.0.close();
     }
@@ -207,7 +208,7 @@ impl History {
         self.with_snapshot(|_, snapshot| snapshot.page(&lanes, position, max, self.now_ms()))
     }
 
-    /// The position that was last saved under `name`, on any server.
+    /// The export position that was last saved under `name`, on any server.
     pub fn cursor(&self, name: &str) -> Result<Option<Position>, HistoryError> {
         let opened = self.opened()?;
         let facts = opened.facts.read();
@@ -215,7 +216,7 @@ impl History {
         Ok(saved.and_then(|fact| serde_json::from_slice(&fact.value).ok()))
     }
 
-    /// Saves a position under `name`.
+    /// Saves an export position under `name`.
     pub fn save_cursor(&self, name: &str, position: &Position) -> Result<(), HistoryError> {
         if self.cursor(name)?.as_ref() == Some(position) {
             return Ok(());
@@ -242,10 +243,11 @@ impl History {
         self.with_snapshot(|_, snapshot| snapshot.event(id))
     }
 
-    /// Sums up flows. Blocks.
+    /// Sums up the stored flows that match a query. This call blocks the thread.
     pub(crate) fn query(&self, query: &Query) -> Result<QueryFlowsResponse, HistoryError> {
         self.with_snapshot(|opened, snapshot| {
-            // Get the rollups before the horizon, because a rollup may be newer than the snapshot.
+            // Get the rollups before the time since which the flows are complete, because a rollup may be newer than
+            // the snapshot.
             let rollups = opened.rollups.suiting(&query.filter);
             let complete_since_unix_ms = opened.facts.read().complete_since(Kind::FlowHorizon);
             let (flows, omitted) = snapshot.flows(query, &rollups)?;
@@ -259,7 +261,8 @@ impl History {
         })
     }
 
-    /// The rules that were used from `since_ms` on. The losses include details, which may have been rule uses. Blocks.
+    /// The rules that were used from `since_ms` on. The reported losses include lost details, which may have been rule
+    /// uses. This call blocks the thread.
     pub(crate) fn rule_uses(&self, since_ms: i64) -> Result<ListRuleUsesResponse, HistoryError> {
         self.with_snapshot(|opened, snapshot| {
             let count = |loss: Loss| loss.flows.saturating_add(loss.details);
@@ -298,7 +301,8 @@ impl History {
             ..Change::default()
         };
         let (done, stored) = oneshot::channel();
-        // The change stays queued if its manager disconnects, so the writer frees the room.
+        // The change stays queued if its manager disconnects, so it is the history's writer that frees the change's
+        // room in the queue.
         self.submit(
             change,
             Box::new(move |result| drop((room, done.send(result)))),
@@ -308,11 +312,11 @@ impl History {
         Ok(())
     }
 
-    /// Queues an event of the server's own.
+    /// Queues an audit event that the server itself raises for the history.
     pub(crate) fn note(&self, event: AuditEvent) {
         let body = Some(Body::Event(Box::new(event)));
         let change = self.own_change(vec![HistoryRecord { body }]);
-        // The writer logs and counts its failures.
+        // The history's writer thread logs and counts its failures.
         self.submit(change, Box::new(drop));
     }
 
@@ -357,7 +361,7 @@ impl History {
         }
     }
 
-    /// Queues a change for the writer. If the writer has stopped, `done` is dropped.
+    /// Queues a change for the history's writer thread. If the writer has stopped, `done` is dropped.
     fn submit(&self, change: Change, done: Done) {
         let _ = self.0.writer.send(Message::Store(Box::new(change), done));
     }
@@ -374,7 +378,7 @@ impl History {
         stored.recv().map_err(|_| stopped())?.map(drop)
     }
 
-    /// The open file. Waits for the first attempt to open it.
+    /// The history's open file. Waits for the first attempt to open it.
     fn opened(&self) -> Result<Arc<Opened>, HistoryError> {
         if !self.0.shared.started.load(Ordering::Acquire) {
             self.store_blocking(Change::default())?;

@@ -17,13 +17,13 @@ use super::row::{Key, Row, Sum};
 /// The most flows in a response, which is then under 8 MiB.
 const MAX_FLOWS: usize = 50_000;
 
-/// A worker's table takes this many sums from any node. Beyond that it takes as many again, but only from nodes that
-/// have less than an equal share, so that a scan of one node does not hide the flows of the others.
+/// A query worker's table takes this many sums of flows from any node. Beyond that it takes as many again, but only
+/// from nodes that have less than an equal share, so that a scan of one node does not hide the flows of the others.
 const SUMS: usize = 114_000;
 
 const WORKERS: usize = 2;
 
-/// Rows that are handed to a worker at once, and how many such parcels may wait.
+/// The number of flow rows that are handed to a query worker at once, and how many such parcels may wait.
 const PARCEL: u32 = 4096;
 const PARCELS: usize = 8;
 
@@ -37,12 +37,12 @@ pub(crate) struct Query {
     pub(crate) merge_addresses: bool,
 }
 
-/// The sums of one worker.
+/// The sums of flows that one worker thread of a query has computed.
 #[derive(Default)]
 struct Sums {
-    /// By key and counting node: the sum, and the number of rows in it.
+    /// For each flow key and the node that counted it: the sum, and the number of rows in that sum.
     table: HashMap<(Key, u32), (Sum, u64)>,
-    /// How many sums each node has started.
+    /// How many sums in this worker's table belong to each node.
     started: HashMap<u32, usize>,
     /// The number of rows that match the filter.
     matched: u64,
@@ -83,7 +83,7 @@ impl Sums {
         }
     }
 
-    /// Adds a parcel of blocks, or this worker's share of a rollup.
+    /// Adds the flows in a parcel of blocks, or in this worker's share of a rollup, to the worker's sums.
     fn work(&mut self, query: &Query, worker: usize, work: Work<'_>) {
         match work {
             Work::Blocks(blocks) => {
@@ -113,7 +113,7 @@ fn worker_of(node: u32) -> usize {
     node as usize % WORKERS
 }
 
-/// The queue to a worker. A closed queue means that the worker has panicked, which joining it reports.
+/// The queue to a query's worker thread. A closed queue means that the worker has panicked, which joining it reports.
 struct Queue<'a> {
     sender: mpsc::SyncSender<Work<'a>>,
     parcel: Vec<Block>,
@@ -122,7 +122,7 @@ struct Queue<'a> {
 
 impl Queue<'_> {
     fn push(&mut self, block: Block) -> bool {
-        // Give each block a minimum weight, because even a small one keeps a whole page in memory.
+        // Give each block a minimum weight in its parcel, because even a small one keeps a whole page in memory.
         self.rows += block.header.records.max(PARCEL / 64);
         self.parcel.push(block);
         self.rows < PARCEL || self.flush()
@@ -136,7 +136,7 @@ impl Queue<'_> {
 }
 
 impl Snapshot {
-    /// The sums with the highest counts, and the number of matching rows that are in none of them.
+    /// The sums of flows with the highest counts, and the number of matching rows that are in none of them.
     pub(super) fn flows(
         &self,
         query: &Query,
@@ -147,7 +147,7 @@ impl Snapshot {
             omitted += worker.matched;
             sums.extend(worker.table);
         }
-        // Workers have different nodes, so only sums over nodes occur twice.
+        // Each worker sums up different nodes, so two workers have the same key only if the query merges nodes.
         if query.merge_nodes {
             sums.sort_unstable_by_key(|(key, _)| *key);
             sums.dedup_by(|(key, (sum, rows)), (kept_key, (kept, kept_rows))| {
@@ -219,7 +219,7 @@ impl Snapshot {
         })
     }
 
-    /// The losses that were reported in a period, by node. `count` selects what to count of each.
+    /// The losses of records that nodes reported in a period, by node. `count` selects what to count of each.
     pub(super) fn losses(
         &self,
         (since_ms, until_ms): (i64, i64),

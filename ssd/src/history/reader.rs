@@ -1,4 +1,4 @@
-//! Reads the records of all streams in the order in which they were stored, for export.
+//! Reads the records of all of the history's streams in the order in which they were stored, for export.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::block::{self, Lane, StreamId};
 use super::file::{Heads, Snapshot};
 
-/// How far a reader has read. The default is before the oldest record.
+/// How far a reader has read the history. The default is before the oldest record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position(Heads);
 
@@ -24,14 +24,14 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// The result of one read.
+/// The result of one read of the history.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     /// The records, oldest first.
     pub records: Vec<(RecordId, HistoryRecord)>,
     /// Where the next read starts.
     pub next: Position,
-    /// Records before `next` that expired unread.
+    /// The number of records before the position `next` that expired before they were read.
     pub lost: u64,
 }
 
@@ -46,7 +46,7 @@ impl Page {
 }
 
 impl Snapshot {
-    /// Up to `max` records of these lanes, from `position` on.
+    /// Up to `max` records of these kinds, from `position` on.
     pub(super) fn page(
         &self,
         lanes: &[Lane],
@@ -58,7 +58,8 @@ impl Snapshot {
             next: position.clone(),
             ..Page::default()
         };
-        // Keep the position in an unknown stream unless it is retired: the stream may not have been copied yet.
+        // Keep the position in an unknown stream unless the stream is old enough to have been deleted: the stream may
+        // not have been copied yet.
         (page.next.0).retain(|stream, _| {
             self.heads.contains_key(stream) || !block::is_retired(*stream, now_ms)
         });
@@ -80,7 +81,8 @@ impl Snapshot {
         {
             let (stream, block, mut rest) = fronts.remove(oldest);
             let from = page.skip_to(stream, block.first);
-            // Duplicates are read too: servers differ in which copy they mark, and they share the positions.
+            // Duplicate blocks are read too: servers differ in which copy they mark as the duplicate, and they share
+            // the export positions.
             let records = block::records(Lane::of(stream), block.header.node, block.payload());
             for (number, body) in (block.first..block.end()).zip(records) {
                 if number < from || body.is_none() {

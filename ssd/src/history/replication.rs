@@ -1,4 +1,4 @@
-//! Both sides of a pull between servers, and the leader's wait for a second copy.
+//! Both sides of a pull, by which one server copies another's history, and the leader's wait for a second copy.
 
 use std::time::Duration;
 
@@ -10,33 +10,36 @@ use super::file::{Heads, Snapshot};
 use super::writer::{Change, Opened};
 use super::{History, HistoryError};
 
-/// How long a pull waits for something new.
+/// How long a server that answers another's pull of the history waits for new records.
 const POLL: Duration = Duration::from_secs(3);
 
-/// How long an acknowledgement waits for a second server.
+/// How long the acknowledgement of a manager's batch waits for a second server to copy the batch.
 pub(super) const SECOND_COPY: Duration = Duration::from_secs(2);
 
-/// A response takes no further block once its blocks have this many bytes. The same holds for its facts.
+/// The response to a pull of the history takes no further block once its blocks have this many bytes. The same holds
+/// for its facts.
 const RESPONSE_BYTES: usize = 1 << 20;
 
-/// What other servers have of this server's streams.
+/// How much of this server's history streams the other servers have copied.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    /// The highest heads that any server has pulled from. Empty until one pulls.
+    /// For each of this server's streams, the highest record number from which another server has pulled. Empty until
+    /// one pulls.
     heads: Heads,
-    /// The heads that no server copied in time. Acknowledgements do not wait until a server has reached them.
+    /// The stream positions that no server copied in time. Acknowledgements do not wait for a second copy until a
+    /// server has reached these positions.
     missed: Heads,
 }
 
 impl Copies {
     fn cover(&self, heads: &Heads) -> bool {
-        // Streams that are not listed were closed.
+        // A stream that is not listed was closed, and counts as copied.
         let covers = |(stream, head)| self.heads.get(stream).is_none_or(|copied| copied >= head);
         heads.iter().all(covers)
     }
 }
 
-/// How far this server has copied another one's facts.
+/// How far this server has copied the facts in another server's history.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     /// Identifies this server's current opening of its history file. After a reopening, the file may be a new one.
@@ -46,7 +49,8 @@ pub(crate) struct Progress {
 }
 
 impl History {
-    /// Waits until another server has this server's streams up to `heads`, unless none is keeping up.
+    /// Waits until another server has copied this server's history streams up to the record numbers `heads`, unless no
+    /// server is keeping up.
     pub(super) async fn second_copy(&self, heads: Heads) {
         let mut copies = self.0.copies.subscribe();
         let copied =
@@ -56,7 +60,7 @@ impl History {
         }
     }
 
-    /// Answers another server's pull.
+    /// Answers another server's pull of the history.
     pub(crate) async fn serve_pull(
         &self,
         request: PullRequest,
@@ -119,7 +123,7 @@ impl History {
             ..PullResponse::default()
         };
         let (now_ms, mut bytes) = (self.0.shared.clock.unix_ms(), 0);
-        // Newest stream first, and flows last.
+        // Send the newest streams first, and flows after the other kinds of record.
         for (&stream, &head) in snapshot.heads.iter().rev() {
             let known = request.heads.get(&stream).copied();
             if !is_selected(stream) || known >= Some(head) {
@@ -146,7 +150,7 @@ impl History {
         Ok(response)
     }
 
-    /// Builds the next pull request for another server.
+    /// Builds the next request to pull another server's history.
     pub(crate) async fn pull_request(
         &self,
         progress: &mut Progress,

@@ -14,19 +14,21 @@ use super::file::{BlockKey, Snapshot};
 use super::filter::Filter;
 use super::row::{Key, Row, Sum};
 
-/// Record numbers in a span. A block belongs to the span of its first record.
+/// The number of records in a span, which is the part of a stream that one rollup sums up. A block belongs to the span
+/// of its first record.
 pub(super) const SPAN: u64 = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
 /// The newest span's rollup is extended once it lacks this many records.
 const STEP: u64 = SPAN / 4;
 
-/// A span with more different flows gets no rollup, which would save little. This many fit a hash table of `SPAN / 4` slots.
+/// A span of a stream with more than this many different flows gets no rollup, which would save little. This many fit a
+/// hash table of `SPAN / 4` slots.
 const MAX_SUMS: usize = SPAN as usize / 32 * 7;
 
 /// The maximum number of sums in all rollups, which take 96 MiB. Older spans get no rollup.
 const BUDGET: usize = (96 << 20) / size_of::<Entry>();
 
-/// The sum of one node's equal flows.
+/// The sum of one node's flow records that have the same key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
     pub(super) row: Row,
@@ -39,7 +41,8 @@ pub(super) struct Rollup {
     /// The rollup covers the span's blocks that start below this record number.
     pub(super) end: u64,
     pub(super) entries: Vec<Entry>,
-    /// A query includes all records if it starts no later than the first time, and ends no earlier than the second.
+    /// Two times: a query includes all of the rollup's records if it starts no later than the first, and ends no
+    /// earlier than the second.
     period: (i64, i64),
 }
 
@@ -49,7 +52,8 @@ impl Rollup {
         filter.since_ms <= self.period.0 && filter.until_ms >= self.period.1
     }
 
-    /// Adds the blocks from `start` to `end` to those of `earlier`. Returns `None` if there are too many different flows.
+    /// Builds a rollup by adding the blocks from `start` to `end` to the rollup `earlier`. Returns `None` if there are
+    /// too many different flows.
     fn build(
         snapshot: &Snapshot,
         (stream, start): BlockKey,
@@ -145,7 +149,7 @@ impl Rollups {
         Ok(false)
     }
 
-    /// Keeps the newest rollups that fit the budget.
+    /// Keeps the newest rollups that fit the memory budget.
     fn trim(&self) {
         let mut used = 0;
         for rollup in self.0.write().values_mut().rev() {

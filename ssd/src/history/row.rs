@@ -8,23 +8,23 @@ use dsi_engine::Reason;
 const FIXED: usize = 48;
 const ADDRESS: usize = 16;
 
-/// The most bytes that a row takes.
+/// The most bytes that a stored flow row takes.
 pub(super) const MAX_ROW: usize = FIXED + ADDRESS;
 
-/// Bit masks for the second word of a row.
+/// Bit masks for the second word of a stored flow row.
 const REPLY: u64 = 1 << 60;
 const MULTICAST: u64 = 1 << 61;
 const HAS_ADDRESS: u64 = 1 << 62;
 const NODES: u64 = 0xffff_ffff;
 
-/// The bit mask of the client port in the fourth word of a row.
+/// The bit mask of the client port in the fourth word of a stored flow row.
 const CLIENT_PORT: u64 = 0xffff << 32;
 
-/// The code of a reason that this release does not know. 0 means no reason; other codes are the netlink number plus
-/// one.
+/// The code of a flow's denial reason that this release does not know. 0 means no reason; other codes are the netlink
+/// number plus one.
 const UNKNOWN_REASON: u64 = 0xff;
 
-/// Times have 48 bits.
+/// The bit mask of a time in a stored flow row, which has 48 bits.
 const TIME: u64 = (1 << 48) - 1;
 
 /// All that distinguishes flows, except for the node that counted them:
@@ -71,7 +71,7 @@ impl Key {
     }
 }
 
-/// How many flows there were, and when.
+/// How many flows with one key there were, and the times of the first and the last.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sum {
     pub(super) count: u64,
@@ -165,7 +165,8 @@ impl Row {
         }
     }
 
-    /// Appends the row to a block. The halves of the 32-bit count are above the two times.
+    /// Appends the row to a block. The halves of the 32-bit count are stored in the upper 16 bits of the two words that
+    /// hold the times.
     pub(super) fn write(&self, block: &mut Vec<u8>) {
         let count = self.sum.count.min(u32::MAX.into());
         let first = self.sum.first_ms as u64 & TIME | count << 48;

@@ -11,7 +11,7 @@ use super::facts::{Facts, Kind};
 use super::file::{self, BLOCKS, BlockKey, FACTS, HEADS, Heads, INDEX, IndexKey};
 use super::rollup::Rollups;
 
-/// The room that the blocks of one lane take.
+/// The room that the blocks of one kind of record take in the history.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) total: u64,
@@ -19,7 +19,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Loads the usage of each lane from the index.
+    /// Loads from the history's index how much room each kind of record takes.
     pub(super) fn load(
         index: &impl ReadableTable<IndexKey, (u32, u32)>,
     ) -> Result<[Self; 4], Error> {
@@ -41,7 +41,8 @@ impl Usage {
         *self.by_node.entry(node).or_default() -= u64::from(cost);
     }
 
-    /// How many bytes each node must give up for all to fit into `room`. The largest consumers are cut to one level.
+    /// How many bytes each node must give up for the blocks of all nodes to fit into `room`. The nodes that use the
+    /// most are all cut to the same size.
     fn excess(&self, mut room: u64) -> BTreeMap<u32, u64> {
         let mut nodes: Vec<_> = self.by_node.iter().collect();
         nodes.sort_unstable_by_key(|(_, used)| **used);
@@ -69,7 +70,7 @@ pub(super) struct Tables<'a> {
     rollups: &'a Rollups,
     /// Whether there is anything to commit.
     pub(super) changed: bool,
-    /// Records that were removed for lack of room.
+    /// The number of records that were removed for lack of room.
     pub(super) evicted: u64,
 }
 
@@ -97,7 +98,7 @@ impl<'a> Tables<'a> {
         Ok(self.heads.get(stream)?.map_or(0, |head| head.value()))
     }
 
-    /// Raises a stream's head to `head`, if it is lower.
+    /// Raises the number of a stream's next record to `head`, if it is lower.
     pub(super) fn advance(&mut self, stream: StreamId, head: u64) -> Result<(), Error> {
         if head > self.head(stream)? {
             self.heads.insert(stream, head)?;
@@ -130,7 +131,7 @@ impl<'a> Tables<'a> {
         Ok(true)
     }
 
-    /// Stores a block from another server, unless the stream's head is past it.
+    /// Stores a block from another server, unless this server's copy of the stream is already past that block.
     pub(super) fn copy(&mut self, block: &mut HistoryBlock) -> Result<(), Error> {
         if let Some(mut header) = Header::read(&block.data)
             && header.records > 0
@@ -152,7 +153,7 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
-    /// Stores a fact with a version that is higher than that of the known one.
+    /// Stores a fact with a version that is higher than that of the stored fact with the same key.
     pub(super) fn replace(&mut self, fact: &mut HistoryFact) -> Result<(), Error> {
         if let Some(known) = self.facts.read().get(&fact.key) {
             fact.version = fact.version.max(known.version.saturating_add(1));
@@ -184,8 +185,8 @@ impl<'a> Tables<'a> {
         Ok(records)
     }
 
-    /// Brings each lane that exceeds its share of `limit` down to 95 % of that share, by removing the oldest blocks of
-    /// the nodes that use the most.
+    /// Brings each kind of record that exceeds its share of `limit` down to 95 % of that share, by removing the oldest
+    /// blocks of the nodes that use the most.
     pub(super) fn evict(&mut self, limit: u64) -> Result<(), Error> {
         for lane in Lane::ALL {
             let (usage, share) = (&self.usage[lane as usize], lane.share(limit));

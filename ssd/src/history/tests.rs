@@ -67,7 +67,7 @@ impl Server {
         self.query(FlowFilter::default(), 0, false)
     }
 
-    /// Reads to the end in small pages. Returns the records and the number of lost ones.
+    /// Reads the history to the end in small pages. Returns the records and the number of lost ones.
     fn read(&self, position: &mut Position) -> (Vec<(RecordId, HistoryRecord)>, u64) {
         let (mut records, mut lost) = (Vec::new(), 0);
         loop {
@@ -80,7 +80,7 @@ impl Server {
         }
     }
 
-    /// One pull, which must have something to copy.
+    /// Pulls once from the other server's history, which must have something to copy.
     async fn pull(&self, other: &Self) {
         let mut progress = Progress::default();
         let request = self.history.pull_request(&mut progress).await.unwrap();
@@ -259,7 +259,7 @@ async fn rollups_give_the_sums_of_the_stored_records() {
     let mut random = fastrand::Rng::with_seed(26);
     for batch in 0..48 {
         let (node, unix_ms) = (random.u32(1..4), START_MS + batch * 1000);
-        // The flows of some spans are too varied for a rollup.
+        // The flows of some spans of the stream are too varied for a rollup.
         let ports = if (30..34).contains(&batch) {
             60_000
         } else {
@@ -418,7 +418,7 @@ async fn acknowledgement_waits_for_a_second_copy_but_only_once_for_a_dead_server
         copied.poll(&mut task).is_pending()
     };
     assert!(!waits());
-    // The second pull reports what the first has stored.
+    // The second pull tells the first server what the first pull has copied.
     b.pull(&a).await;
     a.history.append(alarm("x", "")).unwrap();
     b.pull(&a).await;

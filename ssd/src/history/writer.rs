@@ -21,19 +21,19 @@ use super::{HistoryError, HistoryLimits};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 
-/// The shortest time between two commits. It leaves the disk to the Raft log.
+/// The shortest time between two commits to the history. This pause leaves the disk to the Raft log.
 const PACE: Duration = Duration::from_millis(20);
 
-/// A commit group takes no further job once it has this many records.
+/// A group of jobs that the history commits together takes no further job once it has this many records.
 const GROUP: usize = 32_768;
 
-/// Records in one message to subscribers.
+/// The maximum number of records in one message to the history's subscribers.
 const LIVE_RECORDS: usize = 1024;
 
-/// How often old records are removed.
+/// How often old records are removed from the history.
 const EXPIRY: Duration = Duration::from_secs(60);
 
-/// The pause between attempts to open the file.
+/// The pause between attempts to open the history's file.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
 /// A change to the history that is stored atomically.
@@ -45,43 +45,44 @@ pub(super) struct Change {
     pub(super) merged: Vec<HistoryFact>,
     /// Facts that replace the known ones.
     pub(super) replaced: Vec<HistoryFact>,
-    /// Data pulled from another server, with the run that asked for it. It may not fit the file of another run.
+    /// Data pulled from another server, with the ID that the history's file had when the data was requested. The data
+    /// may not fit a file that was opened since.
     pub(super) copied: Option<(u64, PullResponse)>,
 }
 
-/// Receives the heads of this server's streams after the commit.
+/// A callback that gets the next record number of each of this server's streams after the commit.
 pub(super) type Done = Box<dyn FnOnce(Result<Heads, HistoryError>) + Send>;
 
 pub(super) enum Message {
     Store(Box<Change>, Done),
-    /// A reader has found damage.
+    /// A reader has found damage in the history's file, which has to be verified.
     Verify,
     Close,
 }
 
-/// The open file.
+/// The history's open file.
 pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) facts: RwLock<Facts>,
     pub(super) rollups: Rollups,
-    /// This server's streams, by lane.
+    /// This server's streams, one for each kind of record.
     pub(super) streams: [StreamId; 4],
 }
 
 impl Opened {
-    /// An ID that differs each time that a file is opened.
+    /// An ID that differs each time that the history's file is opened.
     pub(super) fn run(&self) -> u64 {
         self.streams[0]
     }
 }
 
-/// What the writer shares with the handles.
+/// The state that the history's writer thread shares with the handles to the history.
 pub(super) struct Shared {
     pub(super) file: RwLock<Result<Arc<Opened>, HistoryError>>,
-    /// Whether the first attempt to open the file is over.
+    /// Whether the first attempt to open the history's file is over.
     pub(super) started: AtomicBool,
     pub(super) live: broadcast::Sender<Arc<[HistoryRecord]>>,
-    /// Signals commits of this server's own changes.
+    /// Signals commits of this server's own changes to the history.
     pub(super) appended: watch::Sender<()>,
     pub(super) clock: Clock,
 }
@@ -96,7 +97,7 @@ pub(super) struct Writer {
     stored_ms: i64,
     next_open: Instant,
     next_expiry: Instant,
-    /// Whether the current failure has been logged.
+    /// Whether the current failure of the history's file has been logged.
     failing: bool,
 }
 
@@ -120,7 +121,7 @@ impl Writer {
         }
     }
 
-    /// Runs until it receives the request to close the file.
+    /// Runs the history's writer until it receives the request to close the file.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         let (mut changes, mut waiting): (Vec<Change>, Vec<Done>) = Default::default();
         let mut is_last = false;
@@ -175,7 +176,7 @@ impl Writer {
         Ok(heads)
     }
 
-    /// Builds one rollup, and returns whether one was due.
+    /// Builds one rollup of flow sums, and returns whether one was due.
     fn roll_up(&mut self) -> bool {
         let Ok(opened) = self.shared.file.read().clone() else {
             return false;
@@ -188,7 +189,7 @@ impl Writer {
         built.map_err(|error| self.fail(&error)).unwrap_or(false)
     }
 
-    /// Returns the open file, and opens it first if it is closed.
+    /// Returns the history's open file, and opens it first if it is closed.
     fn opened(&mut self) -> Result<Arc<Opened>, HistoryError> {
         let current = self.shared.file.read().clone();
         if current.is_ok() || Instant::now() < self.next_open {
@@ -228,7 +229,7 @@ impl Writer {
         })
     }
 
-    /// Renames a damaged file. Returns whether it could.
+    /// Renames a damaged history file. Returns whether it could.
     fn set_aside(&self, error: &Error) -> bool {
         let kept = self.path.with_extension("redb.damaged");
         if std::fs::rename(&self.path, &kept).is_err() {
@@ -243,7 +244,7 @@ impl Writer {
         true
     }
 
-    /// Closes the file after an error: redb accepts no write until it is opened again.
+    /// Closes the history's file after an error: redb accepts no write until it is opened again.
     fn fail(&mut self, error: &Error) -> HistoryError {
         self.metrics.history_failures.inc();
         if !std::mem::replace(&mut self.failing, true) {
@@ -329,7 +330,7 @@ impl Writer {
         }
         let mut records = records.into_iter();
         while records.len() > 0 {
-            // There may be no subscriber.
+            // Ignore a failed send, which only means that the history has no subscriber.
             let _ = (self.shared.live).send(records.by_ref().take(LIVE_RECORDS).collect());
         }
         Ok(own)

@@ -57,7 +57,7 @@ impl Ca {
         self.issuing.as_ref().unwrap_or(&self.founding)
     }
 
-    /// The root under which this server issues certificates.
+    /// The root CA under which this server issues certificates.
     pub fn root(&self) -> Option<RootId> {
         RootId::of(self.issuer().certificate_der()).ok()
     }
@@ -66,7 +66,8 @@ impl Ca {
         self.root().is_some_and(|root| root.is_among(roots_der))
     }
 
-    /// The roots to announce to clients: none, unless this server already uses the `decided` roots of the state.
+    /// The root CAs to announce to clients. Empty until this server uses the `decided` roots, which are those in the
+    /// cluster state.
     pub fn roots(&self, decided: &[u8]) -> v1::Roots {
         let ca_der = self.credentials.roots_der.clone();
         if ca_der != decided {
@@ -154,7 +155,7 @@ pub enum InstallError {
     /// The server's directory is not usable.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// No key is waiting for a certificate.
+    /// No key of a new issuing CA is waiting for a certificate.
     #[error(
         "no issuing CA request is pending: none was made, or its certificate is already installed; create one with \
          `ssd issuer request`"
@@ -196,8 +197,8 @@ pub fn install(directory: &Path, certificate_pem: &[u8]) -> Result<(), InstallEr
     Ok(removed.map_err(StartError::from)?)
 }
 
-/// Whether the `decided` roots follow on from the trusted ones. A server that replays the Raft log from its beginning
-/// passes roots that are already retired.
+/// Whether the oldest of the root CAs in the cluster state (`decided`) is one that this server trusts. A server that
+/// replays the Raft log from its beginning passes roots that are already retired.
 pub(crate) fn follows(decided: &[u8], trusted: &[u8]) -> bool {
     dsi_pki::split(decided).is_ok_and(|roots| dsi_pki::overlap(&roots[0], trusted))
 }

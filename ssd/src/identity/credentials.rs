@@ -69,11 +69,11 @@ pub(crate) fn roots(directory: &Path) -> Result<Vec<u8>, StartError> {
 /// The certificates, key and trusted roots of a server or an arbiter.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// The cluster's roots.
+    /// The cluster's root CAs.
     pub roots_der: Vec<u8>,
     /// The certificate and key of this server or arbiter.
     pub own: OwnCredentials,
-    /// The last certificate under the previous root, for peers that do not trust the new root yet.
+    /// This server's last certificate under the previous root CA, for peers that do not trust the new root yet.
     former_der: Option<Vec<u8>>,
 }
 
@@ -90,7 +90,7 @@ impl Credentials {
         })
     }
 
-    /// Saves these roots and trusts them from now on.
+    /// Saves these root CAs and trusts them from now on.
     pub(crate) fn believe(&mut self, directory: &Path, roots_der: &[u8]) -> Result<(), FileError> {
         if self.roots_der != roots_der {
             write_chain(directory, config::ROOTS, roots_der)?;
@@ -138,7 +138,7 @@ impl Credentials {
         ))
     }
 
-    /// Whether the certificate has to be renewed now.
+    /// Whether this server's or arbiter's certificate has to be renewed now.
     pub fn is_due(&self, clock: &Clock) -> bool {
         let der = &self.own.certificate_der;
         let left = dsi_pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));

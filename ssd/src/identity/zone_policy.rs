@@ -9,7 +9,7 @@ use dsp_schema::Dsp;
 /// The most zones that have an identity. Every manager gets the roots of all of them.
 pub const MAX_ZONES: usize = 1024;
 
-/// The zones that have a name of their own, by ScID. The zones of a range have none.
+/// The zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
 pub fn named(document: &Dsp) -> Vec<(u32, String)> {
     let single = document.contexts.iter().filter(|it| it.scid == it.last);
     let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();

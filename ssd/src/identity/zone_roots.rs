@@ -18,7 +18,7 @@ fn authority(root: &Root) -> Result<Authority, PkiError> {
     Authority::load(root.certificate_der.clone(), key)
 }
 
-/// A new token key.
+/// Generates a new key with which a zone's JWTs are signed.
 pub fn token_key() -> Result<Secret, PkiError> {
     Ok(Secret(TokenKey::generate()?.secret().to_vec()))
 }
@@ -48,7 +48,7 @@ pub fn create(
     zones.into_iter().map(create).collect()
 }
 
-/// A node's CA under the zone's issuing root.
+/// Issues a node's CA for a zone, under that zone's issuing root.
 pub fn certify(
     cluster: &str,
     zone: &Zone,
@@ -73,7 +73,8 @@ pub fn describe(
         ..v1::TrustDomain::default()
     };
     for root in zone.roots() {
-        // Date the revocation at the CA's issue, so that nothing it has signed is valid, whatever time it claims.
+        // Date the revocation at the time that the CA was issued, so that nothing the CA has signed is valid, whatever
+        // time it claims.
         let entry = |ca: &NodeCa| {
             let issued = Duration::from_secs(ca.issued.try_into().unwrap_or_default());
             (ca.serial, SystemTime::UNIX_EPOCH + issued)

@@ -52,7 +52,7 @@ type Made = Arc<OnceCell<(PolicyDelta, Arc<PolicyBundle>)>>;
 /// All simulated managers. Dropping the fleet stops them.
 pub struct Fleet {
     shared: Arc<Shared>,
-    /// How many nodes each manager knows, once it has the keys that it needs.
+    /// How many nodes each manager knows, once it has the label keys that it needs.
     known: Vec<Arc<AtomicUsize>>,
     running: JoinSet<()>,
 }
@@ -64,7 +64,7 @@ struct Shared {
     first: Arc<PolicyBundle>,
     made: Mutex<BTreeMap<u64, Made>>,
     inflated: Inflated,
-    /// How long each request for contacts took.
+    /// How long each request for the label keys of contacts took.
     waits: Mutex<Vec<Duration>>,
     /// The time at which each manager had built a policy from its delta.
     taken: Mutex<Vec<Instant>>,
@@ -121,7 +121,7 @@ impl Fleet {
             .count()
     }
 
-    /// How long the requests for contacts have taken, the shortest first.
+    /// How long the requests for the label keys of contacts have taken, the shortest first.
     pub fn waits(&self) -> Vec<Duration> {
         let mut waits = self.shared.waits.lock().clone();
         waits.sort();
@@ -191,7 +191,7 @@ async fn run(mut manager: Manager) {
     loop {
         match manager.serve(&mut pause).await {
             Ok(()) => {}
-            // Expected while the server starts.
+            // An unreachable server is expected while it starts.
             Err(Lost::Unreachable) => {}
             Err(Lost::Fault(fault)) => manager.shared.faults.lock().push(fault.to_string()),
         }
@@ -201,7 +201,7 @@ async fn run(mut manager: Manager) {
     }
 }
 
-/// Why a connection ended.
+/// Why a simulated manager's connection to the server ended.
 enum Lost {
     Unreachable,
     Fault(Failure),

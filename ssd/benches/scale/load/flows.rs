@@ -21,13 +21,13 @@ use super::{Failure, Figure, found};
 /// What the nodes report.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
-    /// Nodes that report.
+    /// The number of nodes that report flows.
     pub nodes: u32,
-    /// Records in a batch.
+    /// The number of flow records in each batch that a node sends.
     pub batch: u32,
-    /// Different flows of one node, from which each record is drawn at random.
+    /// The number of different flows on one node. Each flow record is drawn from them at random.
     pub kinds: u32,
-    /// Whether the flows come from outside, each with its address.
+    /// Whether the flows come from outside the cluster, so that each has a source address.
     pub addresses: bool,
 }
 
@@ -40,9 +40,9 @@ pub struct FlowLoad {
     pub directory: PathBuf,
     /// Whether there are two servers and an arbiter, or one server.
     pub pair: bool,
-    /// Records of all nodes together.
+    /// The number of flow records that all nodes send together.
     pub records: u32,
-    /// The shape of the records.
+    /// How many nodes report flows, in what batches, and how varied the flows are.
     pub workload: Workload,
 }
 
@@ -103,7 +103,7 @@ impl Manager {
             outgoing,
             incoming,
         };
-        // The first acknowledgement follows the node map, which is not part of the measurement.
+        // The server's first acknowledgement of a batch follows the node map, which is not part of the measurement.
         manager.report(1, Vec::new()).await?;
         Ok(manager)
     }
@@ -155,7 +155,8 @@ async fn query(profile: &Profile, request: v1::QueryFlowsRequest) -> Result<(f64
     Ok(runs[1])
 }
 
-/// Sends the records as fast as the server acknowledges them, and queries them. With a pair, it then kills the leader.
+/// Sends flow records as fast as the server acknowledges them, and queries them. With two servers, it then kills the
+/// leader.
 ///
 /// # Errors
 /// A step has failed, or a query has not found every record.
@@ -173,7 +174,7 @@ pub async fn measure_flows(load: &FlowLoad) -> Result<Vec<Figure>, Failure> {
     }
     server.stop().await?;
     for name in ["server", "second"].iter().take(1 + usize::from(load.pair)) {
-        // No history must expire during the run.
+        // Raise the history's size limit, so that no record expires during the run.
         let settings = format!("[history]\nmax_bytes = {}\n", 1_u64 << 40);
         std::fs::write(directory.join(name).join(ssd::config::CONFIG), settings)?;
     }

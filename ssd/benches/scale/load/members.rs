@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 use super::{Failure, synthetic};
 
-/// Nodes that join at the same time.
+/// The number of nodes that join the cluster at the same time.
 const JOINING: usize = 32;
 
 /// A node that has joined.

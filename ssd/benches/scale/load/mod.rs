@@ -35,7 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(1800);
 /// The polling interval of every wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The last nodes of a cluster join with tokens. The others are written into its store.
+/// The number of nodes that join the benchmark cluster with tokens. The others are written straight into the server's
+/// store.
 const JOINS: u32 = 32;
 
 /// The number of rules that differ between consecutive policies.
@@ -60,11 +61,11 @@ pub struct Load {
     pub rules: u32,
     /// The number of policy changes to measure.
     pub changes: usize,
-    /// The length of the idle phase.
+    /// How long the benchmark measures the server while the managers are idle.
     pub idle: Duration,
 }
 
-/// A figure and its name, which ends with the unit.
+/// A measured value and its name, which ends with the unit.
 pub type Figure = (&'static str, f64);
 
 /// A snapshot of the processes' resource usage and of the loopback traffic.
@@ -159,7 +160,7 @@ async fn quarantine(
 /// Rotates the label keys, and waits until `managers` managers send with the new keys.
 async fn rotate(profile: &Profile, managers: usize) -> Result<(), Failure> {
     let mut admin = AdminClient::new(profile.connect().await?);
-    // Nodes without a manager never take their keys.
+    // Force the rotation, because nodes without a manager never confirm their label keys.
     let request = RotateKeysRequest { force: true };
     let mut progress = admin.rotate_keys(request).await?.into_inner();
     while let Some(progress) = progress.message().await? {

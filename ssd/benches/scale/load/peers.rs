@@ -13,7 +13,7 @@ use super::Failure;
 const CONTACTS: usize = 32;
 const SERVICES: u32 = 8;
 
-/// Contacts in one request.
+/// The number of contacts whose label keys a manager asks for in one request.
 const AT_ONCE: usize = 8;
 
 /// [`v1::Peers`], without what a simulated manager does not read.
@@ -55,7 +55,7 @@ struct Keys {
     active: bool,
 }
 
-/// A node, or its key or tunnel. All begin with the SnID.
+/// A node's entry in the node map, its label key or its tunnel. All three messages begin with the SnID.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Entry {
     #[prost(uint32, tag = "1")]
@@ -93,7 +93,8 @@ impl Set {
     }
 }
 
-/// The last compressed map and its nodes. Each real manager inflates it on its own machine; here the first does for all.
+/// The last compressed node map and its nodes. Each real manager inflates it on its own machine; here the first does
+/// for all.
 #[derive(Default)]
 pub struct Inflated(Mutex<(Bytes, Arc<Set>)>);
 
@@ -124,7 +125,7 @@ pub struct View {
     own: u32,
     /// The number of nodes among which contacts are chosen.
     choices: u32,
-    /// The server's tag for this view.
+    /// The tag by which the server identifies the node map that this manager has.
     pub tag: Vec<u8>,
     on_demand: bool,
     nodes: Set,
@@ -136,7 +137,7 @@ pub struct View {
 }
 
 impl View {
-    /// The empty view of node `own`, in a cluster of the nodes 1 to `nodes`.
+    /// The empty node map view of node `own`, in a cluster of the nodes 1 to `nodes`.
     pub fn new(own: u32, nodes: u32) -> Self {
         let mut random = fastrand::Rng::with_seed(own.into());
         let others = std::iter::repeat_with(|| random.u32(1..=nodes));
@@ -150,7 +151,7 @@ impl View {
         }
     }
 
-    /// The nodes for which the manager has keys, to send at the start of a connection.
+    /// The nodes for which the manager has label keys, to send at the start of a connection.
     pub fn hello(&mut self) -> v1::Contacts {
         let unanswered = self.contacts.extract_if(.., |snid| !self.keyed.has(*snid));
         self.later.extend(unanswered);
@@ -163,7 +164,7 @@ impl View {
         all.filter(|snid| self.keyed.has(*snid)).collect()
     }
 
-    /// Whether the manager has a key for each contact that it has requested.
+    /// Whether the manager has a label key for each contact that it has requested.
     pub fn is_answered(&self) -> bool {
         let lacks = |snid: &u32| self.nodes.has(*snid) && !self.keyed.has(*snid);
         !self.contacts.iter().any(lacks)
@@ -181,13 +182,14 @@ impl View {
         Some(v1::Contacts { snids })
     }
 
-    /// The number of nodes in the manager's map, or 0 until it has all keys that it needs and the map lists its tunnel.
+    /// The number of nodes in the manager's node map, or 0 until it has all label keys that it needs and the map lists
+    /// its tunnel.
     pub fn complete(&self) -> usize {
         let has_keys = !self.on_demand || self.later.is_empty() && self.is_answered();
         usize::from(has_keys && self.has_own_tunnel) * self.nodes.len()
     }
 
-    /// Applies an update, and sets `state` to what a kernel would then report.
+    /// Applies a node map update, and sets `state` to what a kernel would then report.
     pub fn take(
         &mut self,
         peers: Peers,

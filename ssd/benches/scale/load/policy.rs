@@ -20,15 +20,15 @@ const FIRST: u32 = 1000;
 /// The seconds from an administrator's request to each stage of a rollout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reached {
-    /// Until the policy is checked and stored.
+    /// Seconds from the request until the policy is checked and stored.
     pub stored: f64,
-    /// Until half of the managers have verified the policy. The server learns of this later.
+    /// Seconds from the request until half of the managers have verified the policy. The server learns of this later.
     pub delivered: f64,
-    /// Until the server reports that half of the managers enforce the policy.
+    /// Seconds from the request until the server reports that half of the managers enforce the policy.
     pub half: f64,
-    /// Until 99 % of the managers enforce the policy.
+    /// Seconds from the request until 99 % of the managers enforce the policy.
     pub most: f64,
-    /// Until all managers enforce the policy.
+    /// Seconds from the request until all managers enforce the policy.
     pub all: f64,
 }
 
@@ -103,7 +103,8 @@ impl Author {
             .await?;
         let version = status.into_inner().highest_policy_version + 1;
         let mut request = self.request(version, document(self.rules, version))?;
-        // This policy fails the lockout check, as it blocks the administrators' ports. Later ones do not change that.
+        // This policy fails the lockout check, as it blocks the administrators' ports. Later policies pass, because
+        // they block no further port.
         request.force = true;
         self.apply(request, 0).await?;
         Ok(())

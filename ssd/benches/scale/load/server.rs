@@ -18,7 +18,7 @@ use super::{Failure, POLL_INTERVAL, TIMEOUT, reserve, until};
 /// The file in a server's directory that says where it listens.
 pub const ADDRESS: &str = "address";
 
-/// What a process has used.
+/// The processor time and memory that a process has used.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     /// Processor time, in seconds.
@@ -42,13 +42,13 @@ impl Usage {
     }
 }
 
-/// Bytes that have gone over the loopback interface of this network, with headers, in both directions.
+/// Bytes that have gone over the loopback interface of this network namespace, with headers, in both directions.
 pub fn on_loopback() -> Result<u64, Failure> {
     let all = procfs::net::dev_status()?;
     Ok(all.get("lo").map_or(0, |loopback| loopback.recv_bytes))
 }
 
-/// The variables that ssd.service sets.
+/// The environment variables that ssd.service sets.
 fn service_environment() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = include_str!("../../../ssd.service").lines();
     lines.filter_map(|line| line.strip_prefix("Environment=")?.split_once('='))

@@ -18,7 +18,7 @@ use tower::ServiceExt as _;
 /// The server's side of the stream.
 pub struct Incoming {
     body: Body,
-    /// What is left of the last frame.
+    /// The bytes of the last HTTP/2 frame that have not been read yet.
     rest: Bytes,
 }
 

@@ -22,7 +22,7 @@ const NETWORK: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("network")
 /// A node's addresses. Each has an IPv4 address at a random place in one of eight half-full /22 subnets, and the cluster
 /// gets eight more for every 4,096 nodes. A quarter also have a numbered IPv6 address, and an eighth a random one.
 pub fn addresses(snid: SnId) -> Vec<IpAddr> {
-    // Each step permutes 13 bits.
+    // `mix` permutes the 13-bit numbers, so no two nodes get the same address.
     let mix = |bits: u32| ((bits ^ bits >> 6) * 5_741 + 1_237) % 8192;
     let place = snid / 4096 * 8192 + mix(mix(mix(snid % 4096)));
     let ipv4 = Ipv4Addr::from_bits(Ipv4Addr::new(10, 64, 0, 0).to_bits() + place);

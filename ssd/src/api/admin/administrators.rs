@@ -18,14 +18,15 @@ use crate::state::administrators::AdministratorsCommand;
 use crate::state::roles::{Role, named};
 use crate::state::{Command, State};
 
-/// Parses and checks the roles to grant, before they reach the Raft log.
+/// Parses and checks the roles to grant to an administrator, before they reach the Raft log.
 fn roles(names: &[String], state: &State) -> Result<BTreeSet<Role>, Status> {
     let roles = names.iter().map(|name| name.parse().map_err(invalid));
     let roles: BTreeSet<Role> = roles.collect::<Result<_, _>>()?;
     if roles.is_empty() {
         return Err(invalid("an administrator needs at least one role"));
     }
-    // The network state exists once every server has this release, and earlier releases refuse a store that has it.
+    // Older servers do not know the role `ids`. The network state shows that none is left: it exists once every server
+    // has this release, and earlier releases refuse a store that has it.
     if roles.contains(&Role::Ids) && state.network().is_none() {
         return Err(Status::failed_precondition(
             "the role `ids` is not available until every server has been upgraded and is reachable; see `dsictl \

@@ -107,7 +107,7 @@ impl AdminService {
         if let Some(accepted) = way_back {
             let way_back = accepted.record("", &administrator, now_unix_ms);
             files.way_back = Some(Arc::new(accepted.into_files()));
-            // The timeout starts after the checks, which are slow for a large policy.
+            // The time to confirm the policy starts after the server's checks, which are slow for a large policy.
             let deadline = self.context.clock.deadline(within);
             trial = Some(Box::new(Trial {
                 way_back,
@@ -175,7 +175,7 @@ impl AdminService {
     /// The names of the signers of a verified policy.
     async fn signers_of(&self, policy: &Arc<PolicyFiles>) -> Result<String, Status> {
         let signers = self.context.store.state().signers().clone();
-        // Saves hashing a large image again.
+        // A sole signer must have signed the policy, which saves hashing a large image again.
         if let [only] = signers.list() {
             return Ok(only.name.clone());
         }
@@ -294,7 +294,7 @@ impl AdminService {
         let version = self.context.store.state().newest_policy();
         let in_force = self.context.store.policy_files(version).await;
         let in_force = in_force.map_err(|error| Status::internal(error.to_string()))?;
-        // Offline nodes hold up only the first policy of a format.
+        // Offline nodes block only the first policy that uses a new image format.
         let in_force = in_force.as_deref();
         let is_first = !in_force.is_some_and(|files| accepted.has_format_of(files));
         self.check_format(format, canary, is_first && !force)?;
@@ -432,7 +432,8 @@ async fn report_progress(
                     .hub
                     .has_refused(snid, version, state.highest_policy());
                 let mut node = context.hub.describe(&state, state.nodes().get(&snid)?);
-                // Clients read an error of a node that lacks the policy as its rejection.
+                // Hide an unrelated error: if a node lacks the policy, clients take its error to mean that it refused
+                // the policy.
                 if !has_refused && node.policy_version < version {
                     node.last_error.clear();
                 }
@@ -450,7 +451,7 @@ async fn report_progress(
                 return;
             }
         }
-        // Each round counts all nodes, so pause for longer in a larger cluster.
+        // Each progress report counts all nodes, so pause for longer in a larger cluster.
         tokio::time::sleep(Duration::from_micros(progress.expected.into())).await;
         let first = tokio::select! {
             first = changes.recv() => first,

@@ -16,7 +16,7 @@ use crate::store::Store;
 /// The number of audit events or journal entries that are queued for a client.
 const READ_AHEAD: usize = 64;
 
-/// Journal entries that are read at once.
+/// The number of journal entries that are read from the store at once.
 const JOURNAL_PAGE: usize = 256;
 
 impl AdminService {
@@ -44,7 +44,7 @@ impl AdminService {
         if !id.is_empty()
             && let Some(event) = audit.recent(&id)
         {
-            // Cannot fail: the queue is new and has room.
+            // Sending cannot fail: the client's queue is new and has room.
             let _ = events.try_send(Ok(event));
             return Ok(answer);
         }

@@ -67,7 +67,7 @@ impl AdminService {
         request: Request<v1::BackUpRequest>,
     ) -> Result<Response<ResponseStream<v1::BackUpPart>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
-        // Journal the request first, so that no backup goes unrecorded.
+        // Journal the backup request first, so that no backup goes unrecorded.
         let noted = self
             .context
             .store
@@ -87,7 +87,7 @@ impl AdminService {
         let canary = pending.canary.iter().flat_map(|canary| &canary.nodes);
         let name = |snid: &SnId| match state.nodes().get(snid) {
             Some(node) => node.name.clone(),
-            // Keep a removed node in the list, because an empty list would mean all nodes.
+            // Keep a removed node in the list of canary nodes, because an empty list would mean all nodes.
             None => format!("SnID {snid} (removed)"),
         };
         canary.map(name).collect()

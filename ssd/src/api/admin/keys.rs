@@ -14,13 +14,13 @@ use crate::distribution::label_keys;
 use crate::state::{Command, Outcome, Rejection, SnId};
 use crate::store::ProposeError;
 
-/// The number of attempts to start a rotation. A retry generates new secrets, because a node has joined meanwhile.
+/// The number of attempts to start a key rotation. A retry generates new secrets, because a node has joined meanwhile.
 const ATTEMPTS: usize = 16;
 
 /// Why a key rotation could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// The state rejected the command, or the store failed.
+    /// The cluster state rejected the command that starts the rotation, or the store failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The store returned an unexpected outcome.
@@ -80,7 +80,7 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
     }
 }
 
-/// Streams each step of a key rotation until all connected nodes send with the new keys.
+/// Streams each step of a key rotation until all connected nodes send with the new label keys.
 pub async fn report_rotation(
     context: Context,
     epoch: u32,

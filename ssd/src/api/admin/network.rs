@@ -27,7 +27,7 @@ const MAX_ENTRIES: usize = 1024;
 /// The maximum number of refused addresses that the status shows for one node.
 const MAX_REFUSED: usize = 8;
 
-/// Why a change could cut a node off.
+/// Why a change of the network settings or the policy could cut a node off.
 #[derive(Clone, Copy)]
 enum Obstacle {
     TooOld,
@@ -60,7 +60,7 @@ impl Obstacle {
     }
 }
 
-/// Whether a node has a path on which labels do not arrive directly. Such a path has a reason.
+/// Whether a node has a path on which labels do not arrive directly. The node's report gives a reason for such a path.
 fn has_indirect_path(report: &v1::TransportReport) -> bool {
     report.failed > 0 || report.paths.iter().any(|path| !path.reason.is_empty())
 }
@@ -276,7 +276,7 @@ impl AdminService {
         checked.map_err(|problems| refused(&problems))
     }
 
-    /// Fails if any node has one of these obstacles. The error names the nodes and the fixes.
+    /// Fails if any node has one of these obstacles to a network change. The error names the nodes and the fixes.
     fn check_nodes(
         &self,
         state: &State,
@@ -341,7 +341,7 @@ impl AdminService {
     }
 }
 
-/// Why the tunnel key that a node reports is not in the node map.
+/// Why the WireGuard key that a node reports is not in the node map.
 fn key_error(state: &State, node: &Node, reported: Option<v1::Tunnel>) -> Option<String> {
     let key: [u8; 32] = reported?.public_key.try_into().ok()?;
     let stored = state.node_network(node).tunnel;

@@ -180,7 +180,8 @@ impl AdminService {
     }
 }
 
-/// The progress of a removal: which nodes refuse the removed node, because their kernels have a node map without it.
+/// The progress of a node's removal: which nodes refuse the removed node, because their kernels have a node map without
+/// it.
 fn removal_progress(
     context: &Context,
     node: &v1::Node,

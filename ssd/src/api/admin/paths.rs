@@ -1,4 +1,4 @@
-//! Makes managers measure their paths, and streams the results.
+//! Makes managers measure the network paths to other nodes, and streams the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,15 +17,15 @@ use crate::distribution::context::Context;
 use crate::distribution::network_reports::{CheckError, MAX_PATHS};
 use crate::state::{SnId, State};
 
-/// The maximum number of nodes that measure their paths in one check.
+/// The maximum number of nodes that measure their network paths in one path check.
 const MAX_SOURCES: usize = 64;
 
-/// The maximum number of paths in one check.
+/// The maximum number of node-to-node paths in one path check.
 const MAX_TOTAL: usize = 4096;
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// Which node measures its paths to which peers.
+/// The plan of a path check: which node measures its network paths to which peers.
 struct Plan {
     names: BTreeMap<SnId, String>,
     peers: BTreeMap<SnId, Vec<SnId>>,

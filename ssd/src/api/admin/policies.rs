@@ -1,4 +1,4 @@
-//! Reads stored policies and their history, and sets its retention.
+//! Reads stored policies and their history, and sets the retention of that history.
 
 use dsi_api::v1;
 use tonic::{Request, Response, Status};

@@ -19,7 +19,8 @@ const BETWEEN_REPORTS: Duration = Duration::from_millis(20);
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl AdminService {
-    /// Streams the progress of the stored change `what`. If the server stops first, the error says that it is stored.
+    /// Streams the progress of the stored change `what`. If the server stops first, the error says that the change is
+    /// stored.
     pub(super) fn follow<T, F>(
         &self,
         what: &'static str,
@@ -59,8 +60,8 @@ impl AdminService {
     }
 }
 
-/// The names of the nodes outside quarantine that `is` selects, in three lists: those whose kernels have this node map
-/// version, those that are connected but lack it, and those that are offline.
+/// The names of the nodes outside quarantine that the predicate `is` selects, in three lists: those whose kernels have
+/// this node map version, those that are connected but lack it, and those that are offline.
 pub(super) fn having(
     context: &Context,
     node_map_version: u64,
@@ -93,7 +94,7 @@ pub(super) async fn report<P: Clone + PartialEq>(
         changes = changes.resubscribe();
         let began = Instant::now();
         let progress = how_far();
-        // In a large cluster a report is expensive.
+        // In a large cluster a progress report is expensive, so pause in proportion to the time that it took.
         let pause = 20 * began.elapsed();
         let done = is_done(&progress);
         if last_sent.as_ref() != Some(&progress) {

@@ -1,4 +1,5 @@
-//! The cluster's trusted roots: one, or two during a change. A root is not retired if that would lock out the caller.
+//! The cluster's trusted root CAs: one, or two while the root is being replaced. A root is not retired if that would
+//! lock out the caller.
 
 use dsi_api::v1;
 use dsi_pki::{Identity, PkiError, Role, RootId};
@@ -20,7 +21,7 @@ const MAX_ROOT: usize = 4 << 10;
 /// The maximum number of servers and nodes that an error message names.
 const MAX_NAMED: usize = 10;
 
-/// How long to wait until this server uses a committed change of the roots.
+/// How long to wait until this server uses a committed change of the cluster's root CAs.
 const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 fn invalid(error: PkiError) -> Status {
@@ -71,7 +72,7 @@ impl AdminService {
         Ok(Response::new(v1::RetireRootResponse {}))
     }
 
-    /// The roots as stored in the state, and the effective roots: the founding CA if none are stored.
+    /// The cluster's root CAs as stored in the state, and those in effect, which is the founding CA if none are stored.
     fn decided_roots(&self) -> (Vec<u8>, Vec<u8>) {
         let decided = self.context.store.state().roots().to_vec();
         let roots = match decided.is_empty() {
@@ -81,7 +82,7 @@ impl AdminService {
         (decided, roots)
     }
 
-    /// The roots, with the servers and nodes whose certificates are under each.
+    /// The cluster's root CAs, with the servers and nodes whose certificates are under each.
     async fn root_list(&self) -> Result<Vec<v1::Root>, Status> {
         self.describe(&self.decided_roots().1)
             .await
@@ -127,7 +128,7 @@ impl AdminService {
         Ok(list)
     }
 
-    /// Adds the next root to the roots that the cluster trusts.
+    /// Adds the next root CA to the roots that the cluster trusts.
     async fn add_next_root(&self, act: AdminAction, root: &[u8]) -> Result<(), Status> {
         if act.is_done() {
             return Ok(());
@@ -157,7 +158,7 @@ impl AdminService {
         self.set_roots(&act, decided, [&roots, root].concat()).await
     }
 
-    /// Removes one of the two roots that the cluster trusts.
+    /// Removes one of the two root CAs that the cluster trusts.
     async fn retire(
         &self,
         act: AdminAction,
@@ -215,8 +216,8 @@ impl AdminService {
         Ok(())
     }
 
-    /// Fails if a server is unreachable or has moved to the next root. A server that has moved has no other issuing CA,
-    /// and would stay in the Raft group with its former certificate.
+    /// Fails if a server is unreachable or has moved to the next root CA. A server that has moved has no other issuing
+    /// CA, and would stay in the Raft group with its former certificate.
     async fn check_unused(&self, next: &v1::Root, current: &[u8]) -> Result<(), Status> {
         let servers = self.context.store.state().servers().members().clone();
         let ca = self.ca.borrow().clone();

@@ -62,7 +62,8 @@ impl AdminService {
     }
 }
 
-/// The nodes that know a newer version of the signers than this server. They will not accept its next change.
+/// The nodes that know a newer version of the signer set than this server. They will not accept the server's next
+/// change of that set.
 fn strays(context: &Context) -> BTreeSet<SnId> {
     let known = context.store.state().signers().version();
     let connected = context.hub.connected().into_iter();
@@ -72,7 +73,8 @@ fn strays(context: &Context) -> BTreeSet<SnId> {
         .collect()
 }
 
-/// Which nodes' kernels trust exactly the new signers. `strays` trust a different set, whatever version they report.
+/// Which nodes' kernels trust exactly the new signer set. The nodes in `strays` trust a different set, whatever version
+/// they report.
 fn signers_known(
     context: &Context,
     version: u64,

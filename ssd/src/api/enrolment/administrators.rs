@@ -72,7 +72,7 @@ impl EnrolmentService {
                 now_unix_ms,
             }),
         );
-        // Return the certificate only after the token has been spent.
+        // Return the administrator's certificate only after their token has been spent.
         let joined = self.store.propose(command, None).await;
         joined.map_err(|error| status_of(&error))?;
         tracing::info!(administrator = name, "administrator joined");

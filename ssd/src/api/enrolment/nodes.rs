@@ -133,7 +133,7 @@ impl EnrolmentService {
                 });
             }
             self.approved(&name, &hash, key).await?;
-            // Issue the certificate again, because the first one has aged during the wait for approval.
+            // Issue the node's certificate again, because the first one has aged during the wait for approval.
             (certificate_der, certificate) = self.issue(&request, &identity, former)?;
         }
         let now_unix_ms = self.clock.unix_ms();
@@ -166,7 +166,8 @@ impl EnrolmentService {
         Ok(self.welcome(snid, certificate_der))
     }
 
-    /// Verifies the machine's evidence, if the token demands any. Returns the evidence to ask for if none was sent.
+    /// Verifies the evidence of a joining machine's identity, if its join token demands any. Returns the evidence to
+    /// ask for if none was sent.
     fn attest(
         &self,
         request: &JoinRequest,
@@ -193,7 +194,7 @@ impl EnrolmentService {
         Ok(None)
     }
 
-    /// Issues the node's certificate, dated after its `former` one.
+    /// Issues the node's certificate, dated after its `former` certificate.
     fn issue(
         &self,
         request: &JoinRequest,
@@ -238,8 +239,8 @@ impl EnrolmentService {
         }
     }
 
-    /// Repeats the join response for the key on which the token was spent. The certificate has the same contents as the
-    /// first one, and the state does not change.
+    /// Repeats the join response for a node that retries with the same key after its join token was spent. The
+    /// certificate has the same contents as the first one, and the state does not change.
     pub(super) fn repeat(&self, name: &str, csr_der: &[u8], from: &str) -> Option<JoinResponse> {
         let (cluster, snid, known) = {
             let state = self.store.state();

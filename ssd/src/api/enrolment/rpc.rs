@@ -13,7 +13,7 @@ use crate::api::authz;
 use crate::controllers::leadership;
 use crate::metrics::Cause;
 
-/// Causes of refusal that only a client with the token can reach. Each raises an alarm of the same name.
+/// Causes of a refused join that only a client with the join token can trigger. Each raises an alarm of the same name.
 const ALARMING: [&str; 4] = [
     "spent-token",
     "other-source",

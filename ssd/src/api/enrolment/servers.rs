@@ -111,7 +111,7 @@ impl EnrolmentService {
                 now_unix_ms,
             }),
         );
-        // Return no certificate or key before the token has been spent.
+        // Return no certificate or key before the joining server's token has been spent.
         let outcome = self.store.propose(command, None).await;
         let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
             return Err(Status::internal("unexpected result from the store"));

@@ -1,4 +1,4 @@
-//! Starts a capture on several nodes, and merges their packets into one stream within its limits.
+//! Starts a packet capture on several nodes, and merges their packets into one stream within the capture's limits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::state::Command;
 /// The maximum number of nodes in one capture. The journal has room for all their names.
 const MAX_NODES: usize = 16;
 
-/// The maximum number of characters in a capture's reason, so that the journal holds it in full.
+/// The maximum number of characters in the reason that an administrator gives for a packet capture, so that the journal
+/// holds it in full.
 const MAX_REASON: usize = 1000;
 
 type Part = Result<v1::CapturedPackets, Status>;
@@ -58,7 +59,7 @@ fn validate(request: &v1::CaptureRequest) -> Result<(), String> {
 }
 
 impl InspectionService {
-    /// Returns once every node is capturing. If one cannot, the others stop.
+    /// Returns once every node is capturing. If one node cannot capture packets, the others stop.
     pub(super) async fn start_capture(
         &self,
         action: AdminAction,
@@ -125,7 +126,7 @@ impl InspectionService {
     }
 }
 
-/// One node's capture.
+/// One node's packet capture.
 struct Source {
     name: String,
     open: OpenRequest,
@@ -146,7 +147,7 @@ impl Source {
     }
 }
 
-/// Forwards the nodes' packets until all have finished, one fails, or `room` is used up.
+/// Forwards the captured packets until all nodes have finished, one fails, or the capture's limit `room` is used up.
 async fn merge(
     sources: Vec<Source>,
     mut room: u64,

@@ -51,7 +51,8 @@ impl InspectionService {
             level,
         };
         let store = &self.context.store;
-        // Check before proposing, because the rejection explains more than the store's error would.
+        // Check the command before proposing it to Raft, because the state's rejection explains more than the store's
+        // error would.
         let decided = store.state().decide(&command);
         decided.map_err(|rejection| status_of_rejection(&rejection))?;
         let stored = store.propose(action.command(command), None).await;
@@ -59,7 +60,8 @@ impl InspectionService {
         self.await_levels(node.as_deref()).await
     }
 
-    /// Waits until the connected nodes have applied the levels. A node that cannot apply them shows why in its status.
+    /// Waits until the connected nodes have applied the audit levels. A node that cannot apply them shows why in its
+    /// status.
     async fn await_levels(&self, only: Option<&str>) -> Result<(), Status> {
         let requests: Vec<_> = {
             let state = self.context.store.state();

@@ -18,7 +18,7 @@ use crate::distribution::context::Context;
 use crate::distribution::inspection::InspectError;
 use crate::state::{Rejection, SnId};
 
-/// How long a node may take to answer.
+/// How long a node may take to answer an inspection request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The most entries and bytes in a list of processes or sockets.
@@ -50,7 +50,7 @@ impl InspectionService {
         snid.ok_or_else(|| status_of_rejection(&Rejection::NoSuchNode { name: name.into() }))
     }
 
-    /// Requests a list from a node, and joins its parts.
+    /// Requests a list of processes or sockets from a node, and joins the parts in which it arrives.
     async fn list<T: prost::Message>(
         &self,
         name: &str,

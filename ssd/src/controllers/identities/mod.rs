@@ -25,13 +25,14 @@ use crate::state::format;
 use crate::state::identities::Identities;
 use crate::store::ProposeError;
 
-/// The pause after a change of the state, in which more changes accumulate and a policy reaches the managers.
+/// The pause before the zones' identities are updated after a change of the state. Meanwhile more changes accumulate
+/// and a policy reaches the managers.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How often the time is checked, and a failure is retried.
+/// How often the controller checks whether an update of the zones' identities is due, and retries a failed one.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Why the identities could not be updated.
+/// Why the zones' identities could not be updated.
 #[derive(Debug, thiserror::Error)]
 enum UpdateError {
     #[error(transparent)]
@@ -58,7 +59,7 @@ struct Controller {
     metrics: Arc<Metrics>,
     wanted: Wanted,
     planner: Planner,
-    /// The [`Controller::inputs`] for which nothing was left to do.
+    /// The [`Controller::inputs`] at which the zones' identities were last found to be up to date.
     settled: Option<[u64; 3]>,
 }
 
@@ -97,14 +98,15 @@ pub async fn drive(
 }
 
 impl Controller {
-    /// The versions of everything that the identities depend on, except the time.
+    /// The versions of everything that the zones' identities depend on, except the time.
     fn inputs(&self) -> [u64; 3] {
         let state = self.context.store.state();
         let (policy, nodes) = (state.newest_policy(), state.node_map_version());
         [policy, nodes, state.identities().epoch]
     }
 
-    /// Commits what is due, one batch at a time, and then publishes the result.
+    /// Commits the due changes of the zones' identities, one batch at a time, and then publishes the result to the
+    /// managers.
     async fn update(&mut self) -> Result<(), UpdateError> {
         let store = self.context.store.clone();
         loop {

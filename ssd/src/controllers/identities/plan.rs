@@ -1,4 +1,4 @@
-//! Chooses the next command that brings the identities closer to what is wanted.
+//! Chooses the next command that brings the zones' stored identities closer to what the policy requires.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -11,13 +11,14 @@ use crate::identity::zone_roots;
 use crate::state::SnId;
 use crate::state::identities::{Identities, IdentityCommand, Root, Zone};
 
-/// The maximum number of new keys in one command. An administrator's command waits behind at most one such command.
+/// The maximum number of zones that get new keys in one Raft command. An administrator's command waits behind at most
+/// one such command.
 const KEYS: usize = 32;
 
-/// The maximum number of nodes in one command.
+/// The maximum number of nodes whose hosted zones change in one Raft command.
 const NODES: usize = 128;
 
-/// A root with more withdrawn CAs is rotated, which empties the CRL that every manager gets.
+/// A zone's root with more than this many withdrawn CAs is rotated, which empties the CRL that every manager gets.
 const MAX_WITHDRAWN: usize = 1000;
 
 /// The limit on withdrawn CAs over all issuing roots, because a program gets every CRL in one message. About 700 KB.
@@ -26,29 +27,29 @@ const MAX_WITHDRAWN_IN_ALL: usize = 20_000;
 /// An expired CA stays on record for at least a day, for verifiers whose clocks are behind.
 const DAY: i64 = 24 * 60 * 60;
 
-/// The longest time between two checks, in seconds.
+/// The longest time between two checks of the zones' identities, in seconds.
 const MAX_IDLE_SECONDS: i64 = 60;
 
-/// The timers of this leader. A new leader starts them again, because nodes cannot follow a rotation while no server
-/// answers.
+/// This leader's timers for the rotations of the zones' roots. A new leader starts them again, because nodes cannot
+/// follow a rotation while no server answers.
 #[derive(Default)]
 pub(super) struct Planner {
-    /// When each step of a rotation was first seen, by [`Zone::stepped`].
+    /// When each step of a root rotation was first seen, keyed by [`Zone::stepped`].
     steps: BTreeMap<u64, i64>,
-    /// The times between which nothing is due.
+    /// The period, in seconds since 1970, in which time alone makes no change of the zones' identities due.
     idle: std::ops::Range<i64>,
 }
 
 impl Planner {
-    /// Whether time alone may have made a command due.
+    /// Whether the passing of time alone may have made a change of the zones' identities due.
     pub(super) fn is_due(&self, now: i64) -> bool {
         !self.idle.contains(&now)
     }
 
-    /// The next command; none if nothing is left to do.
+    /// The next command that updates the zones' identities; `None` if nothing is left to do.
     ///
-    /// Zones are dropped before hosts change, and created after it, so that no node is ever the holder of a zone that it
-    /// has not hosted.
+    /// Zones are dropped before the nodes that host them change, and created afterwards, so that no node is ever the
+    /// holder of a zone that it has not hosted.
     pub(super) fn next(
         &mut self,
         cluster: &str,
@@ -113,16 +114,17 @@ impl Planner {
                 "roots are not valid yet; correct this server's clock, or run `dsictl identity rotate --now` if it is right"
             );
         }
-        // Nodes renew by their own clocks, so a jump of this server's clock alone prunes no CA.
+        // Nodes renew their CAs by their own clocks, and pruning follows the newest CA, so a jump of this server's
+        // clock alone prunes no CA.
         let cas = current.holders.values().flat_map(|holder| &holder.cas);
         let reached = cas.map(|ca| ca.issued).max().unwrap_or(0).min(now);
-        // Prune once a day, because each changed CRL goes to all managers.
+        // Prune expired CAs once a day, because each changed CRL goes to all managers.
         let before = (reached / DAY - 1) * DAY;
         let prune = current.has_expired(before);
         Ok(prune.then_some(IdentityCommand::Prune(before)))
     }
 
-    /// Returns the rotations whose current step has lasted long enough, and sets the time of the next check.
+    /// Returns the root rotations whose current step has lasted long enough, and sets the time of the next check.
     fn due_steps(
         &mut self,
         current: &Identities,
@@ -138,10 +140,10 @@ impl Planner {
                 true => settings.trust_delay,
                 false => settings.retire_delay,
             };
-            // Both steps must fit into the last third of a root's life.
+            // Both steps of a rotation must fit into the last third of a root's life.
             let longest = (zone.root.expires - zone.root.created) / 8;
             let delay = delay.as_secs().cast_signed().min(longest);
-            // A second more, because `began` is rounded down.
+            // Add one second to the delay, because `began` is rounded down.
             let ends = (began + delay + 1).min(zone.root.expires);
             self.idle.end = self.idle.end.min(ends);
             due.extend((ends <= now).then_some((scid, zone.stepped)));
@@ -150,12 +152,12 @@ impl Planner {
     }
 }
 
-/// The items, unless there are none.
+/// Collects the items into a vector; `None` if there are no items.
 fn any<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
     Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
 }
 
-/// The nodes whose zones differ from the wanted ones.
+/// The nodes whose recorded zones differ from those that the policy lets them host.
 fn host_changes<'a>(
     wanted: &'a Wanted,
     current: &'a Identities,
@@ -163,7 +165,7 @@ fn host_changes<'a>(
     let held = |snid| current.holders.get(snid).map_or(&[][..], |it| &it.scids);
     let nodes = wanted.nodes.iter();
     let changed = nodes.filter(move |(snid, (_, scids))| held(snid) != scids);
-    // If no zone is wanted, `wanted.nodes` is empty, so clear the zones of all current holders.
+    // If no zone is wanted, `wanted.nodes` is empty, so clear the zones of all nodes that host any.
     let holders = current.holders.keys();
     let idle = holders.filter(|_| wanted.zones.is_empty());
     changed
@@ -204,7 +206,7 @@ mod tests {
         }
     }
 
-    /// Zones that were created on day 0, with CRLs of these lengths.
+    /// Test identities for zones that were created on day 0, with CRLs of these lengths.
     fn zones(lengths: &[usize]) -> Identities {
         let lifetime = IdentitySettings::default().root_lifetime;
         let new = zone_roots::create("test", [(0, "z".into())], time(0), lifetime).unwrap();

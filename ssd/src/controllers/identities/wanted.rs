@@ -14,16 +14,16 @@ use crate::state::SnId;
 use crate::state::identities::Identities;
 use crate::store::{PolicyFiles, Store};
 
-/// What the identities should be.
+/// Which zones should have an identity, and which nodes should host them, according to the active policy.
 #[derive(Default)]
 pub(super) struct Wanted {
-    /// The zones' names by ScID.
+    /// The names of the zones that should have an identity, by ScID.
     pub(super) zones: BTreeMap<u32, String>,
-    /// The number of further zones that exceed [`MAX_ZONES`].
+    /// The number of zones that get no identity because [`MAX_ZONES`] is reached.
     pub(super) left_out: usize,
     /// Whether the policy may still be rolled back. Zones that it drops then keep their roots, but no node hosts them.
     pub(super) is_unconfirmed: bool,
-    /// The admitted nodes: the phase in which each was evaluated, and its ScIDs.
+    /// The admitted nodes: the phase in which each was evaluated, and the ScIDs of the zones that it may host.
     pub(super) nodes: BTreeMap<SnId, (Phase, Vec<u32>)>,
     version: u64,
     /// The active policy, if it gives any zone an identity.
@@ -94,12 +94,12 @@ impl Wanted {
         if is_unconfirmed {
             let mut kept = BTreeMap::from_iter(current.zones.iter().map(|(s, it)| (&it.name, *s)));
             kept.retain(|name, scid| !zones.iter().any(|it| it.0 == *scid && it.1 == **name));
-            // A new zone waits until its name and its ScID are free.
+            // A new zone gets no identity until no other zone's identity has its name or its ScID.
             let scids = BTreeSet::from_iter(kept.values());
             zones.retain(|(scid, name)| !scids.contains(scid) && !kept.contains_key(name));
             room = room.saturating_sub(kept.len());
         }
-        // At the limit, a zone that has an identity keeps it.
+        // If there are too many zones, a zone that has an identity keeps it.
         zones.sort_by_key(|(scid, name)| current.zones.get(scid).is_none_or(|it| it.name != *name));
         let left_out = zones.len().saturating_sub(room);
         zones.truncate(room);

@@ -15,16 +15,17 @@ use crate::state::{Node, SnId, State};
 /// The number of the field `NodeMap.nodes`.
 const NODES: u32 = 2;
 
-/// Address entries that are encoded and compressed once for all managers.
+/// The node map's address entries that are encoded and compressed once for all managers.
 pub(super) struct SharedNodes(watch::Receiver<Bytes>);
 
 impl SharedNodes {
-    /// Starts the compression on another thread, so that it holds no lock and survives the session that needed it first.
+    /// Starts to compress the address entries on another thread, so that it holds no lock and survives the session that
+    /// needed it first.
     pub(super) fn new<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> Arc<Self> {
         let (mut plain, mut previous) = (Vec::new(), 0);
         let entries = nodes.map(|node| {
             let mut entry = address_entry(state, node);
-            // Omit consecutive SnIDs, which would be a third of the compressed size.
+            // Omit an entry's SnID if it follows the previous one. These SnIDs would be a third of the compressed size.
             if std::mem::replace(&mut previous, node.snid) + 1 == node.snid {
                 entry.snid = 0;
             }
@@ -41,7 +42,7 @@ impl SharedNodes {
         let done = deflated.wait_for(|it| !it.is_empty()).await;
         match done.map(|it| it.clone()).ok() {
             Some(deflated) => deflated,
-            // The runtime is shutting down. A map without these nodes must not be sent.
+            // The runtime is shutting down. Never return, because a node map without these entries must not be sent.
             None => std::future::pending().await,
         }
     }
@@ -59,11 +60,11 @@ pub(super) fn settings(state: &State) -> Option<v1::NetworkSettings> {
     state.network().map(|network| network.settings.into())
 }
 
-/// What every manager gets of a node, even in a large cluster.
+/// A node's address entry: the part of its node map entry that every manager gets, even in a large cluster.
 pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
     let record = state.node_networks().get(&node.snid);
     let (routed, unlisted) = record.map_or((&[][..], &[][..]), |it| (&it.routed, &it.unlisted));
-    // Older managers and modules reject an entry with more addresses.
+    // Older managers and modules reject a node map entry with more than `ENTRY_ADDRESSES` addresses.
     let (first, rest) = node
         .addresses
         .split_at(node.addresses.len().min(ENTRY_ADDRESSES));
@@ -88,7 +89,7 @@ pub(super) fn tunnel(state: &State, node: &Node) -> Option<v1::Tunnel> {
     })
 }
 
-/// A node's whole entry.
+/// A node's complete entry in the node map.
 pub(super) fn entry(state: &State, node: &Node) -> v1::Node {
     v1::Node {
         name: node.name.clone(),

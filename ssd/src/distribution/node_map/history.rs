@@ -15,12 +15,13 @@ use crate::state::{KeyEpochs, Node, SnId, State};
 /// The number of former versions of the node map for which the changes are kept.
 pub(super) const KEPT: usize = 64;
 
-/// Up to this many address entries are encoded for each manager. More are compressed once for all.
+/// Up to this many address entries are encoded separately for each manager. A larger number is compressed once for all
+/// managers.
 pub(super) const FEW: usize = 64;
 
 pub(super) type Hash = [u8; 32];
 
-/// The hashes of what managers are sent of one node.
+/// The hashes of the data about one node that managers are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Hashes {
     all: Hash,
@@ -28,20 +29,21 @@ struct Hashes {
     addresses: Hash,
 }
 
-/// The address entries of an update.
+/// The address entries of a node map update.
 #[derive(Clone)]
 pub(super) struct Addresses {
     pub(super) shared: Option<Arc<SharedNodes>>,
-    /// The nodes that are missing or outdated in `shared`, or gone.
+    /// The nodes whose address entries are missing or outdated in the compressed part `shared`, or that have left the
+    /// node map.
     pub(super) others: Arc<BTreeSet<SnId>>,
 }
 
-/// The difference between two versions.
+/// The difference between two versions of the node map.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The key epochs changed, and with them the keys of all nodes.
+    /// Whether the key epochs changed, and with them the label keys of all nodes.
     pub(super) rekeyed: bool,
-    /// The nodes that changed in any way. Incomplete if `rekeyed`.
+    /// The nodes that changed in any way between the two node map versions. The set is incomplete if `rekeyed` is set.
     pub(super) nodes: BTreeSet<SnId>,
     /// The nodes that were added, removed or readdressed. Only these concern a manager that has no contact with them.
     moved: BTreeSet<SnId>,
@@ -49,7 +51,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// The nodes among `snids` that changed.
+    /// The nodes among `snids` that changed between the two node map versions.
     pub(super) fn among(&self, snids: &BTreeSet<SnId>) -> Vec<SnId> {
         match self.rekeyed {
             true => snids.iter().copied().collect(),
@@ -57,7 +59,7 @@ impl Changes {
         }
     }
 
-    /// The address entries that changed.
+    /// The address entries that changed between the two node map versions.
     pub(super) fn addresses(&self, state: &State) -> Addresses {
         let addresses = self.addresses.get_or_init(|| {
             let mut others = self.moved.clone();
@@ -72,21 +74,22 @@ impl Changes {
     }
 }
 
-/// The current version, and the steps that led to it.
+/// The current version of the node map, and the changes that led to it.
 #[derive(Default)]
 pub(super) struct Known {
     version: Option<u64>,
     hash: Hash,
     epochs: KeyEpochs,
     nodes: BTreeMap<SnId, Hashes>,
-    /// Former versions, the newest last, each with the step to the next.
+    /// Former versions of the node map, the newest last, each with the changes that led to the next version.
     former: VecDeque<(Hash, Changes)>,
-    /// All address entries. They outlive versions, so that not every join compresses the whole map again.
+    /// The address entries of all nodes. They are kept across node map versions, so that not every join compresses the
+    /// whole map again.
     all_addresses: Option<Addresses>,
     cache: Cache,
 }
 
-/// What has been computed for the current version.
+/// The results that are cached for the current version of the node map.
 #[derive(Default)]
 struct Cache {
     all_entries: Option<Bytes>,
@@ -95,7 +98,7 @@ struct Cache {
 }
 
 impl Known {
-    /// Advances to the state's version.
+    /// Advances to the version of the node map in the cluster state.
     pub(super) fn look_at(&mut self, state: &State) {
         let version = Some(state.node_map_version());
         if self.version == version {
@@ -144,7 +147,7 @@ impl Known {
         self.cache = Cache::default();
     }
 
-    /// Identifies the current version.
+    /// The hash that identifies the current version of the node map.
     pub(super) fn hash(&self) -> Hash {
         self.hash
     }
@@ -166,7 +169,7 @@ impl Known {
         self.cache.all_entries.get_or_insert_with(all).clone()
     }
 
-    /// All address entries.
+    /// The address entries of all nodes in the node map.
     pub(super) fn all_addresses(&mut self, state: &State) -> Addresses {
         let all = || Addresses {
             shared: Some(SharedNodes::new(state, state.admitted())),
@@ -175,7 +178,7 @@ impl Known {
         self.all_addresses.get_or_insert_with(all).clone()
     }
 
-    /// What has changed since a version; none if that is not known.
+    /// What has changed in the node map since the version `base`; `None` if that version is not known.
     pub(super) fn since(&mut self, base: &Hash) -> Option<Arc<Changes>> {
         if let Some(changes) = self.cache.since.get(base) {
             return Some(changes.clone());

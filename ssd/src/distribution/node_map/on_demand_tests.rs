@@ -1,4 +1,4 @@
-//! Tests of keys on demand, against the manager's own code for taking updates.
+//! Tests of label keys on demand, against the manager's own code for applying node map updates.
 
 use dsi_api::v1::to_manager::Body;
 use smd::peers::StoredPeers;
@@ -25,7 +25,7 @@ impl Manager {
         }
     }
 
-    /// Takes the next update, and returns it.
+    /// Takes the next node map update, and returns it.
     async fn update(&mut self, history: &NodeMapHistory, state: &State) -> v1::Peers {
         let prepared = history.since(state, 1, tag(&self.stored.tag), Some(&self.contacts));
         let Body::Peers(peers) = Encoded::peers(prepared.unwrap().finish().await).read() else {
@@ -48,7 +48,7 @@ impl Manager {
         &self.stored.map.as_ref().unwrap().nodes
     }
 
-    /// For each epoch, the nodes for which the manager has a key.
+    /// For each epoch, the nodes for which the manager has a label key.
     fn keyed(&self) -> Vec<(u32, Vec<SnId>)> {
         let snids = |keys: &v1::Keys| keys.send.iter().map(|key| key.snid).collect();
         let keys = self.stored.keys.iter();
@@ -63,7 +63,7 @@ impl Manager {
     }
 }
 
-/// The nodes in an update.
+/// The SnIDs that a node map update lists.
 fn listed(peers: &v1::Peers) -> Vec<SnId> {
     let nodes = peers.map().unwrap().nodes;
     nodes.iter().map(|node| node.snid).collect()
@@ -127,7 +127,7 @@ async fn contact_outlasts_its_quarantine() {
         run(&mut state, &Command::SetQuarantine { name, quarantine });
         manager.update(&history, &state).await;
         assert_eq!(manager.keyed(), [(1, keyed.clone())]);
-        // Requesting node 3 while it is quarantined yields no key either.
+        // Requesting node 3 while it is quarantined yields no label key either.
         let mut other = Manager::with(&[2]);
         other.update(&history, &state).await;
         other.contacts.request(&[3]);
@@ -179,13 +179,13 @@ async fn cluster_grows_past_the_limit_and_shrinks_again() {
     let grown = manager.update(&history, &state).await;
     assert_eq!((grown.on_demand, listed(&grown)), (true, vec![4]));
     assert_eq!(manager.keyed(), [(1, vec![2, 3])]);
-    // The nodes for which the manager had keys are its contacts now.
+    // The nodes for which the manager had label keys become its contacts when the cluster grows large.
     change(&mut state, with_tunnel(3, 1));
     let contact = manager.update(&history, &state).await;
     assert!(contact.tunnels.contains_key(&3));
     assert_eq!(manager.keyed(), [(1, vec![2, 3])]);
 
-    // An older manager gets every key, also after a downgrade. So does any manager from an older server.
+    // An older manager gets every label key, also after a downgrade. So does any manager from an older server.
     let older = history.since(&state, 1, tag(&contact.tag), None).unwrap();
     let NodeMapUpdate { peers, keys } = older.finish().await;
     assert!(!peers.on_demand && peers.base.is_empty());

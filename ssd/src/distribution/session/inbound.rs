@@ -43,7 +43,8 @@ pub(super) async fn receive(
                             "node reports an error"
                         );
                     }
-                    // Keep the stream open: the report is true if the server was restored from an old backup.
+                    // Keep the stream open: a node may really have a newer policy than the server, if the server was
+                    // restored from an old backup.
                     if state.policy_version > context.store.state().highest_policy() {
                         context.hub.count_bad_input("policy-never-sent");
                     }
@@ -102,7 +103,7 @@ pub(super) async fn receive(
                     ));
                 }
             },
-            // A kind of message that a newer manager knows.
+            // Ignore a kind of message that only a newer manager knows.
             Ok(Some(FromManager { body: None })) => {}
             Ok(None) => return Ok(()),
             Err(status) if status.code() == Code::OutOfRange => return Err(("too-long", status)),
@@ -123,7 +124,7 @@ pub(super) async fn audited(
 ) {
     while let Some(batch) = batches.recv().await {
         let sequence = batch.sequence();
-        // Box this future, like the batches, so that an idle session does not hold its memory.
+        // Box this future, like the audit batches, so that an idle session does not hold its memory.
         if Box::pin(context.audit.store(name, *batch)).await.is_err() {
             return;
         }

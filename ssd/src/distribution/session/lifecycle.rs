@@ -42,7 +42,8 @@ pub async fn start(
     // Register for inspections first, so that a node that is shown as connected can be inspected.
     let (replies, requests) = context.inspections.connect(snid, &hello);
     let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
-    // Check again: the node may have been removed during the Hello. A later removal ends the session itself.
+    // Check again: the node may have been removed while the server waited for the manager's Hello. A later removal ends
+    // the session itself.
     member(&context, snid)?;
     tracing::info!(
         node = name,
@@ -68,7 +69,7 @@ pub async fn start(
                 .collect(),
         }),
     });
-    // Cannot fail: the queue is new and has room.
+    // Sending cannot fail: the manager's queue is new and has room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
     let contacts = hello.contacts.as_ref().filter(|_| hello.peers.is_some());
@@ -89,9 +90,10 @@ pub async fn start(
         let contacts = contacts.as_deref();
         tokio::select! {
             biased;
-            // Check this first, so that nothing more is processed once a newer session has begun.
+            // Check for the session's end first, so that nothing more is processed once the node's newer session has
+            // begun.
             () = session.ended().cancelled() => {
-                // Send the manager the reason, if its queue has room.
+                // Send the manager the reason why its session ends, if its queue has room.
                 let _ = outgoing.try_send(Err(farewell(&context, snid)));
             }
             received = receive(&context, (&session, &reporter, &replies, contacts), snid, &name, &mut incoming, audit, missed) => {

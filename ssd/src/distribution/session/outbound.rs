@@ -12,7 +12,7 @@ use crate::distribution::trust_domains::Feed;
 use crate::state::SnId;
 use crate::store::Revision;
 
-/// A manager with more contacts than this is as expensive as one that gets all keys.
+/// A manager with more contacts than this is as expensive to serve as one that gets the label keys for all nodes.
 const MANY_CONTACTS: usize = 1000;
 
 pub(super) async fn send(
@@ -24,7 +24,8 @@ pub(super) async fn send(
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
     let mut news = context.store.news();
-    // The messages at the start fill the queue of even the fastest manager, so the first policy is never `not-reading`.
+    // The first messages of a session fill the queue of even the fastest manager, so a full queue does not count as
+    // `not-reading` for the first policy.
     let first = sent.policy_version;
     let mut trust_domains = Feed::new(&context.trust_domains, snid);
     loop {
@@ -51,12 +52,14 @@ pub(super) async fn send(
                     context.hub.count_bad_input("not-reading");
                 }
                 let making = async {
-                    // Reserve room first, so that no large message waits, and goes stale, for a slow manager.
+                    // Reserve room in the manager's queue first, so that no large message waits, and goes stale, for a
+                    // slow manager.
                     let room = outgoing.reserve().await.ok()?;
                     Some((room, Box::pin(message(context, &sent, &policy)).await))
                 };
                 let made = tokio::select! {
-                    // Check for changes first, so that a message that was superseded just as it was built is not sent.
+                    // Check for changes of the cluster state first, so that a message that was superseded just as it
+                    // was built is not sent.
                     biased;
                     () = overtaken(context, snid, &sent, &policy, &mut news, &mut misses) => continue,
                     () = until_waiting(contacts) => continue,
@@ -71,7 +74,7 @@ pub(super) async fn send(
             }
             None => {
                 tokio::select! {
-                    // Trust domains come last, so they delay nothing else.
+                    // Trust domains are sent last, so they delay nothing else.
                     biased;
                     changed = news.changed() => if changed.is_err() { return },
                     // An error means that the sender is gone and the stream is about to end.
@@ -98,7 +101,8 @@ async fn peers(
     sent: &mut SentState,
     contacts: Option<&Contacts>,
 ) -> Option<Vec<Encoded>> {
-    // A packet waits for a new contact, so that update must not queue behind other managers.
+    // A packet on the node is waiting for a new contact's label key, so the update with that key must not queue behind
+    // other managers.
     let is_cheap = contacts.is_some_and(|it| it.is_waiting() || it.count() <= MANY_CONTACTS)
         && context.changes.is_large(&context.store.state());
     let (version, prepared) = {
@@ -115,7 +119,7 @@ async fn peers(
     Some(sent.peers_sent(version, prepared.finish().await))
 }
 
-/// Returns when the manager waits for the keys of a new contact.
+/// Returns when the manager waits for the label keys of a new contact.
 async fn until_waiting(contacts: Option<&Contacts>) {
     match contacts {
         Some(contacts) => contacts.until_waiting().await,
@@ -134,7 +138,7 @@ pub(super) async fn send_checks(
             return;
         }
     }
-    // A newer session has replaced this one. Wait, so that this one ends with the status from `farewell`.
+    // A newer session has replaced this one. Wait, so that this session ends with the status from `farewell`.
     std::future::pending().await
 }
 

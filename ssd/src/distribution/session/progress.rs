@@ -9,10 +9,10 @@ use crate::state::{Pending, SnId, State};
 /// The first protocol version in which a manager rolls back by itself.
 const WITH_TRIALS: u32 = 3;
 
-/// The first protocol version in which a manager accepts changes of the signers.
+/// The first protocol version in which a manager accepts changes of the signer set.
 const WITH_SIGNERS: u32 = 4;
 
-/// What a manager has been sent, and which forms it accepts.
+/// What a manager has been sent, and which forms of update it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SentState {
     pub(super) node_map_version: Option<u64>,
@@ -23,13 +23,13 @@ pub(super) struct SentState {
     pub(super) takes_trials: bool,
     /// The version of the rollback policy that the manager has.
     pub(super) way_back: u64,
-    /// The version of the signers that the manager has; `None` if it accepts no changes of the signers.
+    /// The version of the signer set that the manager has; `None` if it accepts no changes of the signer set.
     pub(super) signers_version: Option<u64>,
     /// Whether the manager can be sent deltas.
     pub(super) takes_deltas: bool,
     /// The base version for the next delta; `None` if it is not known which policy the manager has.
     pub(super) base: Option<u64>,
-    /// The version that the manager was sent last, if it went as a delta and was not reported as unusable.
+    /// The policy version that the manager was sent last, if it went as a delta and was not reported as unusable.
     pub(super) as_delta: Option<u64>,
     /// Whether the manager fetches whole policies from a relay. An announced policy counts as a delta.
     pub(super) has_relay: bool,
@@ -39,10 +39,10 @@ pub(super) struct SentState {
     pub(super) takes_trust_domains: bool,
 }
 
-/// What to send next.
+/// What to send a manager next.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Due {
-    /// The other nodes and the keys that go with them.
+    /// The node map, and the label keys for its nodes.
     Peers,
     /// The changes of the policy signers that the manager lacks.
     Signers(Vec<v1::SignerChange>),
@@ -50,7 +50,7 @@ pub(super) enum Due {
     Policy(Policy),
 }
 
-/// A policy that is due.
+/// A policy that has to be sent to a manager.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Policy {
     /// The policy of this version, which needs no confirmation.
@@ -60,7 +60,7 @@ pub(super) enum Policy {
 }
 
 impl SentState {
-    /// The initial state, from what the manager's Hello says it has.
+    /// The initial record of what a manager has, taken from its Hello message.
     pub(super) fn from_hello(hello: &v1::Hello) -> Self {
         Self {
             node_map_version: None,
@@ -78,15 +78,15 @@ impl SentState {
         }
     }
 
-    /// The most urgent update that the manager lacks. Peers come first, because under an enforcing policy a node
-    /// refuses peers that it does not know.
+    /// The most urgent update that the manager lacks. The node map comes first, because under an enforcing policy a
+    /// node refuses peers that it does not know.
     pub(super) fn due(&self, state: &State, snid: SnId) -> Option<Due> {
         if self.node_map_version != Some(state.node_map_version())
             && state.nodes().contains_key(&snid)
         {
             return Some(Due::Peers);
         }
-        // Send the signers before the policies that they sign.
+        // Send changes of the signer set before the policies that the new signers sign.
         if let Some(known) = self.signers_version
             && known < state.signers().version()
         {
@@ -125,7 +125,7 @@ impl SentState {
             .collect()
     }
 
-    /// The version that can be the base of a delta for this manager, if any.
+    /// The policy version that can be the base of a delta for this manager, if any.
     pub(super) fn base(&self) -> Option<u64> {
         self.base.filter(|base| self.takes_deltas && *base > 0)
     }

@@ -126,7 +126,8 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
         ..has(Some(1), 5)
     };
     assert_eq!(due(older), None);
-    // Such a manager that was offline gets the previously active policy, but never an unused rollback policy.
+    // A manager that cannot roll back and was offline gets the previously active policy, but never an unused rollback
+    // policy.
     let away = SentState {
         policy_version: 2,
         ..older
@@ -195,7 +196,7 @@ impl PendingDelivery {
         Self::with(None).await
     }
 
-    /// With `contacts`, the manager gets keys on demand.
+    /// With `contacts`, the manager gets label keys on demand.
     async fn with(contacts: Option<Arc<Contacts>>) -> Self {
         let store = Arc::new(SlowStore::new(3, |_| String::new()));
         let clock = Clock::system();
