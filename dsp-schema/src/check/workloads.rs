@@ -131,7 +131,7 @@ impl<'d> Claims<'d> {
 
     /// The files whose claims contain all processes of a unit, template or cgroup, in rising precedence.
     fn containing(&self, name: &str) -> Vec<usize> {
-        // A unit may be in any slice, so it stands for a cgroup that no slice contains.
+        // A unit's slice is unknown here, so the unit gets a made-up cgroup path that no slice selector matches.
         let (cgroup, is_unit) = match name.starts_with('/') {
             true => (name.to_owned(), false),
             false => (format!("/_{name}"), true),

@@ -67,7 +67,7 @@ pub(super) fn owns(namespace: &str) -> bool {
     namespace == "moby" || namespace.starts_with("moby-")
 }
 
-/// Whether a monitor runs one of Docker's plugins. These are part of the engine, and have no name or image.
+/// Whether a container's shim runs one of Docker's plugins. Plugins are part of Docker, and have no name or image.
 pub(super) fn is_plugin(monitor: &Monitor) -> bool {
     matches!(&monitor.kind, Kind::Shim(shim) if shim.namespace.strip_prefix("plugins.").is_some_and(owns))
 }
