@@ -228,9 +228,10 @@ fn advice(has_module: bool) -> String {
             .to_owned(),
         false => {
             let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok();
+            let release = release.as_deref().map_or("RELEASE", str::trim);
             format!(
-                "the kernel module dsm is not loaded. Install the package dsi-module-{}, or boot a kernel that has the module.",
-                release.as_deref().map_or("RELEASE", str::trim)
+                "the kernel module dsm is not loaded. Install the packages dsi-dkms and linux-headers-{release}, or \
+                 dsi-module-{release}; or boot a kernel that has the module."
             )
         }
     };
