@@ -22,7 +22,7 @@ use crate::support::policies::{document, kept, network, until};
 use crate::support::traffic::{self, Traffic, ZONE_10};
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
-use dsi_harness::images::{GUEST_BIN, GUEST_FORMER_MODULE};
+use dsi_harness::images::{GUEST_BIN, GUEST_FORMER_MODULE, GUEST_MODULE, GUEST_NEXT_MODULE};
 use dsi_harness::node::{Node, Output, PATIENCE, Process};
 use dsi_harness::pcap::Frame;
 use dsi_harness::suite::{Need, Suite, TestResult};
@@ -769,11 +769,27 @@ fn manager_upgraded(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResu
     life.suffers(cluster, true, |_| Ok(()))
 }
 
-/// A new module is used from the machine's next start on.
+/// Whether the running module can be replaced without a reboot. Every such release also has the short form.
+fn is_replaceable(node: &Node) -> Result<bool, Failure> {
+    let found = node.run(&["test", "-e", "/sys/module/dsm/parameters/retired"])?;
+    Ok(found.code == Some(0))
+}
+
+/// The module is replaced under traffic. If it is too old for that, the machine restarts with the new one.
 fn module_upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
-    let life = Life::begin(cluster, Fault::PowerOff, name)?;
     of(cluster, name)?.has_new_module = true;
-    life.suffers(cluster, true, |_| Ok(()))
+    let node = cluster.node(name)?;
+    if !is_replaceable(node)? {
+        let life = Life::begin(cluster, Fault::PowerOff, name)?;
+        return life.suffers(cluster, true, |_| Ok(()));
+    }
+    // With this fault, which never strikes, the traffic goes to the node itself.
+    let life = Life::begin(cluster, Fault::Kill, name)?;
+    let script = format!(
+        "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
+    );
+    node.sh(&script)?.ok()?;
+    life.lost_nothing(cluster)
 }
 
 /// Begins a step in which an upgraded server leads and all managers are connected to it.
@@ -795,11 +811,20 @@ fn apply_short_form(node: &Node) -> Result<Output, Failure> {
     Ok(node.sh(&apply)?)
 }
 
+/// If the earlier revision has the short form, the policy is accepted instead, and is withdrawn for the later test.
 fn short_form_refused(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
-    apply_short_form(cluster.node(life.at)?)?
-        .exits_with(1)?
-        .says("these nodes cannot enforce it: munster, colby;")?;
+    let node = cluster.node(life.at)?;
+    let applied = apply_short_form(node)?;
+    if is_replaceable(cluster.node("munster")?)? {
+        applied.ok()?.says("is active on 3 of 3")?;
+        node.run(&["dsictl", "policy", "apply", "--timeout", "170s", POLICY])?
+            .ok()?;
+    } else {
+        applied
+            .exits_with(1)?
+            .says("these nodes cannot enforce it: munster, colby;")?;
+    }
     life.lost_nothing(cluster)
 }
 
