@@ -2,7 +2,7 @@
 
 //! The kernel's functions and constants that are the same in every supported kernel, and the functions of `helpers.c`.
 //!
-//! They are written by hand, because no one kernel's headers stand for all. `helpers.c` checks the types for each kernel.
+//! They are not generated, because no one kernel's headers represent all. `helpers.c` checks the types for each kernel.
 #![expect(non_camel_case_types, missing_docs, reason = "C's names")]
 
 use crate::ffi::{c_int, c_void};

@@ -97,7 +97,7 @@ async fn approving_one_key_does_not_enrol_another_machine_with_a_copied_token() 
     // The administrator has seen the node's own key.
     let refused = approve(&cluster, &honest).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-    let result = within("the node is told", node).await.unwrap();
+    let result = within("the join to end", node).await.unwrap();
     assert!(
         result
             .unwrap_err()
