@@ -1,5 +1,7 @@
 //! A manager's configuration: its TOML files, and the command line's overrides.
 
+mod identity;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -9,8 +11,7 @@ use dsi_transport::address::ServerAddress;
 use ipnet::IpNet;
 use serde::Deserialize;
 
-use crate::cluster::relay::Upstream;
-use crate::workload::IdentitySettings;
+pub use self::identity::IdentitySettings;
 
 /// The configuration, in the manager's directory.
 pub const CONFIG: &str = "smd.toml";
@@ -23,6 +24,16 @@ const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 
 /// The default address on which metrics are served.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7432);
+
+/// The relay from which a manager fetches full policies: the `relay` key of `smd.toml`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Upstream {
+    /// The SnID of the relay's node. Required.
+    pub snid: u32,
+    /// The IP address and port at which the relay is reached. The port is that of its `relay_listen`. Required.
+    pub address: SocketAddr,
+}
 
 /// The default port on which managers exchange revocations.
 const DEFAULT_REVOCATION_PORT: u16 = 7433;

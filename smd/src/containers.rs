@@ -26,7 +26,6 @@ mod docker;
 mod error;
 mod host;
 mod identify;
-mod metrics;
 mod monitor;
 mod podman;
 mod starts;
@@ -36,7 +35,6 @@ mod tests;
 pub use self::description::{Description, Found, Pod, Runtime};
 pub use self::error::Unclassified;
 pub use self::identify::Membership;
-pub(crate) use self::metrics::ContainerMetrics;
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 

@@ -382,18 +382,18 @@ mod tests {
     fn reference_page_is_current() {
         let settings = [
             dsi_reference::settings(include_str!("config.rs"), "", "File"),
-            dsi_reference::settings(include_str!("cluster/relay.rs"), "relay.", "Upstream"),
+            dsi_reference::settings(include_str!("config.rs"), "relay.", "Upstream"),
             dsi_reference::settings(
-                include_str!("workload/settings.rs"),
+                include_str!("config/identity.rs"),
                 "identity.",
                 "IdentitySettings",
             ),
         ];
         let sources = [
             include_str!("metrics.rs"),
-            include_str!("containers/metrics.rs"),
-            include_str!("mesh/metrics.rs"),
-            include_str!("workload/metrics.rs"),
+            include_str!("metrics/containers.rs"),
+            include_str!("metrics/mesh.rs"),
+            include_str!("metrics/identity.rs"),
         ];
         // A module's comment is valid only at the start of a file.
         let metrics = dsi_reference::metrics(&sources.concat().replace("//!", "//"), "dsi_smd");

@@ -9,7 +9,6 @@ mod keys;
 mod labelling;
 mod measurement;
 mod message;
-mod metrics;
 mod netlink;
 mod path;
 mod paths;
@@ -20,5 +19,4 @@ mod sockets;
 mod tunnel;
 mod wireguard;
 
-pub(crate) use self::metrics::MeshMetrics;
 pub(crate) use self::service::Mesh;

@@ -1,4 +1,8 @@
-//! The Prometheus metrics of a manager and its node's kernel.
+//! The Prometheus metrics of a manager and its node's kernel. Each submodule defines and registers those of one service.
+
+pub(crate) mod containers;
+pub(crate) mod identity;
+mod mesh;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -9,9 +13,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::containers::ContainerMetrics;
-use crate::mesh::MeshMetrics;
-use crate::workload::IdentityMetrics;
+use self::containers::ContainerMetrics;
+use self::identity::IdentityMetrics;
+use self::mesh::MeshMetrics;
 
 /// The label of the metrics of an internal service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

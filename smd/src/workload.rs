@@ -14,15 +14,13 @@ mod keeper;
 mod limits;
 mod listener;
 mod material;
-mod metrics;
 mod refusal;
 mod service;
-mod settings;
 mod token;
 mod zone;
 
 pub use self::issuer::{Issuer, Svid};
-pub(crate) use self::metrics::IdentityMetrics;
 pub use self::refusal::Refusal;
 pub(crate) use self::service::{Surroundings, Workload};
-pub use self::settings::IdentitySettings;
+#[doc(hidden)]
+pub use crate::config::IdentitySettings;

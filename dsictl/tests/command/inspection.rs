@@ -76,7 +76,7 @@ fn node(world: &World, name: &str, snid: u8) -> FakeInspection {
         relay_listen: None,
         relay: None,
         addresses: smd::config::AddressSettings::default(),
-        identity: smd::workload::IdentitySettings::default(),
+        identity: smd::config::IdentitySettings::default(),
     };
     let manager = world.runtime.block_on(async {
         let options = JoinOptions::at(&[IpAddr::from([192, 0, 2, snid])]);

@@ -17,7 +17,6 @@ use dsi_daemon::label::MANAGEMENT;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
 use prost::Message as _;
-use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -25,6 +24,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
+pub use crate::config::Upstream;
 use crate::identity::renewal::RenewalError;
 use crate::identity::secondary;
 use crate::metrics::Metrics;
@@ -48,16 +48,6 @@ const LONGEST: Duration = Duration::from_secs(30 * 60);
 const PIECE: usize = 32 << 10;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// The relay from which a manager fetches full policies: the `relay` key of `smd.toml`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Upstream {
-    /// The SnID of the relay's node. Required.
-    pub snid: u32,
-    /// The IP address and port at which the relay is reached. The port is that of its `relay_listen`. Required.
-    pub address: SocketAddr,
-}
 
 impl Upstream {
     /// Fetches the policy of a version from the relay. The result is not verified yet.

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::error::{Cause, Unclassified};
 use super::identify::Identifier;
-use super::metrics::{ContainerMetrics, ResultLabel};
+use crate::metrics::containers::{ContainerMetrics, ResultLabel};
 use crate::service_link::ServiceLink;
 use crate::supervisor::{self, Service};
 

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::material::{Domain, Material, NodeCa};
 use super::refusal::Refusal;
-use super::settings::IdentitySettings;
+use crate::config::IdentitySettings;
 use crate::time::Clock;
 
 /// A certificate is never renewed sooner than this, even if its CA is about to expire.

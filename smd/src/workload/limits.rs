@@ -7,8 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::metrics::LimitLabels;
 use crate::metrics::Metrics;
+use crate::metrics::identity::LimitLabels;
 
 /// The most connections of one zone.
 const ZONE_CONNECTIONS: usize = 2048;

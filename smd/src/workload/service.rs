@@ -12,11 +12,12 @@ use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
+use super::Issuer;
 use super::issuer::Conditions;
 use super::keeper::{Keeper, Stock};
 use super::limits::NodeLimit;
 use super::listener::Listener;
-use super::{IdentitySettings, Issuer};
+use crate::config::IdentitySettings;
 use crate::kernel::KernelAccess;
 use crate::machine::Machine;
 use crate::metrics::Metrics;

@@ -116,9 +116,9 @@ const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
 fn rules_and_dashboard_name_only_metrics_that_exist() {
     let manager = [
         include_str!("../../src/metrics.rs"),
-        include_str!("../../src/containers/metrics.rs"),
-        include_str!("../../src/mesh/metrics.rs"),
-        include_str!("../../src/workload/metrics.rs"),
+        include_str!("../../src/metrics/containers.rs"),
+        include_str!("../../src/metrics/mesh.rs"),
+        include_str!("../../src/metrics/identity.rs"),
     ];
     let reference = [
         dsi_reference::metrics(include_str!("../../../ssd/src/metrics.rs"), "dsi_ssd"),

@@ -108,7 +108,7 @@ impl ClusterExt for Cluster {
                 relay_listen: None,
                 relay: None,
                 addresses: smd::config::AddressSettings::default(),
-                identity: smd::workload::IdentitySettings::default(),
+                identity: smd::config::IdentitySettings::default(),
             }),
             boot: None,
             watchdog: Watchdog::default(),

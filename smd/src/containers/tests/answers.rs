@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::node::{Node, contained, policy, scope};
 use crate::containers::classifier::{Classifier, Module, Questions, REFUSAL_SHOWN};
-use crate::containers::metrics::ResultLabel;
 use crate::metrics::Metrics;
+use crate::metrics::containers::ResultLabel;
 use crate::service_link::ServiceLinks;
 use crate::supervisor::Service;
 use crate::wait::{DEADLINE, block_until};

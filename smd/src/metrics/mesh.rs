@@ -19,7 +19,7 @@ pub(crate) struct MeshMetrics {
 }
 
 impl MeshMetrics {
-    pub(crate) fn register(&self, registry: &mut Registry) {
+    pub(super) fn register(&self, registry: &mut Registry) {
         self.show(&TransportReport::default());
         registry.register(
             "paths",
@@ -38,7 +38,7 @@ impl MeshMetrics {
         );
     }
 
-    pub(super) fn show(&self, report: &TransportReport) {
+    pub(crate) fn show(&self, report: &TransportReport) {
         for (state, count) in [
             ("direct", report.direct),
             ("tunnelled", report.tunnelled),

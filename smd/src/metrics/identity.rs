@@ -7,29 +7,29 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct LimitLabels {
-    pub(super) scid: u32,
-    pub(super) limit: &'static str,
+pub(crate) struct LimitLabels {
+    pub(crate) scid: u32,
+    pub(crate) limit: &'static str,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct IdentityMetrics {
-    pub(super) connections: Gauge,
-    pub(super) certificates: Counter,
-    pub(super) tokens: Counter,
-    pub(super) denied: Counter,
-    pub(super) unavailable: Counter,
-    pub(super) limited: Family<LimitLabels, Counter>,
-    pub(super) ca_expires: Gauge,
-    pub(super) zones_without_ca: Gauge,
-    pub(super) crls_left_out: Gauge,
-    pub(super) ca_requests_failed: Counter,
-    pub(super) pkcs11_keys: Gauge,
-    pub(super) pkcs11_signatures: Counter,
+    pub(crate) connections: Gauge,
+    pub(crate) certificates: Counter,
+    pub(crate) tokens: Counter,
+    pub(crate) denied: Counter,
+    pub(crate) unavailable: Counter,
+    pub(crate) limited: Family<LimitLabels, Counter>,
+    pub(crate) ca_expires: Gauge,
+    pub(crate) zones_without_ca: Gauge,
+    pub(crate) crls_left_out: Gauge,
+    pub(crate) ca_requests_failed: Counter,
+    pub(crate) pkcs11_keys: Gauge,
+    pub(crate) pkcs11_signatures: Counter,
 }
 
 impl IdentityMetrics {
-    pub(crate) fn register(&self, registry: &mut Registry) {
+    pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "identity_connections",
             "Open connections to the workload socket",

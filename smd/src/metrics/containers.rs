@@ -8,15 +8,15 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct ResultLabel {
-    pub(super) result: &'static str,
+pub(crate) struct ResultLabel {
+    pub(crate) result: &'static str,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerMetrics {
-    pub(super) answers: Family<ResultLabel, Counter>,
-    pub(super) seconds: Histogram,
-    pub(super) cached: Gauge,
+    pub(crate) answers: Family<ResultLabel, Counter>,
+    pub(crate) seconds: Histogram,
+    pub(crate) cached: Gauge,
 }
 
 impl Default for ContainerMetrics {
@@ -35,7 +35,7 @@ impl Default for ContainerMetrics {
 }
 
 impl ContainerMetrics {
-    pub(crate) fn register(&self, registry: &mut Registry) {
+    pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "container_answers",
             "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `default` or `refused`",
