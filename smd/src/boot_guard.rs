@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use dsi_engine::Image;
 use dsi_netlink::{Mode, Netlink};
 
-use crate::scan::label_of;
+use crate::file_label::label_of;
 use crate::store::directory::{Directory, PersistError};
 use crate::store::selectors::Selector;
 use crate::units::{is_within, unit_of};

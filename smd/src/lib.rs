@@ -19,6 +19,7 @@ mod compat;
 pub mod config;
 pub mod containers;
 pub mod driver;
+mod file_label;
 pub mod identity;
 pub mod inspection;
 mod interfaces;

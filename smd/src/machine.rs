@@ -32,11 +32,12 @@ use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
 use dsi_netlink::{Mode, Status};
 
-pub use self::events::{Action, Event, Stored};
+pub use self::events::{Action, Event};
 use self::lease::Lease;
 use crate::audit::{Ends, Queue};
 use crate::peers::{Editor, Peers, StoredPeers, Taken};
 use crate::scan::ScanTarget;
+pub use crate::store::Stored;
 use crate::store::directory::Identity;
 use crate::store::pending::{PendingWrites, StateFile};
 use crate::store::rollback::PendingRollback;

@@ -14,6 +14,5 @@ mod worker;
 pub use self::process::{Process, Processes, ScanError};
 pub(crate) use self::scanner::Scanner;
 pub use self::system::ProcFs;
-pub(crate) use self::system::label_of;
 pub(crate) use self::worker::ScanTarget;
 pub use self::worker::Scanned;

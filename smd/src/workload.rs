@@ -19,6 +19,7 @@ mod service;
 mod token;
 mod zone;
 
+pub(crate) use self::issuer::Conditions;
 pub use self::issuer::{Issuer, Svid};
 pub use self::refusal::Refusal;
 pub(crate) use self::service::{Surroundings, Workload};

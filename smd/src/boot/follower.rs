@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use super::{DIRECTORY, log_to_console, record};
 use crate::identity::tpm;
-use crate::machine::Stored;
 use crate::service_link::ServerLink;
+use crate::store::Stored;
 use crate::store::rollback::StoredRollback;
 
 /// The boot script writes this file on a node with a TPM: the recorded version, or `unknown`.

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::services::update_workload;
 use crate::audit::{Collector, Listener};
 use crate::boot::TrustedBoot;
 use crate::cluster::connection::{Connection, ConnectionEvent};
@@ -225,7 +226,7 @@ impl<F: FnOnce()> Driver<F> {
             let actions = self.machine.on(event, (self.monotonic)());
             // The workload socket and the boot guard's marker must exist before systemd learns that smd is ready, and
             // starts the guard and the zones' services.
-            self.workload.follow(&self.machine, &self.config.identity);
+            update_workload(&mut self.workload, &self.machine, &self.config.identity);
             self.create_marker();
             for action in actions {
                 events.extend(self.act(action));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use dsi_engine::Phase;
 use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -10,12 +11,13 @@ use super::event_loop::Driver;
 use crate::boot::Follower;
 use crate::cluster::gossip::Gossip;
 use crate::cluster::relay::{Relay, RelayState};
-use crate::config::Config;
-use crate::machine::Event;
+use crate::config::{Config, IdentitySettings};
+use crate::machine::{Event, Machine};
 use crate::mesh::Mesh;
 use crate::perimeter::{Perimeter, SSH_PORT};
 use crate::service_link::NodeState;
 use crate::supervisor::{Service, ServiceHandle};
+use crate::workload::{Conditions, Workload};
 
 impl<F: FnOnce()> Driver<F> {
     pub(super) fn start_gossip(&mut self) {
@@ -139,7 +141,7 @@ impl<F: FnOnce()> Driver<F> {
         if new.metrics != old.metrics {
             self.start_metrics();
         }
-        self.workload.follow(&self.machine, &new.identity);
+        update_workload(&mut self.workload, &self.machine, &new.identity);
         self.address_settings.send_replace(new.addresses);
         let must_reconnect =
             new.servers != old.servers || new.relay.is_some() != old.relay.is_some();
@@ -188,4 +190,21 @@ impl<F: FnOnce()> Driver<F> {
             }
         });
     }
+}
+
+/// Passes the manager's state to the identity services.
+pub(super) fn update_workload(
+    workload: &mut Workload,
+    machine: &Machine,
+    settings: &IdentitySettings,
+) {
+    let module = machine.status().map(|status| status.instance);
+    let peers = machine.peers();
+    let conditions = Conditions {
+        policy: module.and(machine.policy()).cloned(),
+        phase: peers.map_or(Phase::Execution, |peers| peers.map.phase),
+        connected: machine.is_connected(),
+        settings: settings.clone(),
+    };
+    workload.follow(module, conditions);
 }

@@ -10,23 +10,9 @@ use crate::audit::Collected;
 use crate::kernel::operations::{Operation, Outcome};
 use crate::peers::StoredPeers;
 use crate::scan::Scanned;
+use crate::store::Stored;
 use crate::store::pending::StateFile;
 use crate::store::rollback::StoredRollback;
-
-/// What was on the disk when the manager started.
-#[derive(Debug, Default)]
-pub struct Stored {
-    /// All changes of the policy signer set.
-    pub signers: v1::SignerChanges,
-    /// The last good policy.
-    pub policy: Option<v1::PolicyBundle>,
-    /// The node map and the label keys.
-    pub peers: StoredPeers,
-    /// Audit events that no server had acknowledged.
-    pub audit: v1::AuditBatch,
-    /// The rollback policy of an unconfirmed policy.
-    pub trial: Option<StoredRollback>,
-}
 
 /// An input of the state machine.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use dsi_api::v1;
 use dsi_bundle::signers::Signers;
 
 use super::Machine;
-use super::events::{Action, Stored};
+use super::{Action, Stored};
 use crate::store::pending::StateFile;
 
 impl Machine {

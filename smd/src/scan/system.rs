@@ -8,8 +8,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use dsi_engine::ScId;
 use dsi_engine::workload::file_name;
-use dsi_engine::{ScId, xattr};
 use dsi_netlink::{Netlink, NetlinkError};
 use procfs::net::TcpState;
 use procfs::process::{self, FDTarget, StatFlags, Status};
@@ -18,6 +18,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::process::{Process, Processes, ScanError};
 use crate::containers::{self, Membership};
+use crate::file_label::label_of;
 
 /// What the kernel appends to the path of an executable that was removed or replaced.
 const DELETED: &[u8] = b" (deleted)";
@@ -84,13 +85,6 @@ impl Processes for ProcFs {
         let moved = self.0.task_adopt(process.pid, zone.0);
         if is_same() { moved } else { Ok(()) }
     }
-}
-
-/// The file label of a program.
-pub(crate) fn label_of(program: &Path) -> Option<ScId> {
-    let mut value = [0; xattr::MAX_LEN];
-    let len = rustix::fs::getxattr(program, xattr::NAME, &mut value).ok()?;
-    xattr::parse(value.get(..len)?).ok()
 }
 
 /// The links in a directory of units that lead to a unit of another name, each with that name.

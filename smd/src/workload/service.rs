@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dsi_api::v1::TrustDomains;
-use dsi_engine::Phase;
 use dsi_engine::identity::WORKLOAD_SOCKET;
 use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
@@ -17,9 +16,7 @@ use super::issuer::Conditions;
 use super::keeper::{Keeper, Stock};
 use super::limits::NodeLimit;
 use super::listener::Listener;
-use crate::config::IdentitySettings;
 use crate::kernel::KernelAccess;
-use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::service_link::{ServerLink, ServiceLinks};
 use crate::store::directory::Directory;
@@ -92,19 +89,13 @@ impl Workload {
 
     /// Adopts the manager's state, and binds the socket if the module or the path is new. A socket that is older than
     /// the module is not the management zone's, and the zones of its callers are unknown.
-    pub(crate) fn follow(&mut self, machine: &Machine, settings: &IdentitySettings) {
-        let module = machine.status().map(|status| status.instance);
-        let peers = machine.peers();
-        self.listener.issuer.set_conditions(Conditions {
-            policy: module.and(machine.policy()).cloned(),
-            phase: peers.map_or(Phase::Execution, |peers| peers.map.phase),
-            connected: machine.is_connected(),
-            settings: settings.clone(),
-        });
+    pub(crate) fn follow(&mut self, module: Option<u64>, conditions: Conditions) {
+        let socket = conditions.settings.socket.clone();
+        self.listener.issuer.set_conditions(conditions);
         // A manager with a simulated kernel must not take the machine's socket.
         let is_local = self.listener.access.is_local();
         let standard = is_local.then(|| OsStr::from_bytes(WORKLOAD_SOCKET).into());
-        let Some(wanted) = settings.socket.clone().or(standard).zip(module) else {
+        let Some(wanted) = socket.or(standard).zip(module) else {
             return;
         };
         if self.bound.as_ref().is_some_and(|(it, _)| *it == wanted) {
