@@ -189,7 +189,7 @@ impl Root {
     fn of(der: &[u8]) -> Result<Self, PkiError> {
         let key = dsi_pki::key_sha256(der)?;
         Ok(Self {
-            key_sha256: key.iter().map(|byte| format!("{byte:02x}")).collect(),
+            key_sha256: hex::encode(key),
             expires: time::moment_ms(dsi_pki::not_after(der)?.saturating_mul(1000)),
         })
     }

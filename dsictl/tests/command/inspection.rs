@@ -199,9 +199,9 @@ const LABEL: &str = "10 05 0000 0001 0000000a 6e06f52076dd0251";
 
 /// A UDP packet with these IPv4 options.
 fn ipv4(options: &str) -> Vec<u8> {
-    let words = 5 + hex(options).len() / 4;
+    let words = 5 + from_hex(options).len() / 4;
     let length = 4 * words + 8;
-    hex(&format!(
+    from_hex(&format!(
         "4{words:x}00 {length:04x} 0000 0000 4011 0000 c0000201 c0000202 {options} 9c40 2261 0008 0000"
     ))
 }
@@ -209,15 +209,13 @@ fn ipv4(options: &str) -> Vec<u8> {
 /// A UDP packet with an IPv6 destination option.
 fn ipv6(option: &str) -> Vec<u8> {
     let address = "20010db8 00000000 00000000 00000001";
-    hex(&format!(
+    from_hex(&format!(
         "60000000 0020 3c 40 {address} {address} 11 02 0100 {option} 9c40 2261 0008 0000"
     ))
 }
 
-fn hex(text: &str) -> Vec<u8> {
-    let text = text.replace(' ', "");
-    let byte = |at| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
-    (0..text.len()).step_by(2).map(byte).collect()
+fn from_hex(text: &str) -> Vec<u8> {
+    hex::decode(text.replace(' ', "")).unwrap()
 }
 
 fn packet(outgoing: bool, data: Vec<u8>) -> CapturedPacket {
@@ -318,7 +316,8 @@ fn interrupted_capture_is_a_valid_private_file_whose_labels_the_dissector_shows(
         expected.map(|it| format!("1700000000.123456789|{it}"))
     );
     // The last pcapng block has node munster's packet counts, `isb_ifrecv` and `isb_ifdrop`.
-    let statistics = hex("0400 0800 0900000000000000 0500 0800 0300000000000000 00000000 34000000");
+    let statistics =
+        from_hex("0400 0800 0900000000000000 0500 0800 0300000000000000 00000000 34000000");
     assert!(fs::read(&file).unwrap().ends_with(&statistics));
 
     let again = Run::from(

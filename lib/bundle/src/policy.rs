@@ -203,8 +203,8 @@ fn check(
     let source = Sha256::digest(&bundle.source);
     if source[..] != meta.source_sha256()[..] {
         return Err(PolicyError::SourceMismatch {
-            found: hex(&source),
-            signed: hex(meta.source_sha256()),
+            found: hex::encode(source),
+            signed: hex::encode(meta.source_sha256()),
         });
     }
     Ok(VerifiedPolicy {
@@ -223,8 +223,4 @@ fn bounded(part: &'static str, bytes: &[u8], limit: usize) -> Result<(), PolicyE
         });
     }
     Ok(())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

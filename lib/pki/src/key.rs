@@ -97,7 +97,7 @@ impl PrivateKey {
     /// The key's fingerprint for display: the [`key_sha256`](crate::key_sha256) of its certificates, in hexadecimal digits.
     pub fn fingerprint(&self) -> Result<String, PkiError> {
         let hash = Sha256::digest(self.pair()?.subject_public_key_info());
-        Ok(hash.iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(hex::encode(hash))
     }
 
     pub(crate) fn pair(&self) -> Result<KeyPair, PkiError> {

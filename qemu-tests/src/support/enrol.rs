@@ -2,7 +2,7 @@
 //! derived from the documentation, independently of the product. Suites that test the netlink specification use the
 //! kernel's own client.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use std::hash::Hasher;
 
 use serde_json::Value;
@@ -66,11 +66,7 @@ pub fn pair_key(from: u32, to: u32, epoch: u8) -> [u8; 16] {
 
 /// Bytes as requests have them.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::from("hex:"), |mut text, byte| {
-        // A String takes everything.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    format!("hex:{}", hex::encode(bytes))
 }
 
 /// Sends netlink requests, `["operation", {attributes}]`. Ends with 1 at the first that the kernel refuses, with its words.

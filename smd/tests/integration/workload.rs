@@ -156,7 +156,7 @@ async fn zone_gets_its_own_certificate_and_every_bundle() {
             .unwrap()
             .fingerprint()
             .unwrap(),
-        certified.map(|byte| format!("{byte:02x}")).concat()
+        hex::encode(certified)
     );
     let other = site.svids(WEB).await.0;
     assert_ne!(other.svids[0].x509_svid_key, svid.x509_svid_key);

@@ -24,7 +24,7 @@ use super::status::{invalid, status_of, status_of_rejection};
 use crate::distribution::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
-use crate::state::journal::{Act, hex};
+use crate::state::journal::Act;
 use crate::state::roles::{self, Role};
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
@@ -54,7 +54,7 @@ impl Caller {
     pub fn new<T>(request: &Request<T>, (name, der): (String, &[u8])) -> Result<Self, PkiError> {
         Ok(Self {
             name,
-            key: hex(&dsi_pki::key_sha256(der)?),
+            key: hex::encode(dsi_pki::key_sha256(der)?),
             ends: dsi_pki::not_after(der)?,
             from: from(request),
         })

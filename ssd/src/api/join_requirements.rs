@@ -12,7 +12,6 @@ use super::authz::AdminAction;
 use super::status::invalid;
 use crate::state::MAX_ADDRESSES;
 use crate::state::demands::{Demands, Machine};
-use crate::state::journal::hex;
 
 /// The maximum size in bytes of the CA certificates that vouch for a machine. They are stored with each node.
 const MAX_CA: usize = 8 << 10;
@@ -57,7 +56,7 @@ pub(super) fn read(
             let cas = dsi_pki::split(&ca_der).map_err(invalid)?;
             let keys = cas
                 .iter()
-                .map(|ca| dsi_pki::key_sha256(ca).map(|key| hex(&key)));
+                .map(|ca| dsi_pki::key_sha256(ca).map(hex::encode));
             let keys: Vec<_> = keys.collect::<Result<_, _>>().map_err(invalid)?;
             act = act
                 .saying("machine_ca", keys.join(", "))

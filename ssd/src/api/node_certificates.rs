@@ -19,7 +19,7 @@ use crate::distribution::session;
 use crate::identity::ca;
 use crate::metrics::{Cause, Metrics};
 use crate::state::certificates::{Certificate, Shown};
-use crate::state::journal::{Act, hex};
+use crate::state::journal::Act;
 use crate::state::quarantine::Quarantine;
 use crate::state::{Command, Node, Rejection, SnId};
 use crate::store::ProposeError;
@@ -361,7 +361,7 @@ impl NodeCertificates {
         let act = Act {
             unix_ms,
             by: by.clone(),
-            key: hex(&caller.certificate.key),
+            key: hex::encode(caller.certificate.key),
             from: caller.from.clone(),
             does: "SetQuarantine".to_owned(),
             ..Act::default()

@@ -18,7 +18,6 @@ use crate::distribution::context::Context;
 use crate::error::StartError;
 use crate::history::{History, Page, Position};
 use crate::metrics::{ExporterName, Metrics};
-use crate::state::journal::hex;
 
 /// How often an idle exporter checks the history.
 const POLL: Duration = Duration::from_millis(500);
@@ -237,7 +236,7 @@ impl Exporter {
         let identity = serde_json::json!([self.config.name, session.position, count]);
         let digest = Sha256::digest(identity.to_string());
         Record {
-            id: format!("{cause}-{}", hex(&digest[..12])),
+            id: format!("{cause}-{}", hex::encode(&digest[..12])),
             content: Content::Missed(count, cause),
         }
     }

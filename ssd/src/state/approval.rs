@@ -3,7 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::journal::hex;
 use super::{Change, Outcome, Rejection, State, Token};
 
 /// The minimum number of hex digits of a key's hash in an approval: too many for an attacker to find a matching key.
@@ -90,7 +89,7 @@ impl State {
             Approval::Given(key) => *key,
             Approval::Needless | Approval::Needed => return Err(Rejection::NobodyWaits { name }),
         };
-        let (given, known_hex) = (key.to_ascii_lowercase(), hex(&known));
+        let (given, known_hex) = (key.to_ascii_lowercase(), hex::encode(known));
         if given.len() < LEAST_DIGITS || !known_hex.starts_with(&given) {
             return Err(Rejection::OtherKey {
                 name,

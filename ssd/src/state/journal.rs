@@ -108,12 +108,12 @@ impl Line {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }
 
-/// Formats bytes as lower-case hexadecimal.
+#[doc(hidden)]
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// The number and hash of the last entry of the journal's hash chain. A verifier that knows them detects any change or

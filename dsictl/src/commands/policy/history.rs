@@ -110,11 +110,7 @@ impl From<v1::PolicyInfo> for Stored {
             applied: moment_ms(info.applied_unix_ms),
             rules: info.rules,
             image_bytes: info.image_bytes,
-            source_sha256: info
-                .source_sha256
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
+            source_sha256: hex::encode(&info.source_sha256),
         }
     }
 }

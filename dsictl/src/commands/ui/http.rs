@@ -83,7 +83,7 @@ struct Shared {
 /// A new token or session secret, in hexadecimal.
 pub fn random_secret() -> String {
     let secret = TokenSecret::generate();
-    secret.as_bytes().map(|byte| format!("{byte:02x}")).concat()
+    hex::encode(secret.as_bytes())
 }
 
 /// Serves the page until the process ends.

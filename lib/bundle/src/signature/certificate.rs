@@ -41,7 +41,7 @@ impl SignerInfo {
     pub(super) fn of(certificate: &Certificate) -> Self {
         Self {
             subject: certificate.tbs_certificate.subject.to_string(),
-            serial: hex(certificate.tbs_certificate.serial_number.as_bytes()),
+            serial: hex::encode(certificate.tbs_certificate.serial_number.as_bytes()),
         }
     }
 }
@@ -215,11 +215,7 @@ impl fmt::Display for Identity {
             f,
             "{} (serial {})",
             self.0.issuer,
-            hex(self.0.serial_number.as_bytes())
+            hex::encode(self.0.serial_number.as_bytes())
         )
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }

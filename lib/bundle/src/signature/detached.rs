@@ -25,7 +25,7 @@ use x509_cert::{
     spki::AlgorithmIdentifierOwned,
 };
 
-use super::certificate::{Identity, SignerInfo, anchor, hex, public_key};
+use super::certificate::{Identity, SignerInfo, anchor, public_key};
 use super::error::SignatureError;
 use super::signer::Signer;
 
@@ -209,7 +209,7 @@ fn described(sid: &SignerIdentifier) -> String {
     match sid {
         SignerIdentifier::IssuerAndSerialNumber(id) => Identity(id.clone()).to_string(),
         SignerIdentifier::SubjectKeyIdentifier(id) => {
-            format!("the key with identifier {}", hex(id.0.as_bytes()))
+            format!("the key with identifier {}", hex::encode(id.0.as_bytes()))
         }
     }
 }

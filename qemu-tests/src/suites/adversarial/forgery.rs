@@ -405,7 +405,7 @@ fn send(cluster: &Cluster, sender: &str, packets: &[Packet]) -> TestResult {
 /// The probe's steps that put packets on the wire through its socket `p`.
 fn frame_steps(cluster: &Cluster, packets: &[Packet]) -> Result<String, Failure> {
     let mac = kept(cluster)?.mac;
-    let step = |packet: &Packet| format!(" sendhex,p,{}", hex(&packet.frame(mac).0));
+    let step = |packet: &Packet| format!(" sendhex,p,{}", hex::encode(packet.frame(mac).0));
     Ok(packets.iter().map(step).collect())
 }
 
@@ -413,10 +413,6 @@ fn frame_steps(cluster: &Cluster, packets: &[Packet]) -> Result<String, Failure>
 fn probe(node: &Node, steps: &str) -> TestResult {
     let command = format!("dsi-sock-probe socket,p,17,3,0 bind,p,device:eth0 {steps}");
     node.run(&words(&command))?.ok().map(drop)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// What the receivers have told so far.
@@ -496,7 +492,7 @@ fn right_label(cluster: &mut Cluster) -> TestResult {
 /// Has scapy on colby make and send a datagram with a label under a key.
 fn scapy(cluster: &Cluster, key: &[u8; 16], data: &str) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    let key = hex(key);
+    let key = hex::encode(key);
     let (snid, epoch, scid) = (COLBY.to_string(), EPOCH.to_string(), "10");
     let (source, destination) = (colby.ip.to_string(), munster.ip.to_string());
     let (sport, dport) = ("5556", ZONE_PORT.to_string());
@@ -560,7 +556,7 @@ fn raw_ip(cluster: &mut Cluster, sender: &str) -> TestResult {
     let packet = Packet::new("forged-raw").from(node.ip);
     let steps = format!(
         "socket,r,2,3,255 sendhex,r,{},{}:0",
-        hex(&packet.bytes()),
+        hex::encode(packet.bytes()),
         packet.destination
     );
     // The module labels what a raw socket sends as what its process is, and that is of the default zone.

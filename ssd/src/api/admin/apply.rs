@@ -18,7 +18,6 @@ use crate::distribution::format_check;
 use crate::distribution::policy_check::{self, AcceptedPolicy, PolicyError, SubmittedPolicy};
 use crate::distribution::registry::Progress;
 use crate::metrics::{Cause, Form};
-use crate::state::journal::hex;
 use crate::state::{Canary, Command, Outcome, Rejection, SnId, Trial};
 use crate::store::{NewFiles, PolicyFiles, ProposeError};
 
@@ -115,7 +114,7 @@ impl AdminService {
                 canary,
             }));
         }
-        let act = act.saying("source_sha256", hex(&record.source_sha256));
+        let act = act.saying("source_sha256", hex::encode(record.source_sha256));
         let command = act.command(Command::AddPolicy {
             record: record.clone(),
             cluster,

@@ -12,7 +12,6 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::distribution::context::Context;
-use crate::state::journal::hex;
 use crate::state::{Command, Outcome, SnId};
 
 impl AdminService {
@@ -27,7 +26,7 @@ impl AdminService {
             .map(|(name, token, newcomer)| v1::Newcomer {
                 name: name.to_owned(),
                 snid: token.snid,
-                key: hex(&newcomer.key),
+                key: hex::encode(newcomer.key),
                 from: newcomer.from.clone(),
                 since_unix_ms: newcomer.since_unix_ms,
             });

@@ -12,7 +12,6 @@ use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::identity::ca::Ca;
 use crate::state::Command;
-use crate::state::journal::hex;
 use crate::state::servers::Server;
 
 /// The maximum size of a root certificate, which every token carries.
@@ -142,7 +141,7 @@ impl AdminService {
         let id = RootId::of(root).map_err(invalid)?;
         let act = act.saying("root", id).saying(
             "root_key",
-            hex(&dsi_pki::key_sha256(root).map_err(invalid)?),
+            hex::encode(dsi_pki::key_sha256(root).map_err(invalid)?),
         );
         let (decided, roots) = self.decided_roots();
         if id.is_among(&roots) || id.is_among(self.ca.borrow().founding.certificate_der()) {

@@ -11,7 +11,6 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::distribution::context::Context;
-use crate::state::journal::hex;
 use crate::state::{Command, Outcome, SnId};
 
 impl AdminService {
@@ -29,7 +28,7 @@ impl AdminService {
         let change =
             change.ok_or_else(|| Status::invalid_argument("the request contains no signers"))?;
         let strays = strays(&self.context);
-        let act = act.saying("set_sha256", hex(&Sha256::digest(&change.set)));
+        let act = act.saying("set_sha256", hex::encode(Sha256::digest(&change.set)));
         let signers = self.context.store.state().signers().clone();
         let act = act.saying(
             "signers",

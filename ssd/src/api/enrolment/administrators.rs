@@ -11,7 +11,6 @@ use super::service::EnrolmentService;
 use crate::api::status::{invalid, status_of, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::administrators::{AdministratorsCommand, AdministratorsRejection};
-use crate::state::journal::hex;
 use crate::state::roles::named;
 use crate::state::{Command, Rejection};
 
@@ -68,7 +67,7 @@ impl EnrolmentService {
             Command::Administrators(AdministratorsCommand::Join {
                 name: name.clone(),
                 hash,
-                key: hex(&key),
+                key: hex::encode(key),
                 now_unix_ms,
             }),
         );

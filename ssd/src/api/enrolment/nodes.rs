@@ -19,7 +19,6 @@ use crate::distribution::label_keys;
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
-use crate::state::journal::hex;
 use crate::state::{Command, Rejection, SnId};
 use crate::store::ProposeError;
 
@@ -277,7 +276,7 @@ impl EnrolmentService {
         }
         tracing::info!(
             node = name,
-            key = hex(&newcomer.key),
+            key = hex::encode(newcomer.key),
             from = newcomer.from,
             "node is awaiting an administrator's approval"
         );

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::distribution::registry::ManagerRegistry;
 use crate::identity::ca;
 use crate::metrics::Metrics;
-use crate::state::journal::{Act, hex};
+use crate::state::journal::Act;
 use crate::store::Store;
 
 /// The `Enrolment` gRPC service.
@@ -40,7 +40,7 @@ impl EnrolmentService {
         Act {
             unix_ms: self.clock.unix_ms(),
             by: name.to_owned(),
-            key: dsi_pki::key_sha256(certificate).map_or_else(|_| String::new(), |key| hex(&key)),
+            key: dsi_pki::key_sha256(certificate).map_or_else(|_| String::new(), hex::encode),
             from,
             does: how.to_owned(),
             ..Act::default()
