@@ -23,7 +23,7 @@ pub fn is_unprintable(c: char) -> bool {
 }
 
 /// A text with each unprintable character escaped, as `\n` or `\u{202e}`.
-pub fn printable(text: &str) -> Cow<'_, str> {
+pub fn escape_unprintable(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
     }
@@ -36,6 +36,9 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     }
     Cow::Owned(escaped)
 }
+
+#[doc(hidden)]
+pub use escape_unprintable as printable;
 
 /// Whether a character is a no-break space, which is common in text copied from a web page or a word processor.
 pub(crate) fn is_no_break_space(c: char) -> bool {

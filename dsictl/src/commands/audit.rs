@@ -11,7 +11,7 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_advisor::{
     event::denial::Denial,
-    text::{endpoint, printable},
+    text::{endpoint, replace_unprintable},
     time::moment_ns,
 };
 use dsi_api::v1;
@@ -84,12 +84,12 @@ struct Party {
 impl Party {
     fn text(&self) -> String {
         let context = match &self.context {
-            Some(name) if self.scid == u32::MAX => printable(name),
-            Some(name) => format!("{} ({})", self.scid, printable(name)),
+            Some(name) if self.scid == u32::MAX => replace_unprintable(name),
+            Some(name) => format!("{} ({})", self.scid, replace_unprintable(name)),
             None => self.scid.to_string(),
         };
         match (&self.node, self.snid) {
-            (Some(node), _) => format!("{context}@{}", printable(node)),
+            (Some(node), _) => format!("{context}@{}", replace_unprintable(node)),
             (None, 0) => context,
             (None, snid) => format!("{context}@node {snid}"),
         }
@@ -122,9 +122,9 @@ impl Report for Event {
             out,
             "{} {} {verdict}: {} {}, {} -> {}",
             self.time,
-            printable(&it.node_name),
-            printable(&it.class),
-            printable(&it.permission),
+            replace_unprintable(&it.node_name),
+            replace_unprintable(&it.class),
+            replace_unprintable(&it.permission),
             self.source.text(),
             self.target.text(),
         )?;
@@ -132,18 +132,23 @@ impl Report for Event {
             write!(
                 out,
                 ", {} {} -> {}",
-                printable(&it.protocol),
+                replace_unprintable(&it.protocol),
                 endpoint(&it.source_address, it.source_port),
                 endpoint(&it.target_address, it.target_port),
             )?;
         }
         if !it.path.is_empty() {
-            write!(out, ", {} {}", it.path_kind(), printable(&it.path))?;
+            write!(
+                out,
+                ", {} {}",
+                it.path_kind(),
+                replace_unprintable(&it.path)
+            )?;
         }
         match &it.source_process {
             Some(process) => write!(out, ", {process}")?,
             None if it.pid == 0 || it.is_arrival() && it.target_process.is_some() => {}
-            None => write!(out, ", {}[{}]", printable(&it.comm), it.pid)?,
+            None => write!(out, ", {}[{}]", replace_unprintable(&it.comm), it.pid)?,
         }
         if let Some(process) = &it.target_process {
             write!(out, ", to {process}")?;
@@ -151,8 +156,8 @@ impl Report for Event {
         write!(
             out,
             ", {}: {}, policy {}",
-            printable(&it.reason),
-            printable(&self.rule_text),
+            replace_unprintable(&it.reason),
+            replace_unprintable(&self.rule_text),
             it.policy_version
         )?;
         if let Some(phase) = it.odd_phase() {
@@ -162,7 +167,7 @@ impl Report for Event {
             0 => Ok(()),
             suppressed => write!(out, " ({suppressed} earlier events were not recorded)"),
         }?;
-        writeln!(out, ", {}", printable(&it.id))
+        writeln!(out, ", {}", replace_unprintable(&it.id))
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsi_bundle::{
     boot::BootPolicy,
     signers::{Signers, add_signature},
@@ -66,13 +66,13 @@ struct Written {
 
 impl Report for Written {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let directory = printable(&self.directory);
+        let directory = replace_unprintable(&self.directory);
         writeln!(
             out,
             "{directory}: boot policy, {}, {} rules, signed by {}",
             self.mode,
             self.rules,
-            printable(&self.signed.join(", "))
+            replace_unprintable(&self.signed.join(", "))
         )?;
         match self.signed.len() < self.needed {
             true => writeln!(

@@ -12,7 +12,7 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use dsi_advisor::text::{PROTOCOLS, printable};
+use dsi_advisor::text::{PROTOCOLS, replace_unprintable};
 use dsi_api::v1::{self, FlowVerdict};
 use dsi_engine::ScId;
 use dsp_schema::Names;
@@ -196,7 +196,7 @@ impl Report for History {
         }
         self.legend.text(out)?;
         let mut gaps = (self.gaps.sentences().into_iter()).chain(self.legend.note.clone());
-        gaps.try_for_each(|gap| writeln!(out, "note: {}", printable(&gap)))
+        gaps.try_for_each(|gap| writeln!(out, "note: {}", replace_unprintable(&gap)))
     }
 }
 
@@ -221,7 +221,7 @@ impl Report for Line {
                 "note: {skipped_records} records were skipped because this command reads too slowly"
             ),
         };
-        writeln!(out, "{}", printable(&line))
+        writeln!(out, "{}", replace_unprintable(&line))
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsi_storage::files::{self, FileError};
 use dsp_schema::model::ProgramDigest;
 use serde::Serialize;
@@ -77,7 +77,12 @@ impl Report for Programs {
         let mut pinned = BTreeSet::new();
         for it in &self.programs {
             match &it.signature {
-                Some(path) => writeln!(out, "{}: {}", printable(&it.file), printable(path))?,
+                Some(path) => writeln!(
+                    out,
+                    "{}: {}",
+                    replace_unprintable(&it.file),
+                    replace_unprintable(path)
+                )?,
                 // A zone may pin a program's digest only once, so duplicates are not printed.
                 None if pinned.insert(&it.sha256) => writeln!(out, "{}", it.element)?,
                 None => {}
@@ -123,7 +128,7 @@ fn measure(path: &Path, output: &Output) -> Result<Program, FileError> {
     if is_script {
         output.note(&format!(
             "{} is a script: nodes check only its interpreter, so pin or sign that",
-            printable(&file)
+            replace_unprintable(&file)
         ));
     }
     Ok(Program {

@@ -3,7 +3,7 @@
 //! must not move the cursor, change colours or reorder a line.
 //!
 //! The filter cannot tell a user's line feed from `dsictl`'s own, so it passes line feeds and tabs. A report that prints
-//! a field which may contain them uses [`printable`](dsi_advisor::text::printable), or [`table`](crate::output::table).
+//! a field which may contain them uses [`replace_unprintable`](dsi_advisor::text::replace_unprintable), or [`table`](crate::output::table).
 
 use std::io::{self, Write};
 

@@ -3,7 +3,7 @@
 
 use super::kind::DiagnosticKind;
 use super::source::Source;
-use crate::text::printable;
+use crate::text::escape_unprintable;
 use std::fmt;
 use std::ops::Range;
 
@@ -151,7 +151,7 @@ impl fmt::Display for Diagnostics {
             write!(
                 f,
                 "{}:{}:{}: {}",
-                printable(self.source.file(fault.span.start)),
+                escape_unprintable(self.source.file(fault.span.start)),
                 at.line,
                 at.column,
                 fault.kind.message()
@@ -162,7 +162,7 @@ impl fmt::Display for Diagnostics {
                     f,
                     "; {} at {}:{}:{}",
                     related.note,
-                    printable(self.source.file(related.span.start)),
+                    escape_unprintable(self.source.file(related.span.start)),
                     at.line,
                     at.column
                 )?;
@@ -173,7 +173,7 @@ impl fmt::Display for Diagnostics {
             write!(
                 f,
                 "\n{}: {} more errors",
-                printable(self.source.name()),
+                escape_unprintable(self.source.name()),
                 self.omitted
             )?;
         }

@@ -3,12 +3,12 @@
 
 use super::kind::{DiagnosticKind, Id, NAMESPACES};
 use crate::language::NAMESPACE;
-use crate::text::printable;
+use crate::text::escape_unprintable;
 
 impl DiagnosticKind {
     /// How to fix the problem. Unprintable characters of the document are escaped.
     pub fn help(&self) -> String {
-        printable(&self.raw_help()).into_owned()
+        escape_unprintable(&self.raw_help()).into_owned()
     }
 
     fn raw_help(&self) -> String {

@@ -3,14 +3,14 @@
 
 use super::kind::{DiagnosticKind, Id};
 use crate::language::{MAX_GROUPED, MAX_SOURCE_LEN};
-use crate::text::printable;
+use crate::text::escape_unprintable;
 use dsi_engine::ScId;
 use dsi_engine::image::MAX_BUCKET_LEN;
 
 impl DiagnosticKind {
     /// What is wrong. Unprintable characters of the document are escaped.
     pub fn message(&self) -> String {
-        printable(&self.raw_message()).into_owned()
+        escape_unprintable(&self.raw_message()).into_owned()
     }
 
     fn raw_message(&self) -> String {

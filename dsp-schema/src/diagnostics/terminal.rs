@@ -3,7 +3,7 @@
 
 use super::diagnostic::{Diagnostic, Diagnostics};
 use super::source::{Position, Source};
-use crate::text::{is_unprintable, printable};
+use crate::text::{escape_unprintable, is_unprintable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
 use std::ops::Range;
 
@@ -33,7 +33,7 @@ pub fn render(faults: &Diagnostics, color: bool) -> String {
     };
     out.push_str(&format!(
         "{}: {count} {noun}",
-        printable(faults.source().name())
+        escape_unprintable(faults.source().name())
     ));
     if faults.omitted() > 0 {
         out.push_str(&format!(", the first {} shown", faults.iter().count()));
@@ -64,7 +64,7 @@ fn place<'a>(
     note: Option<&'a str>,
 ) -> Group<'a> {
     let excerpt = source.excerpt(span);
-    let file = printable(source.file(span.start));
+    let file = escape_unprintable(source.file(span.start));
     let (text, marked) = escaped(excerpt.text, &excerpt.span);
     let lines = Snippet::source(text)
         .line_start(excerpt.line)

@@ -24,7 +24,7 @@ use crate::{
         reasons::meaning,
     },
     policy::NamedPolicy,
-    text::{endpoint, printable},
+    text::{endpoint, replace_unprintable},
     time::moment_ns,
 };
 
@@ -338,11 +338,11 @@ fn ask(refusal: &Denial, end: &End, port: u32) -> Option<String> {
     let flag = match refusal.protocol.as_str() {
         "tcp" => 't',
         "udp" => 'u',
-        _ => return Some(format!("`dsictl ps` on {}", printable(node))),
+        _ => return Some(format!("`dsictl ps` on {}", replace_unprintable(node))),
     };
     Some(format!(
         "`ss -an{flag}p 'sport = :{port}'` on {} while it runs",
-        printable(node)
+        replace_unprintable(node)
     ))
 }
 

@@ -66,7 +66,12 @@ pub struct Location {
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", crate::text::printable(&self.file), self.line)
+        write!(
+            f,
+            "{}:{}",
+            crate::text::replace_unprintable(&self.file),
+            self.line
+        )
     }
 }
 

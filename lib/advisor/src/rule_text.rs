@@ -13,7 +13,7 @@ use dsp_schema::{
 };
 use roxmltree::{Document, Node};
 
-use crate::{policy::NamedPolicy, text::printable};
+use crate::{policy::NamedPolicy, text::replace_unprintable};
 
 /// Why a rule cannot be replaced.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,7 +70,7 @@ pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
         let (text, places) = places(policy, part, &file.bytes);
         for (id, place) in places {
             let words: Vec<&str> = text[place].split_whitespace().collect();
-            texts.insert(id, printable(&words.join(" ")));
+            texts.insert(id, replace_unprintable(&words.join(" ")));
         }
     }
     texts
@@ -101,16 +101,16 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
             is_named.then_some((rule, place))
         });
         let (Some((rule, place)), None) = (named.next(), named.next()) else {
-            return Err(ReplaceError::Unknown(printable(name)));
+            return Err(ReplaceError::Unknown(replace_unprintable(name)));
         };
         if !only_grants_flows(rule) {
-            return Err(ReplaceError::NotOnlyFlows(printable(name)));
+            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
         }
         if !rule.condition.covers(&Condition {
             staged: true,
             ..Condition::NONE
         }) {
-            return Err(ReplaceError::Conditional(printable(name)));
+            return Err(ReplaceError::Conditional(replace_unprintable(name)));
         }
         removed.insert(place.start, place.end);
     }

@@ -22,19 +22,24 @@ pub fn protocol_name(protocol: u32) -> String {
 pub fn endpoint(address: &str, port: u32) -> String {
     match (address, port) {
         ("", _) => "-".to_owned(),
-        (address, 0) => printable(address),
-        (address, port) if address.contains(':') => format!("[{}]:{port}", printable(address)),
-        (address, port) => format!("{}:{port}", printable(address)),
+        (address, 0) => replace_unprintable(address),
+        (address, port) if address.contains(':') => {
+            format!("[{}]:{port}", replace_unprintable(address))
+        }
+        (address, port) => format!("{}:{port}", replace_unprintable(address)),
     }
 }
 
 /// Replaces unprintable characters with `?`. Names come from processes and documents, and must not control the
 /// terminal or hide text in it.
-pub fn printable(text: &str) -> String {
+pub fn replace_unprintable(text: &str) -> String {
     text.chars()
         .map(|c| if is_unprintable(c) { '?' } else { c })
         .collect()
 }
+
+#[doc(hidden)]
+pub use replace_unprintable as printable;
 
 /// A line with an XML comment, which cannot hold two hyphens in a row. It is ASCII, so that any encoding can hold it.
 pub(crate) fn xml_comment(line: &str) -> String {
@@ -57,6 +62,9 @@ mod tests {
         assert_eq!(endpoint("2001:db8::1", 7), "[2001:db8::1]:7");
         assert_eq!(endpoint("10.0.0.1", 0), "10.0.0.1");
         assert_eq!(endpoint("", 9), "-");
-        assert_eq!(printable("a\u{1b}\u{202e}\u{200b}\u{e9}"), "a???\u{e9}");
+        assert_eq!(
+            replace_unprintable("a\u{1b}\u{202e}\u{200b}\u{e9}"),
+            "a???\u{e9}"
+        );
     }
 }

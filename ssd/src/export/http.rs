@@ -1,6 +1,6 @@
 //! HTTP/1.1 POST requests, each on its own connection.
 
-use dsp_schema::text::printable;
+use dsp_schema::text::escape_unprintable;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
@@ -105,5 +105,5 @@ async fn exchange(
 /// The start of a receiver's message, safe for the log.
 pub(super) fn quote(message: &[u8]) -> String {
     let start = String::from_utf8_lossy(&message[..message.len().min(MAX_QUOTED)]);
-    printable(start.trim()).into_owned()
+    escape_unprintable(start.trim()).into_owned()
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use dsi_api::v1::history_record::Body;
 use dsi_api::v1::{Alarm, AuditEvent, Container, Flow, FlowVerdict, ProcessContext};
 use dsi_engine::ScId;
-use dsp_schema::text::printable;
+use dsp_schema::text::escape_unprintable;
 use serde_json::{Value, json};
 
 use super::names::BatchNames;
@@ -101,7 +101,7 @@ impl Event {
         json["time"] = json!(clamp_time(self.unix_ms));
         json["severity_id"] = json!(self.severity as u8);
         json["severity"] = json!(self.severity.caption());
-        json["message"] = json!(printable(&self.message));
+        json["message"] = json!(escape_unprintable(&self.message));
         if self.snid != 0 {
             let name = names.node(self.snid);
             json["device"] = json!({"type_id": 0, "uid": self.snid.to_string(), "name": name});

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use serde::Serialize;
 
 use crate::output::Report;
@@ -130,7 +130,7 @@ impl Report for Findings {
                     Severity::Warning => "warning",
                 };
                 let [subject, message, fix] =
-                    [&it.subject, &it.message, &it.fix].map(|text| printable(text));
+                    [&it.subject, &it.message, &it.fix].map(|text| replace_unprintable(text));
                 writeln!(
                     out,
                     "{severity}[{}]: {subject}: {message}\n  fix: {fix}",
@@ -147,7 +147,7 @@ impl Report for Findings {
             }
         }
         for Skipped { scope, reason } in &self.skipped {
-            writeln!(out, "not checked: {scope}: {}", printable(reason))?;
+            writeln!(out, "not checked: {scope}: {}", replace_unprintable(reason))?;
         }
         let checked = if self.checked.is_empty() {
             "nothing".to_owned()

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use dsi_advisor::{
     event::query::danger,
     policy::{NamedPolicy, RuleReport},
-    text::printable,
+    text::replace_unprintable,
 };
 use dsp_schema::analysis::{
     Answer, Case, Describer, Finding, Question, SetSummary, Space, Span, Step, When,
@@ -180,7 +180,7 @@ impl AnswerReport {
                 Some(ends) => writeln!(
                     out,
                     "{indent}{}: {}",
-                    printable(ends),
+                    replace_unprintable(ends),
                     shown_findings.join("; ")
                 )?,
             }

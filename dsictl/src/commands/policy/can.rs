@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsp_schema::analysis::{Answer, Question, Verdict};
 use serde::Serialize;
 
@@ -71,7 +71,12 @@ struct Can {
 
 impl Report for Can {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}: {}", self.verdict, printable(&self.question))?;
+        writeln!(
+            out,
+            "{}: {}",
+            self.verdict,
+            replace_unprintable(&self.question)
+        )?;
         for answer in &self.answers {
             if self.answers.len() > 1 {
                 writeln!(

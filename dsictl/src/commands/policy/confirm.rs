@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{text::printable, time::moment_ms};
+use dsi_advisor::{text::replace_unprintable, time::moment_ms};
 use dsi_api::v1;
 use serde::Serialize;
 
@@ -64,7 +64,7 @@ impl Report for Plan {
             out,
             "confirming version {}, {}",
             self.version,
-            printable(&applied_in_words(
+            replace_unprintable(&applied_in_words(
                 &self.applied,
                 &self.applied_by,
                 &self.comment

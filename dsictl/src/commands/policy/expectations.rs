@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::printable};
+use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
 use dsp_schema::{MAX_SOURCE_LEN, analysis::Verdict};
 use serde::Serialize;
 
@@ -57,7 +57,7 @@ impl Report for Tested {
                 "FAILED {}:{}: {}",
                 outcome.file,
                 outcome.line,
-                printable(&outcome.expectation)
+                replace_unprintable(&outcome.expectation)
             )?;
             if outcome.answer.verdict == Verdict::Depends.name() {
                 writeln!(out, "  it depends:")?;

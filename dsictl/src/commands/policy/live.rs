@@ -14,7 +14,7 @@ use dsi_advisor::{
     },
     lockout::Warning,
     policy::NamedPolicy,
-    text::printable,
+    text::replace_unprintable,
 };
 use dsi_api::v1::{self, AuditLevel, FlowVerdict};
 use tonic::Status;
@@ -160,7 +160,7 @@ fn add_remainders(detailed: &mut Vec<v1::Flow>, summed: Vec<v1::Flow>) {
 
 /// The report on live flows when the flow history could not be read.
 pub fn unchecked(after: &NamedPolicy, since_ms: i64, failure: &Failure) -> CutOffReport {
-    let why = printable(&failure.to_string());
+    let why = replace_unprintable(&failure.to_string());
     CutOffReport::empty(after, Gaps::unavailable(since_ms, why))
 }
 

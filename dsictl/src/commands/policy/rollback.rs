@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::printable, time::moment_ms};
+use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable, time::moment_ms};
 use dsi_api::v1;
 use serde::Serialize;
 
@@ -85,7 +85,7 @@ impl Report for Plan {
             out,
             "rolling back to version {}, {}",
             self.to,
-            printable(&applied_in_words(
+            replace_unprintable(&applied_in_words(
                 &self.applied,
                 &self.applied_by,
                 &self.comment

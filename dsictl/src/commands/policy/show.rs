@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1;
 use dsi_storage::files;
 use dsp_schema::input::files::File;
@@ -60,18 +60,26 @@ impl Report for Shown {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let policy = &self.policy;
         writeln!(out, "version    {}", policy.version)?;
-        writeln!(out, "label      {}", printable(&policy.version_label))?;
+        writeln!(
+            out,
+            "label      {}",
+            replace_unprintable(&policy.version_label)
+        )?;
         writeln!(out, "mode       {}", policy.mode)?;
         writeln!(out, "rules      {}", policy.rules)?;
         writeln!(out, "image      {} bytes", policy.image_bytes)?;
         writeln!(out, "source     SHA-256 {}", policy.source_sha256)?;
-        writeln!(out, "signed by  {} (verified)", printable(&self.signed_by))?;
+        writeln!(
+            out,
+            "signed by  {} (verified)",
+            replace_unprintable(&self.signed_by)
+        )?;
         writeln!(
             out,
             "applied    {} by {}",
             policy.applied, policy.applied_by
         )?;
-        writeln!(out, "comment    {}", printable(&policy.comment))?;
+        writeln!(out, "comment    {}", replace_unprintable(&policy.comment))?;
         match policy.state_text().as_str() {
             "" => Ok(()),
             state => writeln!(out, "state      {state}"),

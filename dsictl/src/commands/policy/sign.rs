@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{policy::NamedPolicy, text::printable};
+use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
 use dsi_api::v1;
 use dsi_bundle::{boot::BootPolicy, policy::MAX_TRIAL, signers::add_signature};
 use prost::Message as _;
@@ -72,12 +72,12 @@ impl Report for Plan {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "signing policy {}", self.version)?;
         if !self.comment.is_empty() {
-            write!(out, " ({})", printable(&self.comment))?;
+            write!(out, " ({})", replace_unprintable(&self.comment))?;
         }
         writeln!(
             out,
             ", already signed by {}",
-            printable(&self.signed.join(", "))
+            replace_unprintable(&self.signed.join(", "))
         )?;
         if self.force {
             writeln!(

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use dsi_advisor::{text::printable, time};
+use dsi_advisor::{text::replace_unprintable, time};
 use dsp_schema::{Diagnostics, Dsp};
 use serde::Serialize;
 use uuid::Uuid;
@@ -47,7 +47,7 @@ impl Report for Valid {
         writeln!(
             out,
             "{}: valid, {}, {} rules, unmatched access is {}",
-            printable(&self.file),
+            replace_unprintable(&self.file),
             self.mode,
             self.rules,
             if self.default == "allow" {

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, UnconfinedCause};
 use serde::Serialize;
 
@@ -123,7 +123,7 @@ impl Unconfined {
     pub fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let node = &self.node;
         if !self.error.is_empty() {
-            let error = printable(&self.error);
+            let error = replace_unprintable(&self.error);
             writeln!(
                 out,
                 "{node}: cannot check for unconfined processes: {error}"
@@ -133,7 +133,7 @@ impl Unconfined {
         for unit in &self.units {
             unlisted = unlisted.saturating_sub(unit.processes);
             let line = format!("{node}: UNCONFINED: {}; {}", unit.describe(), unit.fix);
-            writeln!(out, "{}", printable(&line))?;
+            writeln!(out, "{}", replace_unprintable(&line))?;
         }
         match unlisted {
             0 => Ok(()),

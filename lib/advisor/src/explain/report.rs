@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::{
     event::{denial::Denial, process::Process},
     policy::RuleReport,
-    text::printable,
+    text::replace_unprintable,
 };
 
 /// The subject or the object of a denial.
@@ -44,21 +44,23 @@ impl End {
     fn text(&self, out: &mut dyn Write, path_kind: &str) -> io::Result<()> {
         write!(out, "{}", self.of)?;
         match &self.context {
-            Some(name) if self.scid == ScId::OUTSIDE.0 => write!(out, "{}", printable(name))?,
-            Some(name) => write!(out, "{} (ScID {})", printable(name), self.scid)?,
+            Some(name) if self.scid == ScId::OUTSIDE.0 => {
+                write!(out, "{}", replace_unprintable(name))?
+            }
+            Some(name) => write!(out, "{} (ScID {})", replace_unprintable(name), self.scid)?,
             None => write!(out, "ScID {}", self.scid)?,
         }
         if let Some(node) = &self.node {
-            write!(out, " on node {}", printable(node))?;
+            write!(out, " on node {}", replace_unprintable(node))?;
         }
         if let Some(address) = &self.address {
             write!(out, ", {address}")?;
         }
         if let Some(path) = &self.path {
-            write!(out, ", {path_kind} {}", printable(path))?;
+            write!(out, ", {path_kind} {}", replace_unprintable(path))?;
         }
         if let (Some(pid), Some(binary)) = (self.pid, &self.binary) {
-            write!(out, ", process {pid} ({})", printable(binary))?;
+            write!(out, ", process {pid} ({})", replace_unprintable(binary))?;
         }
         if let Some(process) = &self.process {
             write!(out, ", {}", process.details())?;
@@ -160,9 +162,9 @@ impl Explanation {
         writeln!(
             out,
             "{} {}: {verdict} on node {}{}",
-            printable(&self.id),
+            replace_unprintable(&self.id),
             self.time,
-            printable(&self.decided_on),
+            replace_unprintable(&self.decided_on),
             phase.map_or_else(String::new, |phase| format!(", {phase}")),
         )?;
         write!(out, "  who    ")?;
@@ -170,12 +172,12 @@ impl Explanation {
         write!(
             out,
             "  what   {} {}",
-            printable(&self.class),
-            printable(&self.permission)
+            replace_unprintable(&self.class),
+            replace_unprintable(&self.permission)
         )?;
         match self.protocol.as_str() {
             "" => writeln!(out)?,
-            protocol => writeln!(out, ", {}", printable(protocol))?,
+            protocol => writeln!(out, ", {}", replace_unprintable(protocol))?,
         }
         write!(out, "  whom   ")?;
         self.whom.text(out, self.event.path_kind())?;
@@ -183,7 +185,7 @@ impl Explanation {
             out,
             "  why    {} [{}]",
             self.reason.says,
-            printable(&self.reason.name)
+            replace_unprintable(&self.reason.name)
         )?;
         if let Some(check) = self.reason.check {
             writeln!(out, "  check  {check}")?;
@@ -192,7 +194,7 @@ impl Explanation {
             writeln!(out, "  rule   {}: {}", said.policy, said.text)?;
         }
         if let Some(remark) = &self.remark {
-            writeln!(out, "         {}", printable(remark))?;
+            writeln!(out, "         {}", replace_unprintable(remark))?;
         }
         if let Some(said) = &self.now {
             let still = match (said.allowed, said.mode) {
@@ -203,7 +205,7 @@ impl Explanation {
             writeln!(out, "  now    {} {still}: {}", said.policy, said.text)?;
         }
         for hint in &self.hints {
-            writeln!(out, "  hint   {}", printable(hint))?;
+            writeln!(out, "  hint   {}", replace_unprintable(hint))?;
         }
         if let Some(allow) = &self.allow {
             let (these, say) = match allow.rules.len() {

@@ -15,7 +15,7 @@ use crate::{
         denial::Denial,
         query::{FIRST_EPHEMERAL, is_for_the_rules},
     },
-    text::printable,
+    text::replace_unprintable,
     time::now,
 };
 
@@ -125,7 +125,7 @@ impl LiveFlow {
             protocol,
             port,
             deed,
-            fault: is_fault.then(|| printable(&flow.reason)),
+            fault: is_fault.then(|| replace_unprintable(&flow.reason)),
         })
     }
 
@@ -183,7 +183,7 @@ impl LiveFlows {
                 "" => Some(Phase::Execution),
                 name => Phase::from_name(name),
             };
-            (node.snid, (printable(&node.name), phase))
+            (node.snid, (replace_unprintable(&node.name), phase))
         });
         Self {
             flows: BTreeMap::new(),

@@ -21,7 +21,7 @@ use crate::{
             FIRST_EPHEMERAL, Query, asked, asked_of_packet, danger, is_answer, is_for_the_rules,
         },
     },
-    text::printable,
+    text::replace_unprintable,
 };
 
 /// The maximum number of rules proposed for traffic from outside, where anyone can choose what to send.
@@ -108,7 +108,7 @@ impl<'p> Learner<'p> {
         if !is_for_the_rules(refusal) {
             let why = format!(
                 "{}: not caused by a missing rule",
-                printable(&refusal.reason)
+                replace_unprintable(&refusal.reason)
             );
             return self.leave_out(self.what(refusal), why, 1);
         }
@@ -272,7 +272,7 @@ impl<'p> Learner<'p> {
         let words = Describer::of(self.policy.names());
         let [source, target] = [refusal.sscid, refusal.tscid].map(|scid| words.zone(ScId(scid)));
         let (permission, path) = (&refusal.permission, &refusal.path);
-        printable(&match refusal.class.as_str() {
+        replace_unprintable(&match refusal.class.as_str() {
             "system" => format!("{source} {permission}"),
             class if path.is_empty() => format!("{source} {class}:{permission} {target}"),
             class => format!("{source} {class}:{permission} {target} path {path}"),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{event::denial::Denial, text::printable, time::moment_ns};
+use crate::{event::denial::Denial, text::replace_unprintable, time::moment_ns};
 
 /// The maximum number of programs that a rule's comment names, and the maximum number that are tracked.
 const NAMED: usize = 4;
@@ -38,7 +38,7 @@ impl Occurrences {
         if comm.is_empty() {
             self.unknown = true;
         } else if self.binaries.len() < MAX_BINARIES {
-            self.binaries.insert(printable(comm));
+            self.binaries.insert(replace_unprintable(comm));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use dsi_advisor::text::printable;
+use dsi_advisor::text::replace_unprintable;
 use dsp_schema::Diagnostics;
 use serde::Serialize;
 
@@ -147,7 +147,7 @@ impl Report for Step {
             } => writeln!(out, "{node}: rejected: {error}"),
             Self::Node { node, .. } => writeln!(out, "{node}: not yet active"),
             Self::NodeError { node, error, .. } => {
-                writeln!(out, "{node}: ERROR: {}", printable(error))
+                writeln!(out, "{node}: ERROR: {}", replace_unprintable(error))
             }
             Self::Unconfined(found) => found.text(out),
             Self::Done {
@@ -180,7 +180,7 @@ impl Report for Step {
 
 /// Describes who applied a policy version and when, for the text report.
 pub fn applied_in_words(applied: &str, by: &str, comment: &str) -> String {
-    match printable(comment).as_str() {
+    match replace_unprintable(comment).as_str() {
         "" => format!("applied {applied} by {by}"),
         comment => format!("applied {applied} by {by} ({comment})"),
     }

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use dsi_advisor::{
-    flows::cut_off::CutOffReport, impact::Impact, policy::RuleReport, text::printable,
+    flows::cut_off::CutOffReport, impact::Impact, policy::RuleReport, text::replace_unprintable,
 };
 use dsp_schema::analysis::{Pairing, Setting};
 use serde::Serialize;
@@ -172,7 +172,7 @@ impl Report for DiffReport {
             )?;
         }
         for line in &self.lines {
-            writeln!(out, "{}", printable(&line.text))?;
+            writeln!(out, "{}", replace_unprintable(&line.text))?;
             writeln!(out, "    before: {}", listed(&line.before))?;
             writeln!(out, "    after:  {}", listed(&line.after))?;
             if let Some(flows) = line.flows {
