@@ -22,10 +22,8 @@ use dsp_schema::{
     CompileError, Diagnostics,
     analysis::{CutOff, ProposalError},
 };
-use ssd::{
-    ops::bootstrap::InitError,
-    state::journal::{JournalError, NoHead},
-};
+use ssd::ops::bootstrap::InitError;
+use ssd::state::journal::{JournalError, NoHead};
 
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 

@@ -65,7 +65,7 @@ pub fn read(file: &Path, limit: u64) -> Result<Vec<u8>, Failure> {
 
 /// Reads all certificates in a PEM file.
 pub fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
-    let pem = files::read(path, ssd::config::MAX_FILE)?;
+    let pem = files::read(path, files::MAX_FILE)?;
     dsi_pki::chain_from_pem(&pem).map_err(|source| Failure::Certificate {
         path: path.to_owned(),
         source,

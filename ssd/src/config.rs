@@ -51,8 +51,7 @@ const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 /// The private key files that `ssd seal` protects.
 pub const PRIVATE_KEYS: [&str; 4] = [CA_KEY, ISSUER, NEXT_ISSUER, SERVER_KEY];
 
-/// Largest configuration or credential file.
-pub const MAX_FILE: u64 = 64 * 1024;
+pub use dsi_storage::files::MAX_FILE;
 
 /// The default address on which metrics are served.
 const DEFAULT_METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7431);

@@ -9,12 +9,12 @@ use std::{
     time::Duration,
 };
 
+use dsi_api::roles::{self, Role};
 use dsi_transport::{
     servers::{self, Leader},
     tls::ClientCredentials,
 };
 use http_body_util::{BodyExt as _, Full};
-use ssd::state::roles::{self, Role};
 use tokio::time::{Instant, sleep};
 use tonic::{
     Code, Status,

@@ -9,6 +9,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use dsi_advisor::time::moment_ms;
+use dsi_api::roles::Role;
 use dsi_api::v1::{self, enrolment_client::EnrolmentClient};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::{Identity, PrivateKey};
@@ -19,7 +20,6 @@ use dsi_transport::{
     tls::{self, ClientCredentials, OwnCredentials},
 };
 use serde::Serialize;
-use ssd::state::roles::Role;
 use tokio::runtime::Builder;
 use uuid::Uuid;
 use zeroize::Zeroizing;

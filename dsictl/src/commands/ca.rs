@@ -13,7 +13,6 @@ use dsi_api::v1;
 use dsi_pki::{Authority, PkiError, PrivateKey, RootId};
 use dsi_storage::files;
 use serde::Serialize;
-use ssd::config::MAX_FILE;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -154,11 +153,11 @@ fn create(directory: &Path) -> Result<Written, Failure> {
 
 fn sign(directory: &Path, request: &Path, out: &Path) -> Result<Written, Failure> {
     let [key, certificate] = [KEY, CERTIFICATE].map(|name| directory.join(name));
-    let pem = Zeroizing::new(files::read_private(&key, MAX_FILE)?);
+    let pem = Zeroizing::new(files::read_private(&key, files::MAX_FILE)?);
     let key = PrivateKey::from_pem(&pem).map_err(at(&key))?;
     let root =
         Authority::load(input::certificates(&certificate)?, key).map_err(at(&certificate))?;
-    let issued = root.issue_issuer(&files::read(request, MAX_FILE)?, SystemTime::now());
+    let issued = root.issue_issuer(&files::read(request, files::MAX_FILE)?, SystemTime::now());
     write(out, &issued.map_err(at(request))?)
 }
 

@@ -8,12 +8,10 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use dsi_api::network::Transport;
 use dsi_transport::address::ServerAddress;
 use serde::Serialize;
-use ssd::{
-    ops::bootstrap::{self, NewCluster},
-    state::network::Transport,
-};
+use ssd::ops::bootstrap::{self, NewCluster};
 
 use crate::{
     failure::Failure,

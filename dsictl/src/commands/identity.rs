@@ -13,8 +13,8 @@ use dsi_api::v1;
 use dsi_engine::Image;
 use dsi_pki::{PkiError, zone};
 use dsp_schema::analysis::Compiled;
+use dsp_schema::analysis::identities::{self, MAX_ZONES};
 use serde::Serialize;
-use ssd::identity::zone_policy::{self, MAX_ZONES};
 
 use crate::{
     client::session::Session,
@@ -116,12 +116,12 @@ pub fn run(command: IdentityCommand, profile: &Path, output: &Output) -> Result<
 
 /// Warns of a policy that gives more zones an identity than the servers support.
 pub fn limit_warning(policy: &Compiled) -> Option<Warning> {
-    let named = zone_policy::named(policy.document());
+    let named = identities::named(policy.document());
     if named.len() <= MAX_ZONES {
         return None;
     }
     let image = Image::validate(policy.image()).ok()?;
-    let Ok(zones) = zone_policy::eligible(&image, time::now(), || Ok::<_, Infallible>(named));
+    let Ok(zones) = identities::eligible(&image, time::now(), || Ok::<_, Infallible>(named));
     (zones.len() > MAX_ZONES).then(|| Warning {
         code: "too-many-identities",
         message: format!(

@@ -9,9 +9,9 @@ use std::{
 };
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
+use dsi_api::network::Transport;
 use dsi_api::v1::{self, ChangeNetworkRequest};
 use serde::Serialize;
-use ssd::state::network::Transport;
 
 use self::check::Check;
 use super::shared::network::{Settings, Wait, valid_prefix};

@@ -6,7 +6,8 @@ use std::io;
 use dsi_netlink::NetlinkError;
 use dsi_transport::profile::ProfileError;
 use dsp_schema::analysis::ProposalError;
-use ssd::{ops::bootstrap::InitError, state::journal::JournalError};
+use ssd::ops::bootstrap::InitError;
+use ssd::state::journal::JournalError;
 use tonic::Code;
 
 use super::{APPLYING, EXPLAINING, Failure};

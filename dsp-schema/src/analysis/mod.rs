@@ -16,6 +16,7 @@ mod describe;
 mod difference;
 mod explain;
 mod grant;
+pub mod identities;
 mod insert;
 mod lockout;
 mod operation;

@@ -1,13 +1,16 @@
 //! The gRPC messages and services of DSI, generated from the `.proto` files in `proto/`, and the protocol's constants.
 //!
-//! The other modules add methods to the generated types.
+//! The other modules add methods to the generated types, or define what servers and their clients must agree on.
 
 pub mod audit;
+pub mod audit_level;
 mod codec;
 mod container;
 pub mod inspection;
+pub mod network;
 mod node_map;
 pub mod revocation;
+pub mod roles;
 mod roots;
 mod scan;
 
@@ -60,6 +63,10 @@ pub const AUDIT_BATCH: usize = 256;
 
 /// The maximum number of units that one process scan lists.
 pub const MAX_UNCONFINED_UNITS: usize = 32;
+
+/// The fewest policy versions that can be kept. They always include the active policy, a pending one and its rollback
+/// policy.
+pub const MIN_KEPT: u32 = 10;
 
 /// The default port for all of a server's services.
 pub const DEFAULT_PORT: u16 = 7430;

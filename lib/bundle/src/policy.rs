@@ -17,6 +17,17 @@ pub use crate::limits::{
 use crate::signature::{SignatureError, SignerInfo};
 use crate::signers::{Signers, Verification};
 
+/// How many policy versions the server may have lost, as by restoring an old backup. A node that reports a version
+/// further ahead is ignored, because a lying node could otherwise exhaust the version numbers.
+pub const MAX_LOST: u64 = 1 << 16;
+
+/// The newest plausible policy version that nodes report, if it is newer than the server's `newest`.
+pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
+    of_nodes
+        .filter(|its| *its > newest && its - newest <= MAX_LOST)
+        .max()
+}
+
 /// Why a policy bundle was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta;
+pub use dsi_bundle::policy::lost;
 use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
@@ -28,10 +29,6 @@ const MAX_REPORT: usize = 4096;
 /// How far a policy's version may be above the newest one. `dsictl` uses the next version; the margin is for policies
 /// that were signed at the same time and never applied.
 const MAX_AHEAD: u64 = 16;
-
-/// How many policy versions the server may have lost, as by restoring an old backup. A node that reports a version
-/// further ahead is ignored, because a lying node could otherwise exhaust the version numbers.
-const MAX_LOST: u64 = 1 << 16;
 
 fn listed(found: &[CutOff]) -> String {
     let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -164,13 +161,6 @@ pub fn encrypts(files: &PolicyFiles) -> bool {
         .get(header::FLAGS..)
         .and_then(<[u8]>::first_chunk);
     flags.is_some_and(|flags| u32::from_le_bytes(*flags) & mask != 0)
-}
-
-/// The newest plausible policy version that nodes report, if it is newer than the server's `newest`.
-pub fn lost(newest: u64, of_nodes: impl Iterator<Item = u64>) -> Option<u64> {
-    of_nodes
-        .filter(|its| *its > newest && its - newest <= MAX_LOST)
-        .max()
 }
 
 /// Refuses a policy version that skips too many numbers, or that nodes with newer policies than the server (`lost`)
@@ -355,6 +345,8 @@ pub fn hold_open(
 
 #[cfg(test)]
 mod tests {
+    use dsi_bundle::policy::MAX_LOST;
+
     use super::*;
 
     #[test]

@@ -2,5 +2,7 @@
 
 pub mod ca;
 pub mod credentials;
-pub mod zone_policy;
 pub(crate) mod zone_roots;
+
+#[doc(hidden)]
+pub use dsp_schema::analysis::identities as zone_policy;

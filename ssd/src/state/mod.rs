@@ -24,7 +24,6 @@ pub mod quarantine;
 pub mod receipts;
 mod rejection;
 pub mod retention;
-pub mod roles;
 pub mod servers;
 mod signers;
 mod snids;
@@ -35,6 +34,7 @@ mod touched;
 
 pub use change::Change;
 pub use command::{Command, Outcome};
+pub use dsi_api::roles;
 pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret};
 pub use nodes::{MAX_ADDRESSES, Node};
 pub use policies::{Canary, Deadline, Pending, PolicyRecord, Standing, Trial};

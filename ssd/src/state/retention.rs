@@ -1,10 +1,8 @@
 //! Retention: how many policy versions the history keeps. It keeps all until an administrator sets a number.
 
-use super::{Change, Outcome, Rejection, State};
+pub use dsi_api::MIN_KEPT;
 
-/// The fewest policy versions that can be kept. They always include the active policy, a pending one and its rollback
-/// policy.
-pub const MIN_KEPT: u32 = 10;
+use super::{Change, Outcome, Rejection, State};
 
 impl State {
     /// How many of the newest policy versions are kept; none: all.

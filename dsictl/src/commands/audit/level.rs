@@ -7,9 +7,9 @@ use std::{
 };
 
 use clap::Args;
+use dsi_api::audit_level::Level;
 use dsi_api::v1;
 use serde::Serialize;
-use ssd::state::audit_levels::Level;
 
 use crate::{
     client::{names::NameCache, session::Session},

@@ -7,9 +7,9 @@ use std::{
 };
 
 use clap::Args;
+use dsi_api::MIN_KEPT;
 use dsi_api::v1;
 use serde::Serialize;
-use ssd::state::retention::MIN_KEPT;
 
 use crate::{
     client::session::Session,

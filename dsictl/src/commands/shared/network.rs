@@ -8,9 +8,9 @@ use std::{
 };
 
 use clap::Args;
+use dsi_api::network::{self, Transport};
 use dsi_api::v1;
 use serde::Serialize;
-use ssd::state::network::{self, Transport};
 use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 

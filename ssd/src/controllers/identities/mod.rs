@@ -18,12 +18,12 @@ use crate::distribution::context::Context;
 use crate::distribution::policy_check::PolicyChecker;
 use crate::distribution::trust_domains::Published;
 use crate::error::StoreError;
-use crate::identity::zone_policy::MAX_ZONES;
 use crate::metrics::Metrics;
 use crate::state::Command;
 use crate::state::format;
 use crate::state::identities::Identities;
 use crate::store::ProposeError;
+use dsp_schema::analysis::identities::MAX_ZONES;
 
 /// The pause before the zones' identities are updated after a change of the state. Meanwhile more changes accumulate
 /// and a policy reaches the managers.

@@ -9,10 +9,10 @@ use tokio::task::spawn_blocking;
 
 use super::UpdateError;
 use crate::distribution::policy_check::PolicyChecker;
-use crate::identity::zone_policy::{self, MAX_ZONES};
 use crate::state::SnId;
 use crate::state::identities::Identities;
 use crate::store::{PolicyFiles, Store};
+use dsp_schema::analysis::identities::{self, MAX_ZONES};
 
 /// Which zones should have an identity, and which nodes should host them, according to the active policy.
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Wanted {
         let scids: Vec<u32> = self.zones.keys().copied().collect();
         let evaluate = move |(snid, phase)| {
             let policy = Policy::from_validated(&files.image, &meta).at(Moment { phase, time });
-            let hosted = zone_policy::hosted(&policy, scids.iter().copied(), snid);
+            let hosted = identities::hosted(&policy, scids.iter().copied(), snid);
             (snid, (phase, hosted))
         };
         let evaluated = spawn_blocking(move || new.into_iter().map(evaluate).collect::<Vec<_>>());
@@ -87,8 +87,8 @@ impl Wanted {
         time: u64,
     ) -> Result<Self, UpdateError> {
         let image = Image::validate(&files.image).map_err(UpdateError::Image)?;
-        let named = || checker.inspect(&files, zone_policy::named);
-        let zones = zone_policy::eligible(&image, time, || named().ok_or(UpdateError::Source));
+        let named = || checker.inspect(&files, identities::named);
+        let zones = identities::eligible(&image, time, || named().ok_or(UpdateError::Source));
         let mut zones = zones?;
         let mut room = MAX_ZONES;
         if is_unconfirmed {

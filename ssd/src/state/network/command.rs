@@ -1,5 +1,6 @@
 //! The commands that change the network state, and why they are rejected.
 
+use dsi_api::network::PrefixError;
 use dsi_engine::network::MAX_NETWORKS;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -80,10 +81,10 @@ pub enum NetworkRejection {
     )]
     TooManyForOldServers,
     /// The text is not an address or network.
-    #[error("invalid address or network `{}`; write 192.0.2.7 or 192.0.2.0/24", .0.escape_debug())]
+    #[error("{}", PrefixError::Syntax(.0.clone()))]
     Syntax(String),
     /// The text has a prefix length and host bits, so it could mean an address or its network.
-    #[error("{0} has host bits set; write {address} for the address, or {network} for the network", address = .0.addr(), network = .0.trunc())]
+    #[error("{}", PrefixError::HostBits(*.0))]
     HostBits(IpNet),
     /// The address or network is not usable for a node.
     #[error("a node cannot have {}: it must be unicast, and neither loopback, link-local nor wider than /8", text(*.0))]

@@ -11,9 +11,10 @@ mod report;
 mod settings;
 
 pub use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
-pub use prefixes::{PrefixMap, is_host, is_usable, parse, text};
+pub use dsi_api::network::{Transport, is_host, text};
+pub use prefixes::{PrefixMap, is_usable, parse};
 pub use report::{NodeReport, Reported, TunnelReport};
-pub use settings::{Settings, Transport};
+pub use settings::Settings;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

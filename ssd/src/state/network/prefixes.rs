@@ -1,38 +1,22 @@
-//! Addresses and networks as prefixes: their text, which ones a node can have, and lookups by overlap.
+//! Addresses and networks as prefixes: which ones a node can have, and lookups by overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use dsi_api::network::{self, PrefixError};
 use ipnet::IpNet;
 
 use super::NetworkRejection;
-
-/// Whether a prefix is a single address.
-pub fn is_host(net: IpNet) -> bool {
-    net.prefix_len() == net.max_prefix_len()
-}
-
-/// Formats an address without a prefix length, or a network with one.
-pub fn text(net: IpNet) -> String {
-    match is_host(net) {
-        true => net.addr().to_string(),
-        false => net.to_string(),
-    }
-}
 
 /// Reads an address, or a network whose host bits are zero.
 ///
 /// # Errors
 /// The text is not an address or network, or has host bits set.
 pub fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
-    if let Ok(address) = text.parse::<IpAddr>() {
-        return Ok(address.to_canonical().into());
-    }
-    match text.parse::<IpNet>() {
-        Ok(net) if net == net.trunc() => Ok(net),
-        Ok(net) => Err(NetworkRejection::HostBits(net)),
-        Err(_) => Err(NetworkRejection::Syntax(text.chars().take(64).collect())),
-    }
+    network::parse(text).map_err(|error| match error {
+        PrefixError::Syntax(text) => NetworkRejection::Syntax(text),
+        PrefixError::HostBits(net) => NetworkRejection::HostBits(net),
+    })
 }
 
 /// Whether other nodes can reach a node at this address, or in this network.

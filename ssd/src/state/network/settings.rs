@@ -1,54 +1,11 @@
 //! The transport between nodes, and the ports and the IPv4 option number that it uses.
 
-use std::fmt;
-
+use dsi_api::network::Transport;
 use dsi_api::v1;
 use dsi_engine::network::is_label_option;
 use serde::{Deserialize, Serialize};
 
 use super::{NetworkRejection, SettingsEdit};
-
-/// How labelled packets travel between nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum Transport {
-    /// Unencrypted, with the label in an IP option
-    Direct,
-    /// In the WireGuard tunnel
-    Wireguard,
-    /// Directly where labelled probes arrive, and in the tunnel elsewhere
-    Auto,
-}
-
-impl fmt::Display for Transport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Direct => "direct",
-            Self::Wireguard => "wireguard",
-            Self::Auto => "auto",
-        })
-    }
-}
-
-impl From<Transport> for v1::Transport {
-    fn from(transport: Transport) -> Self {
-        match transport {
-            Transport::Direct => Self::Direct,
-            Transport::Wireguard => Self::Wireguard,
-            Transport::Auto => Self::Auto,
-        }
-    }
-}
-
-impl From<v1::Transport> for Transport {
-    fn from(transport: v1::Transport) -> Self {
-        match transport {
-            v1::Transport::Direct => Self::Direct,
-            v1::Transport::Wireguard => Self::Wireguard,
-            v1::Transport::Auto => Self::Auto,
-        }
-    }
-}
 
 /// The settings that managers get with the node map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,6 @@ use dsi_bundle::{
 };
 use dsi_engine::Image;
 use dsp_schema::Dsp;
-use ssd::distribution::policy_check;
 use uuid::Uuid;
 
 use super::step::Step;
@@ -137,7 +136,7 @@ impl Trial {
 pub fn next_version(status: &v1::GetStatusResponse, force: bool) -> Result<u64, Failure> {
     let newest = status.highest_policy_version.max(status.policy_version);
     let of_nodes = status.nodes.iter().map(|node| node.policy_version);
-    let lost = policy_check::lost(newest, of_nodes).unwrap_or(newest);
+    let lost = dsi_bundle::policy::lost(newest, of_nodes).unwrap_or(newest);
     if lost > newest && !force {
         let ahead = status
             .nodes

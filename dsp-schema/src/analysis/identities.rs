@@ -1,10 +1,12 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Which zones a policy gives an identity, and on which nodes. Every answer comes from [`Policy::identity`].
 
 use std::collections::BTreeSet;
 
 use dsi_engine::image::{ProcessEntry, SystemEntry, UnixEntry};
 use dsi_engine::{Image, Moment, Phase, Policy, Reason, ScId, SnId};
-use dsp_schema::Dsp;
+
+use crate::Dsp;
 
 /// The most zones that have an identity. Every manager gets the roots of all of them.
 pub const MAX_ZONES: usize = 1024;
