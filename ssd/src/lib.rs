@@ -6,8 +6,8 @@
 //!      └───────── distribution: what does this manager lack? ◀────────┘
 //! ```
 //!
-//! Each module imports only those after it: [`app`], `api`, `controllers`, `detection`, `export`, [`ops`], [`distribution`], [`store`],
-//! [`identity`], [`config`], [`audit`], [`history`], [`metrics`], [`clock`], [`error`], [`state`].
+//! Each module imports only those after it: [`app`], `api`, `controllers`, `detection`, `export`, [`ops`], `session`, `context`,
+//! [`distribution`], [`store`], [`identity`], [`config`], [`audit`], [`history`], [`metrics`], [`clock`], [`error`], [`state`].
 //!
 //! The server accepts no policy that the policy signers have not signed, and holds no key that could sign one.
 
@@ -19,6 +19,7 @@ pub mod audit;
 pub mod clock;
 mod compat;
 pub mod config;
+mod context;
 mod controllers;
 mod detection;
 pub mod distribution;
@@ -28,6 +29,7 @@ pub mod history;
 pub mod identity;
 pub mod metrics;
 pub mod ops;
+mod session;
 pub mod state;
 pub mod store;
 

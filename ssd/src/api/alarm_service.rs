@@ -9,8 +9,8 @@ use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
 use super::status::{invalid, status_of};
+use crate::context::Context;
 use crate::detection::{AlarmError, AlarmStore};
-use crate::distribution::context::Context;
 use crate::state::Command;
 
 /// The maximum size of an `Alarms` request in bytes: enough to acknowledge every alarm at once.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::addresses;
 use crate::audit::Audit;
 use crate::clock::Clock;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::state::network::{Refusal, text};
 use crate::state::{SnId, State};
 

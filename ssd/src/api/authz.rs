@@ -21,7 +21,7 @@ use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
 use super::status::{invalid, status_of, status_of_rejection};
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
 use crate::state::journal::Act;

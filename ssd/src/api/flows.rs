@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::history::{Filter, History, HistoryError, Query};
 use crate::store::Standing;
 

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::authz::extension;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::store::CallingServer;
 
 /// Serves the history to the cluster's current servers. An arbiter must not read the history.

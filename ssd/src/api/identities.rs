@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use super::authz::AdminAction;
 use super::status::status_of;
 use crate::config::identity::IdentitySettings;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::format_check::listed;
 use crate::identity::zone_roots;
 use crate::state::Command;

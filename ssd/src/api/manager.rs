@@ -1,4 +1,4 @@
-//! The `Manager` gRPC service. It admits a manager's stream, and [`crate::distribution::session`] serves it.
+//! The `Manager` gRPC service. It admits a manager's stream, and [`crate::session`] serves it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::authz::extension;
 use super::node_certificates::{CallingNode, NodeCertificates};
 use super::zone_cas::ZoneCas;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::encode::Outgoing;
 use crate::distribution::notices::Notices;
-use crate::distribution::session;
+use crate::session;
 
 /// The `Manager` gRPC service.
 pub struct ManagerService {

@@ -13,7 +13,7 @@ use super::identities::compute;
 use super::node_certificates::{CallingNode, NodeCertificates};
 use super::status::{invalid, status_of};
 use crate::config::identity::IdentitySettings;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::identity::zone_roots;
 use crate::metrics::Metrics;
 use crate::state::identities::{Holder, IdentityCommand, NodeCa, Zone};

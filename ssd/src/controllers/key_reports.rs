@@ -4,7 +4,7 @@
 
 use tokio::task::JoinSet;
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::state::{Command, format};
 
 /// Up to this many reports of key epochs get a Raft command each, so that a small cluster keeps the format of its

@@ -16,7 +16,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use super::key_reports;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::registry::ManagerReport;
 use crate::state::{Command, SnId, State};
 use crate::store::Revision;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::store::Standing;
 
 /// How often a follower disconnects managers that connected just as it lost the leadership.

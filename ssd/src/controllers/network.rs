@@ -10,7 +10,7 @@ use dsi_engine::outside::{Address, MAX_PREFIX};
 use ipnet::IpNet;
 use tokio::time::sleep;
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::error::StoreError;
 use crate::metrics::{Metrics, PathState};
 use crate::state::format;

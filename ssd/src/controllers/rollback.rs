@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::state::journal::Act;
 use crate::state::{Command, Outcome, Pending, Rejection};
 use crate::store::ProposeError;

@@ -26,7 +26,7 @@ use self::nodes::Nodes;
 use self::scans::Scans;
 pub use self::store::{AlarmError, AlarmStore};
 use crate::config::detection::DetectionSettings;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::export::NameCache;
 use crate::metrics::Metrics;
 

@@ -1,11 +1,10 @@
 //! Gets policies, the node map and keys to the managers: what is accepted, who is connected, and what each is sent.
 
 pub(crate) mod contacts;
-pub(crate) mod context;
 pub(crate) mod delivery;
 pub(crate) mod encode;
 pub(crate) mod format_check;
-mod heartbeats;
+pub(crate) mod heartbeats;
 pub(crate) mod inspection;
 pub(crate) mod introductions;
 pub mod label_keys;
@@ -15,5 +14,4 @@ pub(crate) mod node_map;
 pub(crate) mod notices;
 pub mod policy_check;
 pub mod registry;
-pub(crate) mod session;
 pub(crate) mod trust_domains;

@@ -14,7 +14,7 @@ use super::names::NameCache;
 use super::record::{Content, Record, Rejection, topic};
 use super::sink::Sink;
 use crate::config::export::{Destination, ExportConfig, Topic};
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::error::StartError;
 use crate::history::{History, Page, Position};
 use crate::metrics::{ExporterName, Metrics};

@@ -13,7 +13,7 @@ use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::{status_of, status_of_refusal, status_of_rejection};
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::format_check;
 use crate::distribution::policy_check::{self, AcceptedPolicy, PolicyError, SubmittedPolicy};
 use crate::distribution::registry::Progress;

@@ -11,7 +11,7 @@ use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::ops::backup;
 use crate::state::{Command, Pending, SnId, State};
 

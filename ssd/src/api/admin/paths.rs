@@ -13,7 +13,7 @@ use super::network::{enabled, member};
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::status::invalid;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::network_reports::{CheckError, MAX_PATHS};
 use crate::state::{SnId, State};
 

@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::service::AdminService;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::state::SnId;
 
 /// The minimum pause between progress reports. A report names all nodes, so one report per node would be quadratic.

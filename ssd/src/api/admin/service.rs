@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::policy_check::PolicyChecker;
 use crate::identity::ca;
 use crate::metrics::Metrics;

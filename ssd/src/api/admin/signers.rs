@@ -10,7 +10,7 @@ use super::progress::{ResponseStream, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::state::{Command, Outcome, SnId};
 
 impl AdminService {

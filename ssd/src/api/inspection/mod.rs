@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
 use super::status::status_of_rejection;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::inspection::InspectError;
 use crate::state::{Rejection, SnId};
 

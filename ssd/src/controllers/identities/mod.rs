@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use self::plan::Planner;
 use self::wanted::Wanted;
 use crate::config::identity::IdentitySettings;
-use crate::distribution::context::Context;
+use crate::context::Context;
 use crate::distribution::policy_check::PolicyChecker;
 use crate::distribution::trust_domains::Published;
 use crate::error::StoreError;

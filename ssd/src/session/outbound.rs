@@ -5,8 +5,8 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use super::progress::{Due, Policy, SentState};
+use crate::context::Context;
 use crate::distribution::contacts::Contacts;
-use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::trust_domains::Feed;
 use crate::state::SnId;

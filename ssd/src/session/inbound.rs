@@ -6,8 +6,8 @@ use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, Streaming};
 
 use crate::audit::Received;
+use crate::context::Context;
 use crate::distribution::contacts::Contacts;
-use crate::distribution::context::Context;
 use crate::distribution::encode::Encoded;
 use crate::distribution::inspection::Replies;
 use crate::distribution::network_reports::Reporter;

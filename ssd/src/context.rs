@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::delivery::Deliveries;
-use super::inspection::Inspections;
-use super::introductions::Introductions;
-use super::limits::ConcurrencyLimits;
-use super::network_reports::NetworkReports;
-use super::node_map::NodeMapHistory;
-use super::registry::ManagerRegistry;
-use super::trust_domains::Publisher;
 use crate::audit::Audit;
 use crate::clock::Clock;
+use crate::distribution::delivery::Deliveries;
+use crate::distribution::inspection::Inspections;
+use crate::distribution::introductions::Introductions;
+use crate::distribution::limits::ConcurrencyLimits;
+use crate::distribution::network_reports::NetworkReports;
+use crate::distribution::node_map::NodeMapHistory;
+use crate::distribution::registry::ManagerRegistry;
+use crate::distribution::trust_domains::Publisher;
 use crate::history::History;
 use crate::store::Store;
 
