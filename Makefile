@@ -152,8 +152,8 @@ kernels: setup ## list the stock kernels in the archive for which the module can
 setup: ## install the packages that the other targets need
 	@scripts/setup
 
-reference: ## regenerate the reference pages in docs/ from the programs and the XSD
-	@mkdir -p docs/reference && DSP_REFERENCE=write cargo test --locked --quiet --workspace --bins --test reference -- reference_page
+reference: ## regenerate the reference pages in docs/, and the netlink numbers
+	@mkdir -p docs/reference && DSP_REFERENCE=write cargo test --locked --quiet --workspace --bins --test reference -- reference_page generated_numbers
 
 fmt: ## format the Rust sources
 	@cargo fmt --all

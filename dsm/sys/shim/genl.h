@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
  * The generic netlink family as both sides of the module see it: the numbers of
- * proto/netlink/dsi.yaml (scripts/check-netlink-spec compares them), the decoded requests that
+ * proto/netlink/dsi.yaml (generated into genl_numbers.h), the decoded requests that
  * genl.c hands to Rust, and the answers that Rust hands back. Attribute parsing ends in genl.c;
  * what a request means begins in Rust. Read by bindgen, so it must never include a kernel header
  * beyond linux/types.h.
@@ -11,170 +11,13 @@
 
 #include <linux/types.h>
 
+#include "genl_numbers.h"
+
 #define DSM_NL_FAMILY "dsi"
 #define DSM_NL_VERSION 1
 #define DSM_NL_GROUP_AUDIT "audit"
 #define DSM_NL_GROUP_CONTAINERS "containers"
 #define DSM_NL_GROUP_KEYS "keys"
-
-/* Commands and attributes: append only. */
-enum { /* dsi_cmd */
-	DSI_CMD_STATUS_GET = 1,
-	DSI_CMD_CONFIG_SET,
-	DSI_CMD_POLICY_BEGIN,
-	DSI_CMD_POLICY_DATA,
-	DSI_CMD_POLICY_COMMIT,
-	DSI_CMD_POLICY_ABORT,
-	DSI_CMD_NODE_SET,
-	DSI_CMD_NODE_DEL,
-	DSI_CMD_NODE_GET,
-	DSI_CMD_KEY_SET,
-	DSI_CMD_TASK_GET,
-	DSI_CMD_TASK_SET,
-	DSI_CMD_DENIAL,
-	DSI_CMD_POLICY_CHANGED,
-	DSI_CMD_SIGNERS_SET,
-	DSI_CMD_NETWORKS_SET,
-	DSI_CMD_TRANSPORT_SET,
-	DSI_CMD_RECORDS_TAKE,
-	DSI_CMD_SOCKET_GET,
-	DSI_CMD_LEVELS_SET,
-	DSI_CMD_CAPTURE_START,
-	DSI_CMD_PACKET,
-	DSI_CMD_CONTAINER_QUESTION,
-	DSI_CMD_CONTAINER_ANSWER,
-	DSI_CMD_KEYS_WANTED,
-};
-
-enum { /* dsi_a_status */
-	DSI_A_STATUS_MODULE_VERSION = 1,
-	DSI_A_STATUS_MODE,
-	DSI_A_STATUS_POLICY_VERSION,
-	DSI_A_STATUS_POLICY_EPOCH,
-	DSI_A_STATUS_SNID,
-	DSI_A_STATUS_CLUSTER,
-	DSI_A_STATUS_KEY_EPOCH,
-	DSI_A_STATUS_NODES,
-	DSI_A_STATUS_TASKS,
-	DSI_A_STATUS_SOCKETS,
-	DSI_A_STATUS_ANCHOR,
-	DSI_A_STATUS_HOOKS,
-	DSI_A_STATUS_COUNTER,
-	DSI_A_STATUS_INSTANCE,
-	DSI_A_STATUS_PHASE,
-	DSI_A_STATUS_SIGNERS_VERSION,
-	DSI_A_STATUS_IMAGE_FORMAT,
-};
-
-enum { /* dsi_a_counter */
-	DSI_A_COUNTER_NAME = 1,
-	DSI_A_COUNTER_VALUE,
-};
-
-enum { /* dsi_a_config */
-	DSI_A_CONFIG_SNID = 1,
-	DSI_A_CONFIG_CLUSTER,
-	DSI_A_CONFIG_ANCHOR,
-	DSI_A_CONFIG_PHASE,
-};
-
-enum { /* dsi_a_policy */
-	DSI_A_POLICY_SIZE = 1,
-	DSI_A_POLICY_OFFSET,
-	DSI_A_POLICY_DATA,
-	DSI_A_POLICY_SIGNATURE,
-	DSI_A_POLICY_VERSION,
-};
-
-enum { /* dsi_a_node */
-	DSI_A_NODE_SNID = 1,
-	DSI_A_NODE_ADDRESS,
-	DSI_A_NODE_KEY_EPOCH,
-	DSI_A_NODE_TX_KEY,
-};
-
-enum { /* dsi_a_networks */
-	DSI_A_NETWORKS_SNID = 1,
-	DSI_A_NETWORKS_NETWORKS,
-	DSI_A_NETWORKS_UNLISTED,
-};
-
-enum { /* dsi_a_transport */
-	DSI_A_TRANSPORT_LABEL_OPTION = 1,
-	DSI_A_TRANSPORT_PROBING,
-	DSI_A_TRANSPORT_VERIFIED,
-	DSI_A_TRANSPORT_UNVERIFIED,
-	DSI_A_TRANSPORT_FETCHING,
-	DSI_A_TRANSPORT_WANTED,
-};
-
-enum { /* dsi_a_key */
-	DSI_A_KEY_EPOCH = 1,
-	DSI_A_KEY_SECRET,
-	DSI_A_KEY_ACTIVE,
-};
-
-enum { /* dsi_a_task */
-	DSI_A_TASK_PID = 1,
-	DSI_A_TASK_SCID,
-	DSI_A_TASK_ADOPT,
-	DSI_A_TASK_PEER_OF,
-};
-
-enum { /* dsi_a_records */
-	DSI_A_RECORDS_DATA = 1,
-};
-
-enum { /* dsi_a_levels */
-	DSI_A_LEVELS_LEVEL = 1,
-	DSI_A_LEVELS_ZONES,
-};
-
-enum { /* dsi_a_capture */
-	DSI_A_CAPTURE_SCID = 1,
-	DSI_A_CAPTURE_SNAP_LENGTH,
-	DSI_A_CAPTURE_PORT,
-	DSI_A_CAPTURE_TIME_NS,
-	DSI_A_CAPTURE_OUTGOING,
-	DSI_A_CAPTURE_LENGTH,
-	DSI_A_CAPTURE_DATA,
-};
-
-enum { /* dsi_a_container */
-	DSI_A_CONTAINER_ID = 1,
-	DSI_A_CONTAINER_PID,
-	DSI_A_CONTAINER_CGROUP,
-	DSI_A_CONTAINER_POLICY_VERSION,
-	DSI_A_CONTAINER_SCID,
-};
-
-enum { /* dsi_a_event */
-	DSI_A_EVENT_ID = 1,
-	DSI_A_EVENT_TIME_NS,
-	DSI_A_EVENT_ENFORCED,
-	DSI_A_EVENT_REASON,
-	DSI_A_EVENT_CLASS,
-	DSI_A_EVENT_PERMISSION,
-	DSI_A_EVENT_SSCID,
-	DSI_A_EVENT_SSNID,
-	DSI_A_EVENT_TSCID,
-	DSI_A_EVENT_TSNID,
-	DSI_A_EVENT_PROTOCOL,
-	DSI_A_EVENT_SADDR,
-	DSI_A_EVENT_DADDR,
-	DSI_A_EVENT_SPORT,
-	DSI_A_EVENT_DPORT,
-	DSI_A_EVENT_PID,
-	DSI_A_EVENT_COMM,
-	DSI_A_EVENT_RULE,
-	DSI_A_EVENT_POLICY_VERSION,
-	DSI_A_EVENT_SUPPRESSED,
-	DSI_A_EVENT_HOOK,
-	DSI_A_EVENT_MODE,
-	DSI_A_EVENT_INSTANCE,
-	DSI_A_EVENT_PHASE,
-	DSI_A_EVENT_PATH,
-};
 
 #define DSM_NL_KEY 16
 #define DSM_NL_ADDRESSES 8 /* of one node */

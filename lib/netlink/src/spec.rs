@@ -1,8 +1,14 @@
 //! The numbers of the `dsi` generic netlink family, as specified in `proto/netlink/dsi.yaml`.
 //!
-//! Change them only together with the specification: a test reads it and compares every name and number.
+//! `make reference` generates the operations and attributes from it. Tests compare the rest.
+
+#[rustfmt::skip]
+#[allow(dead_code, reason = "the client need not use every number")]
+mod numbers;
 
 use std::fmt;
+
+pub(crate) use self::numbers::*;
 
 /// Name under which the module registers its family.
 pub const FAMILY: &str = "dsi";
@@ -14,18 +20,6 @@ pub const GROUP_AUDIT: &str = "audit";
 pub const GROUP_CONTAINERS: &str = "containers";
 /// Multicast group on which the module requests keys.
 pub const GROUP_KEYS: &str = "keys";
-
-/// Declares an attribute set or the operations: constants, and for the test the table of their names.
-macro_rules! numbers {
-    ($(#[$meta:meta])* $module:ident: $type:ty { $($constant:ident = $number:literal $name:literal,)+ }) => {
-        $(#[$meta])*
-        pub(crate) mod $module {
-            $(#[allow(dead_code, reason = "the client need not use every number")] pub(crate) const $constant: $type = $number;)+
-            #[allow(dead_code, reason = "only the tests read the attributes' names")]
-            pub(crate) const TABLE: &[(&str, u64)] = &[$(($name, $number)),+];
-        }
-    };
-}
 
 /// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are.
 macro_rules! enumeration {
@@ -143,198 +137,9 @@ enumeration! {
     }
 }
 
-numbers! {
-    /// The netlink operations. Requests and events share one numbering (`enum-model: unified`).
-    operation: u8 {
-        STATUS_GET = 1 "status-get",
-        CONFIG_SET = 2 "config-set",
-        POLICY_BEGIN = 3 "policy-begin",
-        POLICY_DATA = 4 "policy-data",
-        POLICY_COMMIT = 5 "policy-commit",
-        POLICY_ABORT = 6 "policy-abort",
-        NODE_SET = 7 "node-set",
-        NODE_DEL = 8 "node-del",
-        NODE_GET = 9 "node-get",
-        KEY_SET = 10 "key-set",
-        TASK_GET = 11 "task-get",
-        TASK_SET = 12 "task-set",
-        DENIAL = 13 "denial",
-        POLICY_CHANGED = 14 "policy-changed",
-        SIGNERS_SET = 15 "signers-set",
-        NETWORKS_SET = 16 "networks-set",
-        TRANSPORT_SET = 17 "transport-set",
-        RECORDS_TAKE = 18 "records-take",
-        SOCKET_GET = 19 "socket-get",
-        LEVELS_SET = 20 "levels-set",
-        CAPTURE_START = 21 "capture-start",
-        PACKET = 22 "packet",
-        CONTAINER_QUESTION = 23 "container-question",
-        CONTAINER_ANSWER = 24 "container-answer",
-        KEYS_WANTED = 25 "keys-wanted",
-    }
-}
-
-numbers! {
-    status: u16 {
-        MODULE_VERSION = 1 "module-version",
-        MODE = 2 "mode",
-        POLICY_VERSION = 3 "policy-version",
-        POLICY_EPOCH = 4 "policy-epoch",
-        SNID = 5 "snid",
-        CLUSTER = 6 "cluster",
-        KEY_EPOCH = 7 "key-epoch",
-        NODES = 8 "nodes",
-        TASKS = 9 "tasks",
-        SOCKETS = 10 "sockets",
-        ANCHOR = 11 "anchor",
-        HOOKS = 12 "hooks",
-        COUNTER = 13 "counter",
-        INSTANCE = 14 "instance",
-        PHASE = 15 "phase",
-        SIGNERS_VERSION = 16 "signers-version",
-        IMAGE_FORMAT = 17 "image-format",
-    }
-}
-
-numbers! {
-    counter: u16 {
-        NAME = 1 "name",
-        VALUE = 2 "value",
-    }
-}
-
-numbers! {
-    config: u16 {
-        SNID = 1 "snid",
-        CLUSTER = 2 "cluster",
-        ANCHOR = 3 "anchor",
-        PHASE = 4 "phase",
-    }
-}
-
-numbers! {
-    policy: u16 {
-        SIZE = 1 "size",
-        OFFSET = 2 "offset",
-        DATA = 3 "data",
-        SIGNATURE = 4 "signature",
-        VERSION = 5 "version",
-    }
-}
-
-numbers! {
-    node: u16 {
-        SNID = 1 "snid",
-        ADDRESS = 2 "address",
-        KEY_EPOCH = 3 "key-epoch",
-        TX_KEY = 4 "tx-key",
-    }
-}
-
-numbers! {
-    networks: u16 {
-        SNID = 1 "snid",
-        NETWORKS = 2 "networks",
-        UNLISTED = 3 "unlisted",
-    }
-}
-
-numbers! {
-    transport: u16 {
-        LABEL_OPTION = 1 "label-option",
-        PROBING = 2 "probing",
-        VERIFIED = 3 "verified",
-        UNVERIFIED = 4 "unverified",
-        FETCHING = 5 "fetching",
-        WANTED = 6 "wanted",
-    }
-}
-
-numbers! {
-    key: u16 {
-        EPOCH = 1 "epoch",
-        SECRET = 2 "secret",
-        ACTIVE = 3 "active",
-    }
-}
-
-numbers! {
-    task: u16 {
-        PID = 1 "pid",
-        SCID = 2 "scid",
-        ADOPT = 3 "adopt",
-        PEER_OF = 4 "peer-of",
-    }
-}
-
-numbers! {
-    records: u16 {
-        DATA = 1 "data",
-    }
-}
-
-numbers! {
-    levels: u16 {
-        LEVEL = 1 "level",
-        ZONES = 2 "zones",
-    }
-}
-
-numbers! {
-    capture: u16 {
-        SCID = 1 "scid",
-        SNAP_LENGTH = 2 "snap-length",
-        PORT = 3 "port",
-        TIME_NS = 4 "time-ns",
-        OUTGOING = 5 "outgoing",
-        LENGTH = 6 "length",
-        DATA = 7 "data",
-    }
-}
-
-numbers! {
-    container: u16 {
-        ID = 1 "id",
-        PID = 2 "pid",
-        CGROUP = 3 "cgroup",
-        POLICY_VERSION = 4 "policy-version",
-        SCID = 5 "scid",
-    }
-}
-
-numbers! {
-    event: u16 {
-        ID = 1 "id",
-        TIME_NS = 2 "time-ns",
-        ENFORCED = 3 "enforced",
-        REASON = 4 "reason",
-        CLASS = 5 "class",
-        PERMISSION = 6 "permission",
-        SSCID = 7 "sscid",
-        SSNID = 8 "ssnid",
-        TSCID = 9 "tscid",
-        TSNID = 10 "tsnid",
-        PROTOCOL = 11 "protocol",
-        SADDR = 12 "saddr",
-        DADDR = 13 "daddr",
-        SPORT = 14 "sport",
-        DPORT = 15 "dport",
-        PID = 16 "pid",
-        COMM = 17 "comm",
-        RULE = 18 "rule",
-        POLICY_VERSION = 19 "policy-version",
-        SUPPRESSED = 20 "suppressed",
-        HOOK = 21 "hook",
-        MODE = 22 "mode",
-        INSTANCE = 23 "instance",
-        PHASE = 24 "phase",
-        PATH = 25 "path",
-    }
-}
-
 /// The operation's name, for messages.
 pub(crate) fn operation_name(number: u8) -> &'static str {
-    let found = operation::TABLE.iter().find(|(_, n)| *n == number.into());
+    let found = operation::NAMES.iter().find(|(_, n)| *n == number);
     found.map_or("?", |(name, _)| name)
 }
 
@@ -345,13 +150,7 @@ mod tests {
 
     #[derive(Deserialize)]
     struct Spec {
-        name: String,
         definitions: Vec<Definition>,
-        #[serde(rename = "attribute-sets")]
-        attribute_sets: Vec<AttributeSet>,
-        operations: Operations,
-        #[serde(rename = "mcast-groups")]
-        groups: Groups,
     }
 
     #[derive(Deserialize)]
@@ -360,100 +159,9 @@ mod tests {
         entries: Vec<String>,
     }
 
-    #[derive(Deserialize)]
-    struct AttributeSet {
-        name: String,
-        attributes: Vec<NamedItem>,
-    }
-
-    #[derive(Deserialize)]
-    struct Operations {
-        #[serde(rename = "enum-model")]
-        model: String,
-        list: Vec<NamedItem>,
-    }
-
-    #[derive(Deserialize)]
-    struct Groups {
-        list: Vec<NamedItem>,
-    }
-
-    #[derive(Deserialize)]
-    struct NamedItem {
-        name: String,
-        value: Option<u64>,
-    }
-
     fn spec() -> Spec {
         serde_saphyr::from_str(include_str!("../../../proto/netlink/dsi.yaml"))
             .expect("dsi.yaml is a netlink specification")
-    }
-
-    /// Numbers a list as netlink YAML specifications do: counting starts at `first`, and continues from any explicit
-    /// value.
-    fn numbered(list: &[NamedItem], first: u64) -> Vec<(&str, u64)> {
-        let mut next = first;
-        list.iter()
-            .map(|entry| {
-                let number = entry.value.unwrap_or(next);
-                next = number + 1;
-                (entry.name.as_str(), number)
-            })
-            .collect()
-    }
-
-    #[test]
-    fn attributes_are_those_of_the_specification() {
-        let ours: &[(&str, &[(&str, u64)])] = &[
-            ("status", status::TABLE),
-            ("counter", counter::TABLE),
-            ("config", config::TABLE),
-            ("policy", policy::TABLE),
-            ("node", node::TABLE),
-            ("networks", networks::TABLE),
-            ("transport", transport::TABLE),
-            ("key", key::TABLE),
-            ("task", task::TABLE),
-            ("records", records::TABLE),
-            ("levels", levels::TABLE),
-            ("capture", capture::TABLE),
-            ("container", container::TABLE),
-            ("event", event::TABLE),
-        ];
-        let spec = spec();
-        let theirs: Vec<(&str, Vec<(&str, u64)>)> = spec
-            .attribute_sets
-            .iter()
-            .map(|set| (set.name.as_str(), numbered(&set.attributes, 1)))
-            .collect();
-        assert_eq!(theirs.len(), ours.len(), "sets");
-        for (name, table) in &theirs {
-            let mine = ours
-                .iter()
-                .find(|(n, _)| n == name)
-                .unwrap_or_else(|| panic!("no set {name} here"));
-            assert_eq!(table.as_slice(), mine.1, "attribute set {name}");
-        }
-    }
-
-    #[test]
-    fn operations_are_those_of_the_specification() {
-        let spec = spec();
-        assert_eq!(spec.name, FAMILY);
-        assert_eq!(spec.operations.model, "unified");
-        let theirs = numbered(&spec.operations.list, 1);
-        assert_eq!(theirs, operation::TABLE);
-        for (name, number) in theirs {
-            assert_eq!(operation_name(u8::try_from(number).unwrap()), name);
-        }
-        assert_eq!(
-            spec.groups
-                .list
-                .iter()
-                .map(|g| g.name.as_str())
-                .collect::<Vec<_>>(),
-            [GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS]
-        );
     }
 
     #[test]
