@@ -312,7 +312,7 @@ pub enum Failure {
     NoCanary,
     /// The first policy cannot require confirmation, because there is nothing to roll back to.
     #[error("there is no active policy to roll back to")]
-    NoWayBack,
+    NoRollbackPolicy,
     /// There is no earlier policy to roll back to.
     #[error("{}", match .newest {
         Some(newest) => format!("no policy before policy {newest} has different content"),
@@ -358,7 +358,7 @@ pub enum Failure {
     },
     /// Some connected nodes have not confirmed that a node was removed, quarantined or restored.
     #[error("`{name}` {standing} by {}", .nodes.join(", "))]
-    NotToldYet {
+    NodesPending {
         /// The name of the affected node.
         name: String,
         /// The node's state in words, such as "is removed, but not yet rejected".

@@ -60,7 +60,7 @@ enum Link {
 
 /// The last error in each area.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Faults {
+struct Errors {
     kernel: String,
     signers: String,
     policy: String,
@@ -85,12 +85,12 @@ pub struct Machine {
     wanted_policy: Option<Arc<VerifiedPolicy>>,
     installing: Option<Arc<VerifiedPolicy>>,
     /// The rollback policy that is stored on disk, with its deadline.
-    trial: Option<PendingRollback>,
+    pending_rollback: Option<PendingRollback>,
     /// The stored rollback policy is obsolete. It is deleted only once the policy that replaces it is on disk.
-    forget_trial: bool,
+    rollback_obsolete: bool,
     /// An unconfirmed policy that waits until its rollback policy is stored. The policy is `None` if the kernel already has
     /// it.
-    on_trial: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
+    awaiting_storage: Option<(Option<Arc<VerifiedPolicy>>, PendingRollback)>,
     now: Now,
     peers: Editor,
     /// The arrival time of the oldest node map or key update that the module does not have yet.
@@ -107,7 +107,7 @@ pub struct Machine {
     poll_wanted: bool,
     taken: Taken,
     refused_policy_version: u64,
-    faults: Faults,
+    faults: Errors,
     storage: PendingWrites,
     report_due: bool,
     /// A delta or relayed policy that was unusable, and has not been reported to the server yet.
@@ -139,9 +139,9 @@ impl Machine {
             good: None,
             wanted_policy: None,
             installing: None,
-            trial: None,
-            forget_trial: false,
-            on_trial: None,
+            pending_rollback: None,
+            rollback_obsolete: false,
+            awaiting_storage: None,
             now,
             peers: Editor::default(),
             peers_pending: None,
@@ -153,7 +153,7 @@ impl Machine {
             poll_wanted: false,
             taken: Taken::default(),
             refused_policy_version: 0,
-            faults: Faults::default(),
+            faults: Errors::default(),
             storage: PendingWrites::default(),
             report_due: false,
             unusable: None,
@@ -182,7 +182,7 @@ impl Machine {
             Event::Received(message) => self.received(message, &mut actions),
             Event::Fetched(version, fetched) => self.fetched(version, fetched, &mut actions),
             Event::Revoked(revocations) => self.revoked(revocations, &mut actions),
-            Event::TrialStored(stored) => self.trial_stored(stored),
+            Event::TrialStored(stored) => self.rollback_stored(stored),
             Event::Stored(kept, result) => self.stored(kept, result, now),
             Event::Scanned(scanned) => self.scanned(scanned),
             Event::AddressesChanged { broke_connection } => {
@@ -197,14 +197,14 @@ impl Machine {
         let length = Duration::from_secs(self.peers.stored.lease_s);
         self.lease.note(self.is_informed(), length, self.now);
         if self.lease.runs_out(self.now) {
-            self.believe_nobody(length, &mut actions);
+            self.distrust_peers(length, &mut actions);
         }
         for kept in self.storage.due(now) {
             self.store(kept, &mut actions);
         }
         self.operate(now, &mut actions);
-        if self.forget_trial && !self.storage.lacks(StateFile::Policy) {
-            self.forget_trial = false;
+        if self.rollback_obsolete && !self.storage.lacks(StateFile::Policy) {
+            self.rollback_obsolete = false;
             actions.push(Action::ForgetTrial);
         }
         self.connect(now, &mut actions);
@@ -222,8 +222,10 @@ impl Machine {
             Link::Down { retry } if self.ready => Some(*retry),
             _ => None,
         };
-        let rollback_due = match (&self.module, &self.trial) {
-            (Module::Present { .. }, Some(trial)) if !self.operating => Some(trial.next(self.now)),
+        let rollback_due = match (&self.module, &self.pending_rollback) {
+            (Module::Present { .. }, Some(pending)) if !self.operating => {
+                Some(pending.next(self.now))
+            }
             _ => None,
         };
         let storage = self.storage.next();
@@ -290,7 +292,10 @@ impl Machine {
         (policy.version() == version).then(|| ScanTarget {
             policy: policy.clone(),
             instance: status.instance,
-            unconfirmed: self.trial.as_ref().is_some_and(|it| it.version == version),
+            unconfirmed: self
+                .pending_rollback
+                .as_ref()
+                .is_some_and(|it| it.version == version),
         })
     }
 

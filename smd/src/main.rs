@@ -294,12 +294,12 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let applicant = JoinOptions {
+    let options = JoinOptions {
         addresses: arguments.address.clone(),
         tpm: Some(arguments.tpm_device.clone()),
         certificate: arguments.certificate.clone().zip(arguments.key.clone()),
     };
-    let node = runtime.block_on(join(&directory, &token, &applicant))?;
+    let node = runtime.block_on(join(&directory, &token, &options))?;
     resolve::persist_in(&arguments.dir);
     tracing::info!(
         node = node.name,

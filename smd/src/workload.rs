@@ -22,6 +22,6 @@ mod zone;
 pub(crate) use self::issuer::Conditions;
 pub use self::issuer::{Issuer, Svid};
 pub use self::refusal::Refusal;
-pub(crate) use self::service::{Surroundings, Workload};
+pub(crate) use self::service::{Dependencies, Workload};
 #[doc(hidden)]
 pub use crate::config::IdentitySettings;

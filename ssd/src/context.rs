@@ -26,11 +26,11 @@ pub struct Context {
     /// Which nodes have which other nodes as contacts, that is, get label keys for them on demand.
     pub introductions: Arc<Introductions>,
     /// Concurrency limits for expensive per-manager work.
-    pub turns: Arc<ConcurrencyLimits>,
+    pub limits: Arc<ConcurrencyLimits>,
     /// Chooses whether a manager gets a policy as a delta or whole.
     pub deliveries: Deliveries,
     /// The registry of connected managers.
-    pub hub: ManagerRegistry,
+    pub managers: ManagerRegistry,
     /// The managers' reports of their addresses and paths.
     pub reports: Arc<NetworkReports>,
     /// The inspection requests that managers are answering.

@@ -20,7 +20,7 @@ pub fn fetch(
     version: Option<u64>,
 ) -> Result<(v1::PolicyInfo, VerifiedPolicy), Failure> {
     let session = Session::open(profile)?;
-    session.talk(async |mut client| match version {
+    session.with_leader(async |mut client| match version {
         Some(_) => fetch_former(&session, &mut client, version).await,
         None => fetch_from(&session, &mut client, None).await,
     })

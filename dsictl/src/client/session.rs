@@ -49,7 +49,7 @@ pub struct Session {
     signers: OnceCell<Signers>,
     /// Whether this run has tried to renew the administrator's certificate.
     renewed: Cell<bool>,
-    /// The connection to the leader that [`Self::talk`] has opened.
+    /// The connection to the leader that [`Self::with_leader`] has opened.
     channel: RefCell<Option<Connection>>,
 }
 
@@ -109,7 +109,7 @@ impl Session {
     }
 
     /// Connects to the leader, and runs `conversation` to completion.
-    pub fn talk<R>(
+    pub fn with_leader<R>(
         &self,
         conversation: impl AsyncFnOnce(Client) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
@@ -147,25 +147,25 @@ impl Session {
 
     fn channel(&self) -> Connection {
         let channel = self.channel.borrow().clone();
-        channel.expect("clients are only created inside `Session::talk`")
+        channel.expect("clients are only created inside `Session::with_leader`")
     }
 
-    /// The client of the `Flows` service. Call it only inside [`Self::talk`].
+    /// The client of the `Flows` service. Call it only inside [`Self::with_leader`].
     pub fn flows(&self) -> FlowsClient<Connection> {
         FlowsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// The client of the `Alarms` service. Call it only inside [`Self::talk`].
+    /// The client of the `Alarms` service. Call it only inside [`Self::with_leader`].
     pub fn alarms(&self) -> AlarmsClient<Connection> {
         AlarmsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// The client of the `Identities` service. Call it only inside [`Self::talk`].
+    /// The client of the `Identities` service. Call it only inside [`Self::with_leader`].
     pub fn identities(&self) -> IdentitiesClient<Connection> {
         IdentitiesClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
-    /// The client of the `Inspection` service. Call it only inside [`Self::talk`].
+    /// The client of the `Inspection` service. Call it only inside [`Self::with_leader`].
     pub fn inspection(&self) -> InspectionClient<Connection> {
         InspectionClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
@@ -261,7 +261,7 @@ impl Session {
 
     /// The nodes of the cluster, and the machines that await approval.
     pub fn list_nodes(&self) -> Result<v1::ListNodesResponse, Failure> {
-        self.talk(async |mut client| super::nodes::list(&mut client).await)
+        self.with_leader(async |mut client| super::nodes::list(&mut client).await)
     }
 
     /// The profile's directory.

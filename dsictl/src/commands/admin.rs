@@ -146,7 +146,7 @@ fn add(arguments: &AdminAdd, profile: &Path, output: &Output) -> Result<(), Fail
         roles: names(&arguments.roles),
         ttl_seconds: ttl_seconds(arguments.ttl),
     };
-    let answer = session.talk(async |mut client| {
+    let answer = session.with_leader(async |mut client| {
         let answer = client.create_administrator_token(request).await;
         Ok(answer
             .map_err(Failure::server("creating the token"))?
@@ -318,7 +318,7 @@ impl Report for Administrators {
 
 /// `dsictl admin ls`
 fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let administrators = Session::open(profile)?.talk(async |mut client| {
+    let administrators = Session::open(profile)?.with_leader(async |mut client| {
         let answer = client
             .list_administrators(v1::ListAdministratorsRequest {})
             .await;
@@ -365,7 +365,7 @@ fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Fail
         name: name.clone(),
         roles: roles.clone(),
     };
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.set_roles(request).await;
         answer.map_err(Failure::server("changing the roles"))?;
         Ok(())
@@ -377,7 +377,7 @@ fn set(arguments: &AdminSet, profile: &Path, output: &Output) -> Result<(), Fail
 fn remove(arguments: &AdminRemove, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveAdministratorRequest { name: name.clone() };
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.remove_administrator(request).await;
         answer.map_err(Failure::server("removing the administrator"))?;
         Ok(())

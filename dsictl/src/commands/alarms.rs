@@ -260,7 +260,7 @@ async fn with_names(mut names: NameCache, alarms: Vec<v1::Alarm>) -> Listed {
 
 /// `dsictl alarms ls`
 fn ls(session: &Session, acknowledged_too: bool, output: &Output) -> Result<(), Failure> {
-    output.report(&session.talk(async |client| {
+    output.report(&session.with_leader(async |client| {
         let request = v1::ListAlarmsRequest { acknowledged_too };
         let answer = session.alarms().list_alarms(request).await;
         let answer = answer.map_err(failure("listing the alarms"))?;
@@ -274,7 +274,7 @@ fn ack(session: &Session, arguments: AlarmsAck, output: &Output) -> Result<(), F
         ids: arguments.ids,
         comment: arguments.comment.unwrap_or_default(),
     };
-    output.report(&session.talk(async |client| {
+    output.report(&session.with_leader(async |client| {
         let names = NameCache::fetch(client).await?;
         let answer = session.alarms().acknowledge_alarms(request).await;
         let answer = answer.map_err(failure("acknowledging the alarms"))?;
@@ -293,7 +293,7 @@ fn submit(session: &Session, arguments: AlarmsSubmit, output: &Output) -> Result
         address: arguments.address.map_or(String::new(), |it| it.to_string()),
         ..v1::Alarm::default()
     };
-    let alarm = session.talk(async |_| {
+    let alarm = session.with_leader(async |_| {
         let answer = session.alarms().submit_alarm(request).await;
         answer.map_err(failure("submitting the alarm"))
     })?;

@@ -173,7 +173,7 @@ impl Report for Event {
 
 /// `dsictl audit tail`
 fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Failure> {
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let mut naming = NameCache::fetch(client.clone()).await?;
         let node_snid = match &arguments.node {
             Some(name) => naming

@@ -117,7 +117,8 @@ pub(super) fn sign(
     let session = Session::open(profile)?;
     let cluster = session.profile.cluster.uuid;
     let image = image(file, document, cluster)?;
-    let signers = session.talk(async |mut client| session.signers(&mut client).await.cloned())?;
+    let signers =
+        session.with_leader(async |mut client| session.signers(&mut client).await.cloned())?;
     let signer = session.signer()?;
     let own = signer.certificate_der();
     if !signers.list().iter().any(|it| it.certificate_der == own) {

@@ -86,7 +86,7 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
             let request = v1::AddRootRequest {
                 root_der: input::certificates(&file)?,
             };
-            Session::open(profile)?.talk(async |mut client| {
+            Session::open(profile)?.with_leader(async |mut client| {
                 client
                     .add_root(request)
                     .await
@@ -98,8 +98,8 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
         }
         CaCommand::Retire { id, force } => {
             // Opening a session renews the administrator's own certificate as a side effect.
-            Session::open(profile)?.talk(async |_| Ok(()))?;
-            Session::open(profile)?.talk(async |mut client| {
+            Session::open(profile)?.with_leader(async |_| Ok(()))?;
+            Session::open(profile)?.with_leader(async |mut client| {
                 let answer = client
                     .retire_root(v1::RetireRootRequest { id, force })
                     .await;
@@ -210,7 +210,7 @@ impl Report for Roots {
 }
 
 fn list(profile: &Path) -> Result<Roots, Failure> {
-    let answer = Session::open(profile)?.talk(async |mut client| {
+    let answer = Session::open(profile)?.with_leader(async |mut client| {
         client
             .list_roots(v1::ListRootsRequest {})
             .await

@@ -107,7 +107,7 @@ impl Report for Summary {
 /// `dsictl capture`
 pub fn run(arguments: &Capture, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    session.talk(async |client| {
+    session.with_leader(async |client| {
         let mut cache = NameCache::fetch(client).await?;
         let names = cache.newest_policy().await;
         let scid = zone_number(&names, &arguments.zone)?;

@@ -160,7 +160,7 @@ fn explain_input(policies: &mut Policies<'_>, output: &Output) -> Result<(), Fai
 
 /// Fetches an audit event by its ID, and the cluster's nodes.
 fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let request = v1::ReadAuditRequest {
             id: id.to_owned(),
             node_snid: 0,

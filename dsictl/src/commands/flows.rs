@@ -235,7 +235,7 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
         });
     }
     let session = Session::open(profile)?;
-    session.talk(async |client| {
+    session.with_leader(async |client| {
         let mut cache = NameCache::fetch(client).await?;
         let mut filter = arguments.filter(&mut cache).await?;
         let selection = Selection::of(arguments, &mut filter, (&session, &cache), output).await?;

@@ -86,7 +86,7 @@ pub struct Rotate {
 /// Runs a `dsictl identity` command.
 pub fn run(command: IdentityCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    session.talk(async |_| {
+    session.with_leader(async |_| {
         let all = list(&session).await?;
         match command {
             IdentityCommand::List => output.report(&Listing::of(all.iter())?),

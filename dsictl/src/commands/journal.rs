@@ -132,7 +132,7 @@ fn read(
     mut take: impl FnMut(String) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     const READING: &str = "reading the journal";
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let answer = client.read_journal(v1::ReadJournalRequest { from }).await;
         let mut entries = answer.map_err(Failure::server(READING))?.into_inner();
         while let Some(entry) = entries.message().await.map_err(Failure::server(READING))? {

@@ -123,7 +123,7 @@ fn rotate(arguments: &RotateKeys, profile: &Path, output: &Output) -> Result<(),
     let request = v1::RotateKeysRequest {
         force: arguments.force,
     };
-    let (finished, mut waiting) = Session::open(profile)?.talk(async |mut client| {
+    let (finished, mut waiting) = Session::open(profile)?.with_leader(async |mut client| {
         let deadline = Instant::now() + arguments.timeout;
         let answer = client.rotate_keys(request).await;
         let mut progress = Progress::new(answer.map_err(Failure::server(ROTATING))?, deadline);

@@ -179,7 +179,7 @@ impl Report for Network {
 }
 
 fn show(session: &Session, output: &Output) -> Result<(), Failure> {
-    let answer = session.talk(async |mut client| {
+    let answer = session.with_leader(async |mut client| {
         let answer = client.get_network(v1::GetNetworkRequest {}).await;
         answer.map_err(Failure::server("fetching the network settings"))
     })?;

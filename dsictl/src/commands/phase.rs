@@ -100,7 +100,7 @@ fn set(arguments: &SetPhase, profile: &Path, output: &Output) -> Result<(), Fail
         phase: arguments.phase.clone(),
         names: arguments.nodes.clone(),
     };
-    let set = Session::open(profile)?.talk(async |mut client| {
+    let set = Session::open(profile)?.with_leader(async |mut client| {
         let deadline = Instant::now() + arguments.timeout;
         let answer = client.set_phase(request).await;
         session::last("setting the phase", answer, deadline, |m| m.finished).await

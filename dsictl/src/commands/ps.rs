@@ -81,7 +81,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
         ),
         Some(node) => {
             let session = Session::open(profile)?;
-            session.talk(async |client| {
+            session.with_leader(async |client| {
                 let mut cache = NameCache::fetch(client).await?;
                 let node = node_name(&cache, node)?;
                 let names = cluster_names(policy, &mut cache).await?;

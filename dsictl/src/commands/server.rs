@@ -99,7 +99,7 @@ fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Fai
         ttl_seconds: ttl_seconds(arguments.ttl),
         arbiter: arguments.arbiter,
     };
-    let answer = session.talk(async |mut client| {
+    let answer = session.with_leader(async |mut client| {
         let answer = client.create_server_token(request).await;
         Ok(answer
             .map_err(Failure::server("creating the token"))?
@@ -204,7 +204,7 @@ impl Report for Servers {
 
 /// `dsictl server ls`
 fn ls(profile: &Path, output: &Output) -> Result<(), Failure> {
-    let servers = Session::open(profile)?.talk(async |mut client| {
+    let servers = Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.list_servers(v1::ListServersRequest {}).await;
         Ok(answer
             .map_err(Failure::server("listing the servers"))?
@@ -231,7 +231,7 @@ impl Report for Removed {
 fn remove(arguments: &RemoveServer, profile: &Path, output: &Output) -> Result<(), Failure> {
     let name = arguments.name.clone();
     let request = v1::RemoveServerRequest { name: name.clone() };
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.remove_server(request).await;
         answer.map_err(Failure::server("removing the server"))?;
         Ok(())
@@ -256,7 +256,7 @@ impl Report for BackedUp {
 /// `dsictl server backup`
 fn backup(arguments: &Backup, profile: &Path, output: &Output) -> Result<(), Failure> {
     const ACTION: &str = "creating the backup";
-    let bytes = Session::open(profile)?.talk(async |mut client| {
+    let bytes = Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.back_up(v1::BackUpRequest {}).await;
         let mut parts = answer.map_err(Failure::server(ACTION))?.into_inner();
         let mut file = files::AtomicFile::private(&arguments.file)?;

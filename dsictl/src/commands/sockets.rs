@@ -153,7 +153,7 @@ pub fn run(arguments: &Sockets, profile: &Path, output: &Output) -> Result<(), F
         ),
         Some(node) => {
             let session = Session::open(profile)?;
-            session.talk(async |client| {
+            session.with_leader(async |client| {
                 let mut cache = NameCache::fetch(client).await?;
                 let node = node_name(&cache, node)?;
                 let names = cluster_names(policy, &mut cache).await?;

@@ -179,7 +179,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
 
 /// Fetches the status of the cluster.
 pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
-    let (status, unconfined) = session.talk(async |mut client| {
+    let (status, unconfined) = session.with_leader(async |mut client| {
         let status = crate::client::nodes::status(&mut client, "fetching the status").await?;
         let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
         Ok((status, unconfined))

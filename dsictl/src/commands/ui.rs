@@ -90,7 +90,7 @@ impl Report for Started {
 pub fn run(arguments: &Ui, profile: &Path, output: &Output) -> Result<(), Failure> {
     let mut session = Session::open(profile)?;
     // Contacts the server before serving the page, so that a wrong profile or address is reported in the terminal.
-    session.talk(async |mut client| crate::client::policies::status(&mut client).await)?;
+    session.with_leader(async |mut client| crate::client::policies::status(&mut client).await)?;
 
     let system = |action| move |source| Failure::System { action, source };
     let (address, listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, arguments.port.unwrap_or(0)))
@@ -121,7 +121,7 @@ pub fn run(arguments: &Ui, profile: &Path, output: &Output) -> Result<(), Failur
 fn answer(session: &mut Session, policies: &mut Policies, query: Query) -> Result<Value, Failure> {
     session.reload()?;
     let session = &*session;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let answer = async {
             match query {
                 Query::Overview { seconds } => {

@@ -92,7 +92,7 @@ impl Failure {
             | Self::Unconfirmed { .. }
             | Self::TakenBack { .. }
             | Self::NothingToConfirm { .. }
-            | Self::NoWayBack
+            | Self::NoRollbackPolicy
             | Self::NoCanary
             | Self::NoCanaries
             | Self::NoArbiters
@@ -102,7 +102,7 @@ impl Failure {
             | Self::NodesAhead { .. }
             | Self::NotInForce { .. }
             | Self::NoQuorum { .. }
-            | Self::NotToldYet { .. }
+            | Self::NodesPending { .. }
             | Self::NotInPhaseYet { .. }
             | Self::NotAppliedYet { .. }
             | Self::PathsFailed { .. }

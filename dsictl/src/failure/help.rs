@@ -159,7 +159,7 @@ impl Failure {
             Self::TakenBack { version, .. } => {
                 format!("`dsictl policy rollback {version}` applies it again under a new version")
             }
-            Self::NoWayBack => {
+            Self::NoRollbackPolicy => {
                 "apply the first policy without --confirm-within; in permissive mode it denies nothing".to_owned()
             }
             Self::NoCanary | Self::NothingToConfirm { .. } | Self::NothingEarlier { .. } => "`dsictl policy history` lists the stored policies".to_owned(),
@@ -174,7 +174,7 @@ impl Failure {
             Self::NotInForce { .. } | Self::NoQuorum { .. } => {
                 "`dsictl status` shows each node's state; an offline node gets the policy when it reconnects".to_owned()
             }
-            Self::NotToldYet { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
+            Self::NodesPending { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
                 "the server keeps trying; `dsictl node list` shows each node's last error".to_owned()
             }
             Self::PathsFailed { .. } => {

@@ -159,7 +159,7 @@ fn a_token_error_is_reported_with_its_uri_and_a_fix() {
     let away = key.replace("token=signers", "token=others");
     let module = key.replace("libsofthsm2", "none");
     let any = key.replace(";object=one", "");
-    for (key, pin, exit, place, cure) in [
+    for (key, pin, exit, place, fix) in [
         (
             &key,
             "0000",
@@ -206,7 +206,7 @@ fn a_token_error_is_reported_with_its_uri_and_a_fix() {
     ] {
         let run = create(key, pin, "refused").ends(exit);
         says(&run, place);
-        says(&run, cure);
+        says(&run, fix);
     }
     let misplaced = create(&format!("{key};pin-value={PIN}"), "0000", "refused").ends(2);
     says(&misplaced, "separated by &");

@@ -6,7 +6,7 @@ use super::compiled::Compiled;
 use super::operation::{AccessRequest, Family, Operation};
 use super::partition::{Held, Parts, survey};
 use super::paths::{ByPath, covers};
-use super::processes::{Job, conditions, jobs, told};
+use super::processes::{Job, conditions, describe_outcomes, jobs};
 use super::question::{Question, When};
 use super::set::Set;
 use super::space::{SOURCE_NODE, Space};
@@ -162,8 +162,8 @@ impl Compiled {
     pub fn answer_at(&self, question: &Question, when: &When) -> Answer {
         match question {
             Question::Permission { .. } | Question::Unix { .. } => match question.scope() {
-                Some((matter, space)) => {
-                    self.permission(matter, when.within(space), question.path())
+                Some((access, space)) => {
+                    self.permission(access, when.within(space), question.path())
                 }
                 None => several(BTreeMap::new()),
             },
@@ -192,7 +192,7 @@ impl Compiled {
                         (job, finding)
                     })
                     .collect();
-                several(told(&found))
+                several(describe_outcomes(&found))
             }
             Question::Host { node, scid } => {
                 single(self.hosting(Step::SourceHosting, *node, *scid))
@@ -202,11 +202,11 @@ impl Compiled {
 
     /// Answers a question about a permission. Without a path, or with a directory's, socket paths with different
     /// outcomes get separate cases.
-    fn permission(&self, matter: AccessRequest, asked: Space, path: Option<&str>) -> Answer {
-        let family = matter.deed.family();
-        let claims = self.claims.between(family, matter.source, matter.target);
-        let claims = ByPath::of(matter.deed, claims.map(|claim| (0, claim)));
-        let of = |path: &str| self.cases(matter, &asked, path, claims.at(path));
+    fn permission(&self, access: AccessRequest, asked: Space, path: Option<&str>) -> Answer {
+        let family = access.deed.family();
+        let claims = self.claims.between(family, access.source, access.target);
+        let claims = ByPath::of(access.deed, claims.map(|claim| (0, claim)));
+        let of = |path: &str| self.cases(access, &asked, path, claims.at(path));
         let general = of(path.unwrap_or_default());
         let mut special: BTreeMap<(Vec<Finding>, Space), Vec<String>> = BTreeMap::new();
         let within = |name: &&str| path.is_none_or(|path| covers(path, name));
@@ -234,18 +234,18 @@ impl Compiled {
     /// The engine's results for an access request in each region of the decision space `asked`.
     fn cases(
         &self,
-        matter: AccessRequest,
+        access: AccessRequest,
         asked: &Space,
         path: &str,
         claims: Vec<Held<'_>>,
     ) -> Vec<(Vec<Finding>, Space)> {
-        let AccessRequest { source, target, .. } = matter;
+        let AccessRequest { source, target, .. } = access;
         let both = [(Step::SourceHosting, source), (Step::TargetHosting, target)];
-        let hostings = match matter.deed {
+        let hostings = match access.deed {
             _ if source == ScId::OUTSIDE || target == ScId::OUTSIDE => &[],
             Operation::Datagram | Operation::Reply => &both[..1],
             Operation::Connection => &both[..],
-            _ if matter.asks_identity(path) => &both[..1],
+            _ if access.asks_identity(path) => &both[..1],
             _ => &[],
         };
         // The image's hosting entries decide nothing here. They only split the decision space at the nodes that hosting
@@ -269,7 +269,7 @@ impl Compiled {
                     _ => self.hosting(*step, at.source_node, *scid),
                 })
                 .collect();
-            let decision = matter.ask_of_path(&self.policy(), &at, path);
+            let decision = access.ask_of_path(&self.policy(), &at, path);
             findings.push(Finding::of(Step::Permission, decision));
             parts.push(findings, space, ());
         });

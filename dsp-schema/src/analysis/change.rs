@@ -29,7 +29,7 @@ pub enum ChangeKind {
     /// A permission, in one region of the decision space.
     Permission {
         /// The source, operation and target.
-        matter: AccessRequest,
+        access: AccessRequest,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
         space: Space,
         /// The outcome under the old policy.
@@ -73,7 +73,7 @@ pub enum ChangeKind {
     /// A permission on AF_UNIX sockets at some paths, if it changes differently than on the target's other sockets.
     Unix {
         /// The source, the operation, and the zone that owns the sockets.
-        matter: AccessRequest,
+        access: AccessRequest,
         /// The socket paths, as rules spell them.
         paths: Vec<String>,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
@@ -157,8 +157,8 @@ impl ChangeKind {
     /// The source and target zones of the change. The target is 0 if there is none.
     pub fn ends(&self) -> Option<(ScId, ScId)> {
         match self {
-            Self::Permission { matter, .. } | Self::Unix { matter, .. } => {
-                Some((matter.source, matter.target))
+            Self::Permission { access, .. } | Self::Unix { access, .. } => {
+                Some((access.source, access.target))
             }
             Self::Transition { parent, binary, .. } => Some((*parent, *binary)),
             Self::Hosting { scid, .. } => Some((*scid, ScId::KERNEL)),
@@ -178,8 +178,8 @@ impl ChangeKind {
     pub fn between(&self, source: ScId, target: ScId) -> Self {
         let mut what = self.clone();
         match &mut what {
-            Self::Permission { matter, .. } | Self::Unix { matter, .. } => {
-                (matter.source, matter.target) = (source, target);
+            Self::Permission { access, .. } | Self::Unix { access, .. } => {
+                (access.source, access.target) = (source, target);
             }
             Self::Transition {
                 parent,
@@ -227,25 +227,25 @@ impl Change {
             Some(pairs) => pairs.contains(source, target),
             None => what.ends() == Some((source, target)),
         };
-        let meets = |matter: &AccessRequest, space: &Space| {
+        let meets = |access: &AccessRequest, space: &Space| {
             question.scope().is_some_and(|(asked, within)| {
                 let follows = asked.deed.follows().map(|(deed, _)| deed);
-                (asked.deed == matter.deed || follows == Some(matter.deed))
+                (asked.deed == access.deed || follows == Some(access.deed))
                     && is_about(asked.source, asked.target)
                     && within.intersection(space).point().is_some()
             })
         };
         match (what, question) {
-            (ChangeKind::Permission { matter, space, .. }, _) => meets(matter, space),
+            (ChangeKind::Permission { access, space, .. }, _) => meets(access, space),
             (
                 ChangeKind::Unix {
-                    matter,
+                    access,
                     paths,
                     space,
                     ..
                 },
                 Question::Unix { path, .. },
-            ) => paths.iter().any(|name| covers(name, path.as_str())) && meets(matter, space),
+            ) => paths.iter().any(|name| covers(name, path.as_str())) && meets(access, space),
             (ChangeKind::Transition { .. }, Question::Execute { parent, binary, .. }) => {
                 is_about(*parent, *binary)
             }

@@ -218,20 +218,20 @@ impl<'n> Describer<'n> {
     }
 
     /// Describes the source and target of a request, with the limits that distinguish `space` from `whole`.
-    pub fn ends(&self, matter: &AccessRequest, space: &Space, whole: &Space) -> (String, String) {
-        let names = [matter.source, matter.target].map(|scid| self.zone(scid));
-        self.ends_called(names, matter, space, whole)
+    pub fn ends(&self, access: &AccessRequest, space: &Space, whole: &Space) -> (String, String) {
+        let names = [access.source, access.target].map(|scid| self.zone(scid));
+        self.ends_called(names, access, space, whole)
     }
 
     /// Like [`Self::ends`], with the given words for the two zones.
     pub fn ends_called(
         &self,
         [source, target]: [String; 2],
-        matter: &AccessRequest,
+        access: &AccessRequest,
         space: &Space,
         whole: &Space,
     ) -> (String, String) {
-        let [from, to] = matter
+        let [from, to] = access
             .port_dimensions()
             .map(|port| ports_text(self.ports(&space.0[port], &whole.0[port])));
         let end = |scid: ScId, name: String, nodes: &Set, all: &Set| match scid {
@@ -248,13 +248,13 @@ impl<'n> Describer<'n> {
         };
         (
             end(
-                matter.source,
+                access.source,
                 source,
                 space.source_nodes(),
                 whole.source_nodes(),
             ) + &from,
             end(
-                matter.target,
+                access.target,
                 target,
                 space.target_nodes(),
                 whole.target_nodes(),

@@ -11,7 +11,7 @@ use super::operation::{AccessRequest, Family, Operation, Outcome};
 use super::pairs::{Pairing, Pairs, Targets, classes, unite};
 use super::partition::{Held, Parts, agree, survey};
 use super::paths::{ByPath, WORKLOAD_SOCKET};
-use super::processes::{conditions, jobs, told};
+use super::processes::{conditions, describe_outcomes, jobs};
 use super::set::{Ranges, Set};
 use super::space::Space;
 use super::{containers, programs, workloads};
@@ -254,20 +254,20 @@ impl Comparison<'_> {
         claims: &[Held<'_>],
     ) -> Vec<Change> {
         let mut changes = Vec::new();
-        for deed in family.deeds() {
-            let matter = AccessRequest {
+        for deed in family.operations() {
+            let access = AccessRequest {
                 deed,
                 source,
                 target,
             };
             let is_named = |bits| claims.iter().any(|(_, claim)| claim.names(bits));
-            if !matter.is_asked() || !is_named(deed.follows().map_or(deed.bits(), |f| f.1)) {
+            if !access.is_asked() || !is_named(deed.follows().map_or(deed.bits(), |f| f.1)) {
                 continue;
             }
             let claims = ByPath::of(deed, claims.iter().copied());
-            for ([before, after], space, rules) in self.parts(matter, "", &claims.general) {
+            for ([before, after], space, rules) in self.parts(access, "", &claims.general) {
                 let what = ChangeKind::Permission {
-                    matter,
+                    access,
                     space,
                     before,
                     after,
@@ -277,17 +277,17 @@ impl Comparison<'_> {
             let mut alike: BTreeMap<([Outcome; 2], Space, Rules), Vec<String>> = BTreeMap::new();
             // A zone needs no rule to request its SPIFFE identity, so a wider deny can change the decision for the
             // identity socket even where no other decision changes.
-            let identity = matter
+            let identity = access
                 .asks_identity(WORKLOAD_SOCKET)
                 .then_some(WORKLOAD_SOCKET);
             for path in claims.paths().chain(identity).collect::<BTreeSet<_>>() {
-                for part in self.parts(matter, path, &claims.at(path)) {
+                for part in self.parts(access, path, &claims.at(path)) {
                     alike.entry(part).or_default().push(path.to_owned());
                 }
             }
             for (([before, after], space, rules), paths) in alike {
                 let what = ChangeKind::Unix {
-                    matter,
+                    access,
                     paths,
                     space,
                     before,
@@ -302,7 +302,7 @@ impl Comparison<'_> {
     /// The regions of the decision space in which the two policies decide an access request differently.
     fn parts(
         &self,
-        matter: AccessRequest,
+        access: AccessRequest,
         path: &str,
         claims: &[Held<'_>],
     ) -> Vec<([Outcome; 2], Space, Rules)> {
@@ -313,20 +313,20 @@ impl Comparison<'_> {
         let skip = |claims: &[Held<'_>], dimension: usize| {
             claims.is_empty()
                 || !self.visit(claims)
-                || (same_default && agree(matter.deed, claims, dimension))
+                || (same_default && agree(access.deed, claims, dimension))
         };
         // If a more general decision changes in the same way, only that one is listed.
         let general = match path {
-            "" => matter
+            "" => access
                 .deed
                 .follows()
-                .map(|(deed, _)| AccessRequest { deed, ..matter }),
-            _ => Some(matter),
+                .map(|(deed, _)| AccessRequest { deed, ..access }),
+            _ => Some(access),
         };
         let mut parts = Parts::new(join);
-        survey(claims, &matter.domain(), &skip, &mut |space, _| {
+        survey(claims, &access.domain(), &skip, &mut |space, _| {
             let Some(at) = space.point() else { return };
-            let [was, is] = policies.map(|policy| matter.ask_of_path(&policy, &at, path));
+            let [was, is] = policies.map(|policy| access.ask_of_path(&policy, &at, path));
             let outcomes = [Outcome::of(&was), Outcome::of(&is)];
             let is_alike = |general: AccessRequest| {
                 outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)))
@@ -368,14 +368,16 @@ impl Comparison<'_> {
             }
             found.push((job, (outcome, by_rule)));
         }
-        let mut told = told(&found);
+        let mut descriptions = describe_outcomes(&found);
         let changes = decided.into_iter().map(|((before, after), rules)| {
             let what = ChangeKind::Transition {
                 parent,
                 binary,
                 before,
                 after,
-                jobs: told.remove(&((before, after), true)).unwrap_or_default(),
+                jobs: descriptions
+                    .remove(&((before, after), true))
+                    .unwrap_or_default(),
             };
             change(what, rules)
         });
@@ -424,17 +426,17 @@ impl Comparison<'_> {
 fn order(what: &ChangeKind) -> impl Ord + use<> {
     let decision = match what.first() {
         ChangeKind::Permission {
-            matter,
+            access,
             before,
             after,
             ..
         }
         | ChangeKind::Unix {
-            matter,
+            access,
             before,
             after,
             ..
-        } => Some((matter.deed, *before, *after)),
+        } => Some((access.deed, *before, *after)),
         _ => None,
     };
     (what.ends(), decision)

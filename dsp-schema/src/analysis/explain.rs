@@ -48,7 +48,7 @@ impl Compiled {
     }
 
     /// Whether the answer depends on the process's unit, cgroup or user.
-    pub(super) fn tells_jobs_apart(&self, question: &Question) -> bool {
+    pub(super) fn depends_on_job(&self, question: &Question) -> bool {
         let Question::Execute { parent, binary, .. } = question else {
             return false;
         };
@@ -109,7 +109,7 @@ impl Compiled {
                     format!("allowed by {rule}, and it becomes {}", words.zone(scid))
                 }
                 (_, Some(scid)) => format!("it becomes {}, by {rule}", words.zone(scid)),
-                _ if self.tells_jobs_apart(question) => {
+                _ if self.depends_on_job(question) => {
                     "denied: no transition matches this unit, cgroup and user".to_owned()
                 }
                 _ => "denied: no transition grants it".to_owned(),

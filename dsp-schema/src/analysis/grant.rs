@@ -438,7 +438,7 @@ impl Compiled {
                 | (Step::Permission, Reason::NoPermission | Reason::StagedGrant, _) => {
                     self.narrowest(question)
                 }
-                (Step::Transition, ..) if self.tells_jobs_apart(question) => {
+                (Step::Transition, ..) if self.depends_on_job(question) => {
                     return Err(Obstacle::OfSome);
                 }
                 (Step::Transition, Reason::NoTransition, _) if rule == 0 => *question,

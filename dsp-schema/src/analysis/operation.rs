@@ -137,7 +137,7 @@ pub(super) enum Family {
 }
 
 impl Family {
-    pub(super) fn deeds(self) -> Vec<Operation> {
+    pub(super) fn operations(self) -> Vec<Operation> {
         match self {
             Self::Socket => SocketPermission::ALL
                 .iter()

@@ -208,7 +208,7 @@ impl Kinds<'_> {
 
 /// Describes the processes of each outcome, in as few words as distinguish them. The descriptions are empty if there is
 /// only one outcome.
-pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String>> {
+pub(super) fn describe_outcomes<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String>> {
     let mut outcomes: BTreeMap<K, Vec<String>> = BTreeMap::new();
     for (_, outcome) in found {
         outcomes.entry(outcome.clone()).or_default();
@@ -243,10 +243,10 @@ pub(super) fn told<K: Ord + Clone>(found: &[(Job, K)]) -> BTreeMap<K, Vec<String
         };
         let alike = here.iter().all(|(_, outcome)| *outcome == here[0].1);
         let (rest, _) = of(here);
-        let told = here
+        let described = here
             .iter()
             .filter(|(job, outcome)| job.others || rest.as_ref() != Some(*outcome));
-        for (job, outcome) in told {
+        for (job, outcome) in described {
             let user = match (alike, job.others) {
                 (true, _) => String::new(),
                 (false, true) => "any other user".to_owned(),

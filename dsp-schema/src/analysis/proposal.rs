@@ -142,34 +142,34 @@ impl Compiled {
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
         let difference = difference(self, after);
         let permissions = requested(about);
-        let is_granted = |matter: &AccessRequest, space: &Space, path: &str| {
+        let is_granted = |access: &AccessRequest, space: &Space, path: &str| {
             // A grant of a general operation, such as `sys_admin`, also allows the operations that it decides, such as
             // `chroot`.
-            let general = matter
+            let general = access
                 .deed
                 .follows()
-                .map(|(deed, _)| AccessRequest { deed, ..*matter });
-            let matters = [*matter].into_iter().chain(general);
-            let asked = matters
-                .filter_map(|matter| permissions.get(&matter))
+                .map(|(deed, _)| AccessRequest { deed, ..*access });
+            let accesses = [*access].into_iter().chain(general);
+            let asked = accesses
+                .filter_map(|access| permissions.get(&access))
                 .flatten();
             let asked = asked.filter(|(name, ..)| name.is_none_or(|name| covers(name, path)));
             is_covered(space, asked.map(|(_, space, ())| space))
         };
         let beyond = |what: &ChangeKind| match what {
             ChangeKind::Permission {
-                matter,
+                access,
                 space,
                 after,
                 ..
-            } => !after.is_allowed() || !is_granted(matter, space, ""),
+            } => !after.is_allowed() || !is_granted(access, space, ""),
             ChangeKind::Unix {
-                matter,
+                access,
                 paths,
                 space,
                 after,
                 ..
-            } => !after.is_allowed() || !paths.iter().all(|path| is_granted(matter, space, path)),
+            } => !after.is_allowed() || !paths.iter().all(|path| is_granted(access, space, path)),
             ChangeKind::Transition {
                 parent,
                 binary,
@@ -230,16 +230,16 @@ type Region<'q> = (Option<&'q str>, Space, ());
 fn requested(about: &[Question]) -> BTreeMap<AccessRequest, Vec<Region<'_>>> {
     let mut permissions: BTreeMap<AccessRequest, Vec<_>> = BTreeMap::new();
     for question in about {
-        let Some((matter, space)) = question.scope() else {
+        let Some((access, space)) = question.scope() else {
             continue;
         };
         // If no rule names `set_time`, `sys_admin` also allows setting the clock.
-        if matter.deed == Operation::System(SystemPermission::SysAdmin) {
+        if access.deed == Operation::System(SystemPermission::SysAdmin) {
             let deed = Operation::System(SystemPermission::SetTime);
-            let time = permissions.entry(AccessRequest { deed, ..matter });
+            let time = permissions.entry(AccessRequest { deed, ..access });
             time.or_default().push((None, space.clone(), ()));
         }
-        let asked = permissions.entry(matter).or_default();
+        let asked = permissions.entry(access).or_default();
         asked.push((question.path(), space, ()));
     }
     for asked in permissions.values_mut() {

@@ -108,7 +108,7 @@ impl Question {
             ),
             Self::Execute { .. } | Self::Host { .. } | Self::Start { .. } => return None,
         };
-        let matter = AccessRequest {
+        let access = AccessRequest {
             deed,
             source: source.scid,
             target: match deed.is_system() {
@@ -116,8 +116,8 @@ impl Question {
                 false => target.scid,
             },
         };
-        let wanted = wanted(&matter, &source, &target);
-        Some((matter, matter.domain().intersection(&wanted)))
+        let wanted = wanted(&access, &source, &target);
+        Some((access, access.domain().intersection(&wanted)))
     }
 
     /// The path of the AF_UNIX socket that the question is about.
@@ -173,9 +173,9 @@ impl When {
 }
 
 /// The region of the decision space that the ends of a question select.
-fn wanted(matter: &AccessRequest, source: &End, target: &End) -> Space {
+fn wanted(access: &AccessRequest, source: &End, target: &End) -> Space {
     let mut space = Space(std::array::from_fn(|_| Set::range(0, u128::MAX)));
-    let [source_port, target_port] = matter.port_dimensions();
+    let [source_port, target_port] = access.port_dimensions();
     let ends = [
         (source, SOURCE_NODE, source_port),
         (target, TARGET_NODE, target_port),

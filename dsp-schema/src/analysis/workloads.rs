@@ -6,7 +6,7 @@
 use super::answer::{Finding, Step};
 use super::change::{Change, ChangeKind};
 use super::compiled::Compiled;
-use super::processes::{Job, jobs, told};
+use super::processes::{Job, describe_outcomes, jobs};
 use super::question::Program;
 use crate::model::Whose;
 use dsi_engine::workload::file_name;
@@ -59,7 +59,7 @@ impl Compiled {
             Program::Named(n) => paths.nth(n).map_or("", String::as_str),
             Program::Any | Program::Other => "",
         };
-        let mut found = told(&of(asked));
+        let mut found = describe_outcomes(&of(asked));
         for path in paths.filter(|path| program == Program::Any && !path.is_empty()) {
             let jobs = of(path);
             // Only the processes whose zone depends on this program's path are listed. The others get the same zone as
@@ -70,7 +70,7 @@ impl Compiled {
                 .filter(|job| by_path(job))
                 .map(|job| job.1)
                 .collect();
-            let mut words = told(&jobs);
+            let mut words = describe_outcomes(&jobs);
             for outcome in outcomes {
                 let jobs = words.remove(&outcome).unwrap_or_default();
                 let all = found.entry(outcome).or_default();
@@ -119,7 +119,7 @@ pub(super) fn changes(before: &Compiled, after: &Compiled) -> Vec<Change> {
             }
             found.push((job, is_listed.then_some(outcome)));
         }
-        let mut words = told(&found);
+        let mut words = describe_outcomes(&found);
         changes.extend(rules.into_iter().map(|(outcome, [before, after])| Change {
             what: ChangeKind::Workload {
                 path: (!path.is_empty()).then(|| path.to_owned()),

@@ -88,7 +88,7 @@ pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
                 nodes_limit = nodes_limit.saturating_sub(used).max(1);
                 documents.push(document);
             }
-            Err(Unread::Xml(error)) => faults.push(syntax_fault(&source, n, &error)),
+            Err(Unread::Xml(error)) => faults.push(syntax_error(&source, n, &error)),
             Err(Unread::Diagnostic(mut fault)) => {
                 fault.span = base + fault.span.start..base + fault.span.end;
                 faults.push(*fault);
@@ -121,7 +121,7 @@ pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
     })
 }
 
-fn syntax_fault(source: &Source, file: usize, error: &roxmltree::Error) -> Diagnostic {
+fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Diagnostic {
     let at = error.pos();
     let start = source.offset(
         file,

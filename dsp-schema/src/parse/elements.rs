@@ -147,7 +147,7 @@ impl Reader<'_> {
                 } else {
                     found.push(child);
                 }
-            } else if child.is_text() && self.says_something(child) {
+            } else if child.is_text() && self.has_content(child) {
                 let span = self.trim(self.place(child.range()));
                 self.fault(
                     DiagnosticKind::StrayText {
@@ -161,7 +161,7 @@ impl Reader<'_> {
     }
 
     /// Whether a text between elements is anything other than literal white space.
-    fn says_something(&self, text: Node<'_, '_>) -> bool {
+    fn has_content(&self, text: Node<'_, '_>) -> bool {
         let end = text
             .next_sibling()
             .or(text.parent())

@@ -114,18 +114,18 @@ fn pair() -> impl Strategy<Value = (Written, Written)> {
 }
 
 /// Every operation between any two zones.
-fn matters() -> Vec<AccessRequest> {
-    let mut deeds = vec![
+fn accesses() -> Vec<AccessRequest> {
+    let mut operations = vec![
         Operation::Datagram,
         Operation::Connection,
         Operation::Multicast,
     ];
-    deeds.extend(
+    operations.extend(
         dsi_engine::SocketPermission::ALL
             .iter()
             .map(|p| Operation::Socket(*p)),
     );
-    deeds.extend(
+    operations.extend(
         dsi_engine::ProcessPermission::ALL
             .iter()
             .map(|p| Operation::Process(*p)),
@@ -133,30 +133,30 @@ fn matters() -> Vec<AccessRequest> {
     let systems = dsi_engine::SystemPermission::ALL
         .iter()
         .map(|p| Operation::System(*p));
-    let mut matters = Vec::new();
+    let mut accesses = Vec::new();
     for source in ZONES {
-        for deed in &deeds {
-            matters.extend(ZONES.iter().map(|target| AccessRequest {
+        for deed in &operations {
+            accesses.extend(ZONES.iter().map(|target| AccessRequest {
                 deed: *deed,
                 source,
                 target: *target,
             }));
         }
-        matters.extend(systems.clone().map(|deed| AccessRequest {
+        accesses.extend(systems.clone().map(|deed| AccessRequest {
             deed,
             source,
             target: ScId::KERNEL,
         }));
     }
-    matters.retain(|matter| {
+    accesses.retain(|access| {
         let network = matches!(
-            matter.deed,
+            access.deed,
             Operation::Datagram | Operation::Connection | Operation::Multicast
         );
-        matter.is_asked()
-            && (network || (matter.source != ScId::OUTSIDE && matter.target != ScId::OUTSIDE))
+        access.is_asked()
+            && (network || (access.source != ScId::OUTSIDE && access.target != ScId::OUTSIDE))
     });
-    matters
+    accesses
 }
 
 /// One moment for each period and phase that the generator's rules distinguish.
@@ -175,8 +175,8 @@ fn moments() -> impl Iterator<Item = Moment> {
 
 /// Every combination of the test's nodes, addresses, ports and moments on which the decision about a request could
 /// depend.
-fn points(matter: &AccessRequest) -> Vec<Point> {
-    let whole = matter.domain();
+fn points(access: &AccessRequest) -> Vec<Point> {
+    let whole = access.domain();
     let nodes = || {
         NODES
             .iter()
@@ -195,7 +195,7 @@ fn points(matter: &AccessRequest) -> Vec<Point> {
     };
     let of = |set: &dsp_schema::analysis::Set| -> Vec<u16> {
         // The generator names no ports between zones.
-        let is_inside = matter.source != ScId::OUTSIDE && matter.target != ScId::OUTSIDE;
+        let is_inside = access.source != ScId::OUTSIDE && access.target != ScId::OUTSIDE;
         if is_inside {
             return vec![u16::from(set.only().is_none())];
         }
@@ -260,12 +260,12 @@ fn check_exhaustively(a: &Compiled, b: &Compiled, list: &Difference) -> Result<(
     let list = &one_by_one(list);
     let mut met = vec![false; list.changes.len()];
     let mut differs = mode || default;
-    for asked in matters() {
+    for asked in accesses() {
         let listed: Vec<(usize, &Change)> = list
             .changes
             .iter()
             .enumerate()
-            .filter(|(_, change)| matches!(&change.what, ChangeKind::Permission { matter, .. } if *matter == asked))
+            .filter(|(_, change)| matches!(&change.what, ChangeKind::Permission { access, .. } if *access == asked))
             .collect();
         for at in points(&asked) {
             let (was, is) = (asked.ask(&a.policy(), &at), asked.ask(&b.policy(), &at));
@@ -447,8 +447,8 @@ proptest! {
         prop_assert_eq!(forth.changes.len(), back.changes.len());
         for change in forth.changes {
             let what = match change.what {
-                ChangeKind::Permission { matter, space, before, after } =>
-                    ChangeKind::Permission { matter, space, before: after, after: before },
+                ChangeKind::Permission { access, space, before, after } =>
+                    ChangeKind::Permission { access, space, before: after, after: before },
                 ChangeKind::Hosting { scid, nodes, allowed } => ChangeKind::Hosting { scid, nodes, allowed: !allowed },
                 ChangeKind::Transition { parent, binary, before, after, jobs } =>
                     ChangeKind::Transition { parent, binary, before: after, after: before, jobs },
@@ -528,29 +528,29 @@ proptest! {
         nth: prop::sample::Index,
     ) {
         let policy = written(&(policy, allow, false));
-        let matters = matters();
-        let matter = matters[nth.index(matters.len())];
+        let accesses = accesses();
+        let access = accesses[nth.index(accesses.len())];
         let end = |scid| End::of(scid, SnId::NONE);
         let question = Question::Permission {
-            deed: matter.deed,
+            deed: access.deed,
             receive: false,
-            source: end(matter.source),
-            target: end(matter.target),
+            source: end(access.source),
+            target: end(access.target),
         };
         let answer = policy.answer(&question);
         let mut seen = (false, false);
-        for at in points(&matter) {
+        for at in points(&access) {
             let cases: Vec<_> = answer.cases.iter().filter(|case| case.space.contains(&at)).collect();
             prop_assert_eq!(cases.len(), 1, "the cases are all there is, and apart");
-            let decision = matter.ask(&policy.policy(), &at);
+            let decision = access.ask(&policy.policy(), &at);
             let last = cases[0].findings.last().unwrap();
             prop_assert_eq!((last.reason, last.rule), (decision.reason, decision.rule));
-            let inside = matter.source != ScId::OUTSIDE && matter.target != ScId::OUTSIDE;
+            let inside = access.source != ScId::OUTSIDE && access.target != ScId::OUTSIDE;
             let hosts = |node, scid| !policy.policy().hosting(node, scid).is_refusal();
-            let hosted = match matter.deed {
-                Operation::Datagram if inside => hosts(at.source_node, matter.source),
+            let hosted = match access.deed {
+                Operation::Datagram if inside => hosts(at.source_node, access.source),
                 Operation::Connection if inside => {
-                    hosts(at.source_node, matter.source) && hosts(at.target_node, matter.target)
+                    hosts(at.source_node, access.source) && hosts(at.target_node, access.target)
                 }
                 _ => true,
             };
@@ -782,8 +782,8 @@ fn ten_thousand_rules_are_compared_one_by_one() {
 }
 
 /// The question that a denial of a request at a point would raise. For a datagram it leaves nothing open.
-fn question_at(matter: &AccessRequest, at: &Point, receive: bool) -> Question {
-    let whole = matter.domain();
+fn question_at(access: &AccessRequest, at: &Point, receive: bool) -> Question {
+    let whole = access.domain();
     let address = match at.address {
         Address(0, low) if at.address.is_ipv4() => IpAddr::V4((low as u32).into()),
         Address(high, low) => IpAddr::V6((u128::from(high) << 64 | u128::from(low)).into()),
@@ -801,10 +801,10 @@ fn question_at(matter: &AccessRequest, at: &Point, receive: bool) -> Question {
         },
     };
     Question::Permission {
-        deed: matter.deed,
+        deed: access.deed,
         receive,
-        source: end(matter.source, at.source_node),
-        target: end(matter.target, at.target_node),
+        source: end(access.source, at.source_node),
+        target: end(access.target, at.target_node),
     }
 }
 
@@ -852,26 +852,26 @@ fn refusals(
     policy: &Compiled,
     picks: &[(u16, u32, bool)],
 ) -> Vec<(Question, AccessRequest, Point)> {
-    let matters = matters();
+    let accesses = accesses();
     picks
         .iter()
-        .filter_map(|(matter, point, receive)| {
-            let matter = matters[usize::from(*matter) % matters.len()];
+        .filter_map(|(access, point, receive)| {
+            let access = accesses[usize::from(*access) % accesses.len()];
             // A zone's packet always has a node, so points without one cause no denial.
-            let points: Vec<Point> = points(&matter)
+            let points: Vec<Point> = points(&access)
                 .into_iter()
                 .filter(|at| {
-                    (matter.source == ScId::OUTSIDE || !at.source_node.is_none())
-                        && matter
+                    (access.source == ScId::OUTSIDE || !at.source_node.is_none())
+                        && access
                             .domain()
                             .target_nodes()
                             .contains(u128::from(at.target_node.get()))
                 })
                 .collect();
             let at = points[*point as usize % points.len()];
-            let question = policy.in_its_terms(&question_at(&matter, &at, *receive));
+            let question = policy.in_its_terms(&question_at(&access, &at, *receive));
             (policy.answer(&question).verdict() == Verdict::Denied)
-                .then_some((question, matter, at))
+                .then_some((question, access, at))
         })
         .collect()
 }
@@ -890,18 +890,18 @@ proptest! {
         }
         let before = compiled(&text);
         let mut wanted = Vec::new();
-        for (question, matter, at) in refusals(&before, &picks) {
+        for (question, access, at) in refusals(&before, &picks) {
             match before.missing(&question) {
                 Ok(rules) => {
                     prop_assert!(!rules.is_empty(), "{:?}", question);
-                    wanted.push((question, matter, at));
+                    wanted.push((question, access, at));
                 }
                 // Blaming a deny rule is correct only if the naive evaluator denies the access at some time even with
                 // everything else granted.
                 Err(Obstacle::Denied { rule }) => {
                     let mut granted = before.document().clone();
                     granted.default_allow = true;
-                    let denied = |moment| !naive::outcome(&granted, &matter, &Point { moment, ..at }).is_allowed();
+                    let denied = |moment| !naive::outcome(&granted, &access, &Point { moment, ..at }).is_allowed();
                     prop_assert!(moments().any(denied), "{:?}", question);
                     prop_assert!(before.rule(rule).is_some());
                 }
@@ -916,11 +916,11 @@ proptest! {
         };
         prop_assert_eq!(proposal.rules.is_empty(), questions.is_empty());
         let after = &proposal.policy;
-        for (question, matter, at) in &wanted {
+        for (question, access, at) in &wanted {
             prop_assert_eq!(after.answer(question).verdict(), Verdict::Allowed);
-            prop_assert!(naive::outcome(after.document(), matter, at).is_allowed());
+            prop_assert!(naive::outcome(after.document(), access, at).is_allowed());
         }
-        for asked in matters() {
+        for asked in accesses() {
             for at in points(&asked) {
                 let (was, is) = (asked.ask(&before.policy(), &at), asked.ask(&after.policy(), &at));
                 if Outcome::of(&was) != Outcome::of(&is) {

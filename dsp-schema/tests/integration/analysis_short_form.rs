@@ -102,7 +102,7 @@ fn policy(rules: &[(bool, String)]) -> Compiled {
 fn decisions() -> Vec<(AccessRequest, Point, &'static str)> {
     let zones = [2, 10, 11, 20, 21, 25, u32::MAX].map(ScId);
     let unix = Operation::Process(ProcessPermission::UnixConnect);
-    let deeds = [
+    let operations = [
         Operation::Datagram,
         Operation::Reply,
         Operation::Connection,
@@ -116,18 +116,21 @@ fn decisions() -> Vec<(AccessRequest, Point, &'static str)> {
     let mut all = Vec::new();
     for (source, target) in zones.iter().flat_map(|s| zones.map(|t| (*s, t))) {
         let is_outside = source == ScId::OUTSIDE || target == ScId::OUTSIDE;
-        for deed in deeds.into_iter().filter(|d| d.is_network() || !is_outside) {
+        for deed in operations
+            .into_iter()
+            .filter(|d| d.is_network() || !is_outside)
+        {
             let target = if deed.is_system() {
                 ScId::KERNEL
             } else {
                 target
             };
-            let matter = AccessRequest {
+            let access = AccessRequest {
                 deed,
                 source,
                 target,
             };
-            let whole = matter.domain();
+            let whole = access.domain();
             let node = |nodes: &dsp_schema::analysis::Set| SnId::from_u16(nodes.contains(1).into());
             let paths = match deed == unix {
                 true => &["", "/run/a", "/run/x", "/run/b/x", "@c", "/dev/log"][..],
@@ -148,9 +151,9 @@ fn decisions() -> Vec<(AccessRequest, Point, &'static str)> {
                 });
                 for at in points
                     .iter()
-                    .filter(|at| matter.is_asked() && whole.contains(at))
+                    .filter(|at| access.is_asked() && whole.contains(at))
                 {
-                    all.extend(paths.iter().map(|path| (matter, *at, *path)));
+                    all.extend(paths.iter().map(|path| (access, *at, *path)));
                 }
             }
         }
@@ -166,27 +169,27 @@ fn listed<'c>(
 ) -> Vec<([Outcome; 2], &'c [String])> {
     let ends = (asked.source, asked.target);
     let of = |change: &'c Change| {
-        let (matter, space, outcomes, paths) = match change.what.first() {
+        let (access, space, outcomes, paths) = match change.what.first() {
             ChangeKind::Permission {
-                matter,
+                access,
                 space,
                 before,
                 after,
-            } => (matter, space, [*before, *after], &[][..]),
+            } => (access, space, [*before, *after], &[][..]),
             ChangeKind::Unix {
-                matter,
+                access,
                 space,
                 before,
                 after,
                 paths,
-            } => (matter, space, [*before, *after], &paths[..]),
+            } => (access, space, [*before, *after], &paths[..]),
             _ => return None,
         };
         let is_pair = match change.what.pairs() {
             Some(pairs) => pairs.contains(ends.0, ends.1),
             None => change.what.ends() == Some(ends),
         };
-        (matter.deed == asked.deed && is_pair && space.contains(at)).then_some((outcomes, paths))
+        (access.deed == asked.deed && is_pair && space.contains(at)).then_some((outcomes, paths))
     };
     changes.iter().filter_map(of).collect()
 }
@@ -228,13 +231,13 @@ proptest! {
         let policies = [old, new].map(|own| policy(&[shared.clone(), own].concat()));
         let found = difference(&policies[0], &policies[1]);
         let mut differs = false;
-        for (matter, at, path) in decisions() {
-            let outcomes = policies.each_ref().map(|p| Outcome::of(&matter.ask_of_path(&p.policy(), &at, path)));
-            let here = listed(&found.changes, &matter, &at);
+        for (access, at, path) in decisions() {
+            let outcomes = policies.each_ref().map(|p| Outcome::of(&access.ask_of_path(&p.policy(), &at, path)));
+            let here = listed(&found.changes, &access, &at);
             let general = here.iter().filter(|(_, paths)| paths.is_empty()).map(|(o, _)| *o);
             if path.is_empty() {
                 // Each listed change is correct, and is listed once.
-                prop_assert!(general.clone().count() <= 1 && general.clone().all(|o| o == outcomes), "{:?} {:?}", matter, at);
+                prop_assert!(general.clone().count() <= 1 && general.clone().all(|o| o == outcomes), "{:?} {:?}", access, at);
             }
             if outcomes[0] == outcomes[1] {
                 prop_assert!(!here.iter().any(|(_, paths)| paths.iter().any(|name| name == path)));
@@ -243,13 +246,13 @@ proptest! {
             differs = true;
             let covers = |name: &String| name == path || name.strip_suffix('*').is_some_and(|dir| path.starts_with(dir));
             let by_path = here.iter().filter(|(_, paths)| paths.iter().any(covers)).map(|(o, _)| *o);
-            let followed = match matter.deed {
-                Operation::Reply => listed(&found.changes, &AccessRequest { deed: Operation::Datagram, ..matter }, &at),
-                Operation::Chroot => listed(&found.changes, &AccessRequest { deed: Operation::System(SystemPermission::SysAdmin), ..matter }, &at),
+            let followed = match access.deed {
+                Operation::Reply => listed(&found.changes, &AccessRequest { deed: Operation::Datagram, ..access }, &at),
+                Operation::Chroot => listed(&found.changes, &AccessRequest { deed: Operation::System(SystemPermission::SysAdmin), ..access }, &at),
                 _ => Vec::new(),
             };
             let mut all = general.chain(by_path).chain(followed.iter().map(|(o, _)| *o));
-            prop_assert!(all.any(|o| o == outcomes), "{:?} {:?} {}: {:?}", matter, at, path, found);
+            prop_assert!(all.any(|o| o == outcomes), "{:?} {:?} {}: {:?}", access, at, path, found);
         }
         prop_assert_eq!(found.is_empty(), !differs, "{:?}", found);
     }

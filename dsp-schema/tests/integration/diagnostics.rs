@@ -381,7 +381,7 @@ fn outside_is_for_the_network_only() {
     );
     let place =
         |source, target, rest: &str| network(source, target, &format!("{rest}<grant>send</grant>"));
-    for (address, code, cure) in [
+    for (address, code, fix) in [
         ("192.0.2.256", "bad-address", "write an address like"),
         ("192.0.2.0/33", "bad-address", "write an address like"),
         ("192.0.2.0/024", "bad-address", "write an address like"),
@@ -398,9 +398,9 @@ fn outside_is_for_the_network_only() {
     ] {
         let rule = place("10", "outside", &format!("<address>{address}</address>"));
         let rendered = one(&rule, code, 7, rule.find(address).unwrap() + 1, address);
-        assert!(rendered.contains(cure), "{rendered}");
+        assert!(rendered.contains(fix), "{rendered}");
     }
-    for (port, code, cure) in [
+    for (port, code, fix) in [
         ("0", "bad-port", "from 1 to 65535"),
         ("65536", "bad-port", "from 1 to 65535"),
         ("1-65536", "bad-port", "from 1 to 65535"),
@@ -409,7 +409,7 @@ fn outside_is_for_the_network_only() {
     ] {
         let rule = place("outside", "10", &format!("<port>{port}</port>"));
         let rendered = one(&rule, code, 7, rule.find("<port>").unwrap() + 7, port);
-        assert!(rendered.contains(cure), "{rendered}");
+        assert!(rendered.contains(fix), "{rendered}");
     }
     for (source, target) in [("10", "10"), ("outside", "outside")] {
         for (element, value) in [("port", "53"), ("address", "192.0.2.7")] {

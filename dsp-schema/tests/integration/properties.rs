@@ -152,14 +152,14 @@ impl Asker {
     }
 
     fn question(&mut self) -> (AccessRequest, Point) {
-        let matter = loop {
+        let access = loop {
             let deed = self.deed();
             let network = matches!(
                 deed,
                 Operation::Datagram | Operation::Connection | Operation::Multicast
             );
             let system = matches!(deed, Operation::System(_));
-            let matter = AccessRequest {
+            let access = AccessRequest {
                 deed,
                 source: self.scid(network),
                 target: if system {
@@ -168,11 +168,11 @@ impl Asker {
                     self.scid(network)
                 },
             };
-            if matter.is_asked() {
-                break matter;
+            if access.is_asked() {
+                break access;
             }
         };
-        let whole = matter.domain();
+        let whole = access.domain();
         let mut node = |set: &Set| match self.of(set, &[1, 2, 9, 77]) {
             0 => SnId::NONE,
             number => SnId::node(number as u32).expect("a node"),
@@ -190,7 +190,7 @@ impl Asker {
                 time: self.of(whole.times(), &generate::TIMES) as u64,
             },
         };
-        (matter, point)
+        (access, point)
     }
 }
 
@@ -241,10 +241,10 @@ proptest! {
                     );
                 }
                 _ => {
-                    let (matter, point) = asker.question();
-                    let decision = matter.ask(&image, &point);
+                    let (access, point) = asker.question();
+                    let decision = access.ask(&image, &point);
                     let outcome = Outcome::of(&decision);
-                    prop_assert_eq!(outcome, naive::outcome(document, &matter, &point), "{:?} {:?}", matter, point);
+                    prop_assert_eq!(outcome, naive::outcome(document, &access, &point), "{:?} {:?}", access, point);
                     prop_assert_eq!((decision.permit, decision.audit), (outcome.is_allowed(), outcome != Outcome::Allowed));
                 }
             }

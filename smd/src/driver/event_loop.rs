@@ -93,7 +93,7 @@ impl<F: FnOnce()> Driver<F> {
         }
         loop {
             self.metrics.show(&self.machine);
-            self.tell_services();
+            self.update_services();
             self.scanner.follow(self.machine.scan_subject());
             let event = tokio::select! {
                 () = shutdown.cancelled() => return,

@@ -30,7 +30,7 @@ use crate::service_link::ServiceLinks;
 use crate::store::directory::{Directory, Identity, PersistError};
 use crate::supervisor::{Service, ServiceHandle};
 use crate::time::{Clock, MonotonicClock, Now, Timing};
-use crate::workload::{Surroundings, Workload};
+use crate::workload::{Dependencies, Workload};
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
@@ -228,7 +228,7 @@ impl Manager {
             true => announce("addresses").keep(move || watcher.clone().run()),
             false => ServiceHandle::default(),
         };
-        let workload = Workload::start(Surroundings {
+        let workload = Workload::start(Dependencies {
             snid,
             directory: &self.directory,
             access: self.access.clone(),

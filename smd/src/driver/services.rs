@@ -158,7 +158,7 @@ impl<F: FnOnce()> Driver<F> {
         must_reconnect.then(|| Event::Disconnected("the configuration has changed".to_owned()))
     }
 
-    pub(super) fn tell_services(&self) {
+    pub(super) fn update_services(&self) {
         let machine = &self.machine;
         let open_ports = self.open_ports();
         if *self.open_ports.borrow() != open_ports {

@@ -134,7 +134,7 @@ impl JoinOptions {
 pub async fn join(
     directory: &Directory,
     token: &JoinToken,
-    applicant: &JoinOptions,
+    options: &JoinOptions,
 ) -> Result<NodeDescription, JoinError> {
     let member = match directory.identity() {
         Ok(identity) => Some(identity),
@@ -159,7 +159,7 @@ pub async fn join(
         own: None,
     };
     let mut leader = servers::connect(&token.servers, &anonymous).await?;
-    let (mut addresses, required) = match applicant.addresses.as_slice() {
+    let (mut addresses, required) = match options.addresses.as_slice() {
         [] => {
             let found = own_addresses(token).await.map_err(JoinError::Address)?;
             let both = with_both_families(&found).map_err(JoinError::Address)?;
@@ -192,7 +192,7 @@ pub async fn join(
     };
     if let Some(wanted) = &response.wanted {
         let challenge = Challenge::new(&token.secret, &request.csr_der);
-        request.evidence = Some(applicant.evidence(wanted, &challenge)?);
+        request.evidence = Some(options.evidence(wanted, &challenge)?);
         response = ask(&leader, request.clone()).await?;
     }
     if response.waits {

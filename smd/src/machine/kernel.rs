@@ -16,7 +16,7 @@ impl Machine {
     /// because under an enforcing policy a node denies the peers that it does not know.
     pub(super) fn operate(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let Some(version) = self.status().map(|status| status.policy_version) {
-            self.settle_trial(version, actions);
+            self.settle_rollback(version, actions);
             // Drop a waiting policy that is no newer than the module's, as when the module was set up with the rollback
             // policy.
             self.wanted_policy
@@ -34,9 +34,11 @@ impl Machine {
                 signers: self.signers.clone(),
                 peers: self.peers().cloned(),
                 // A policy whose confirmation deadline has passed is never installed again, not even briefly.
-                policy: match &self.trial {
-                    Some(trial) if trial.is_over(self.now) && good < trial.way_back.version() => {
-                        Some(trial.way_back.clone())
+                policy: match &self.pending_rollback {
+                    Some(pending)
+                        if pending.is_over(self.now) && good < pending.way_back.version() =>
+                    {
+                        Some(pending.way_back.clone())
                     }
                     _ => self.good.clone(),
                 },
@@ -157,8 +159,8 @@ impl Machine {
             self.peers_loaded();
         }
         self.taken = taken.unwrap_or_default();
-        if refused && let Some(trial) = &mut self.trial {
-            trial.retry = Some(now + self.timing.poll);
+        if refused && let Some(pending) = &mut self.pending_rollback {
+            pending.retry = Some(now + self.timing.poll);
         }
         self.module = Module::Present {
             status,
@@ -205,10 +207,10 @@ impl Machine {
             }
             Err(fault) => {
                 self.refuse(policy.version(), &fault.message);
-                if let Some(trial) = &mut self.trial
-                    && trial.way_back.version() == policy.version()
+                if let Some(pending) = &mut self.pending_rollback
+                    && pending.way_back.version() == policy.version()
                 {
-                    trial.retry = Some(now + self.timing.poll);
+                    pending.retry = Some(now + self.timing.poll);
                 }
                 // The module may have refused the policy because it was reloaded and is not configured yet.
                 self.poll_wanted = true;

@@ -39,7 +39,7 @@ impl Machine {
         }
         let mut stored = self.peers.stored.clone();
         match stored.take(update) {
-            Ok(()) => self.told_of_peers(stored, actions),
+            Ok(()) => self.receive_peers(stored, actions),
             // On the next connection, the Hello tells the server which node map this node has.
             Err(fault) => {
                 actions.push(Action::Disconnect);
@@ -60,7 +60,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn told_of_peers(&mut self, new_peers: StoredPeers, actions: &mut Vec<Action>) {
+    pub(super) fn receive_peers(&mut self, new_peers: StoredPeers, actions: &mut Vec<Action>) {
         match self.peers.replace(new_peers, self.identity.node.snid) {
             Ok(()) => {
                 self.want_peers();
@@ -96,7 +96,7 @@ impl Machine {
                     ?snids,
                     "another manager reports that these nodes are revoked; rejecting their labels"
                 );
-                self.told_of_peers(left, actions);
+                self.receive_peers(left, actions);
             }
             None if version > held => self.store(StateFile::Peers, actions),
             None => {}
@@ -104,14 +104,14 @@ impl Machine {
     }
 
     /// Stops trusting all other nodes. No server has answered for so long that any of them may have been removed.
-    pub(super) fn believe_nobody(&mut self, length: Duration, actions: &mut Vec<Action>) {
+    pub(super) fn distrust_peers(&mut self, length: Duration, actions: &mut Vec<Action>) {
         let own = self.identity.node.snid;
         if let Some(alone) = self.peers.stored.without(|snid| snid != own) {
             tracing::error!(
                 ?length,
                 "the key lease expired with no server reachable; rejecting the labels of all other nodes until one is"
             );
-            self.told_of_peers(alone, actions);
+            self.receive_peers(alone, actions);
         }
     }
 }

@@ -110,7 +110,7 @@ impl Machine {
     pub(super) fn known_version(&self) -> u64 {
         let in_force = self.status().map_or(0, |status| status.policy_version);
         match &self.good {
-            _ if self.trial.is_some() || !self.lacks(in_force) => in_force,
+            _ if self.pending_rollback.is_some() || !self.lacks(in_force) => in_force,
             good => good.as_ref().map_or(0, |policy| policy.version()),
         }
     }
@@ -149,9 +149,13 @@ impl Machine {
     /// The policy of a version, if the manager has it in any role: stored, waiting, being installed or for a rollback.
     fn held(&self, version: u64) -> Option<&VerifiedPolicy> {
         let roles = [&self.good, &self.wanted_policy, &self.installing];
-        let rollbacks = self.trial.iter().map(|trial| &trial.way_back);
-        let waiting = self.on_trial.iter();
-        let waiting = waiting.flat_map(|(policy, trial)| policy.iter().chain([&trial.way_back]));
+        let rollbacks = self
+            .pending_rollback
+            .iter()
+            .map(|pending| &pending.way_back);
+        let waiting = self.awaiting_storage.iter();
+        let waiting =
+            waiting.flat_map(|(policy, pending)| policy.iter().chain([&pending.way_back]));
         let mut held = roles.into_iter().flatten().chain(rollbacks).chain(waiting);
         held.find(|policy| policy.version() == version)
             .map(|policy| &**policy)
@@ -212,7 +216,7 @@ impl Machine {
         self.report_due = true;
     }
 
-    pub(super) fn told_of_signers(
+    pub(super) fn receive_signers(
         &mut self,
         changes: Vec<v1::SignerChange>,
         actions: &mut Vec<Action>,

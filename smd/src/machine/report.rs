@@ -3,7 +3,7 @@
 use dsi_api::v1;
 use dsi_netlink::Notice;
 
-use super::{Faults, Machine};
+use super::{Errors, Machine};
 use crate::audit::{self, Collected, Ends};
 use crate::peers::Taken;
 use crate::scan::Scanned;
@@ -12,7 +12,7 @@ impl Machine {
     /// The node's current state, as it is reported to a server.
     pub fn report(&self) -> v1::State {
         let status = self.status();
-        let Faults {
+        let Errors {
             kernel,
             signers,
             policy,

@@ -26,7 +26,7 @@ impl Machine {
         };
         let good = self.good.as_ref().map_or(0, |policy| policy.version());
         if good >= rollback.version() || rollback.version() <= version {
-            self.forget_trial = true;
+            self.rollback_obsolete = true;
             return;
         }
         tracing::info!(
@@ -35,7 +35,7 @@ impl Machine {
             left = ?deadline.saturating_sub(self.now.since_boot),
             "the policy is awaiting confirmation"
         );
-        self.trial = Some(PendingRollback {
+        self.pending_rollback = Some(PendingRollback {
             version,
             way_back: Arc::new(rollback),
             deadline,
@@ -44,11 +44,14 @@ impl Machine {
     }
 
     /// Handles a policy that requires confirmation, sent whole or as deltas.
-    pub(super) fn on_trial(&mut self, message: v1::Trial, actions: &mut Vec<Action>) {
+    pub(super) fn on_unconfirmed(&mut self, message: v1::Trial, actions: &mut Vec<Action>) {
         if let [policy, rollback] = message.deltas.as_slice() {
             let version = policy.version;
             // A duplicate is not applied again, so a missing base is not reported for it.
-            let known = self.trial.as_ref().is_some_and(|t| t.version == version);
+            let known = self
+                .pending_rollback
+                .as_ref()
+                .is_some_and(|t| t.version == version);
             if (!known || self.rises(version))
                 && let Some(policy) = self.made(policy, version)
                 && let Some(rollback) = self.made(rollback, version)
@@ -92,43 +95,43 @@ impl Machine {
                 &format!("its rollback policy has version {found}, which is not the next version"),
             );
         }
-        let mut trial = PendingRollback::new(version, rollback, left_ms, self.now);
+        let mut pending = PendingRollback::new(version, rollback, left_ms, self.now);
         // Receiving the same policy again does not extend its deadline.
         let known = self
-            .trial
+            .pending_rollback
             .iter()
-            .chain(self.on_trial.iter().map(|(_, t)| t));
+            .chain(self.awaiting_storage.iter().map(|(_, t)| t));
         for known in known.filter(|known| known.version == version) {
-            trial.deadline = trial.deadline.min(known.deadline);
+            pending.deadline = pending.deadline.min(known.deadline);
         }
         let in_force = self.status().map(|status| status.policy_version);
         let policy = match self.admit(policy) {
             Some(policy) => Some(policy),
             // The kernel already has the policy, and only the rollback policy was missing.
-            None if in_force == Some(version) && self.trial.is_none() => None,
+            None if in_force == Some(version) && self.pending_rollback.is_none() => None,
             None => return,
         };
-        actions.push(Action::StoreTrial(trial.stored(&self.boot)));
-        self.on_trial = Some((policy, trial));
+        actions.push(Action::StoreTrial(pending.stored(&self.boot)));
+        self.awaiting_storage = Some((policy, pending));
     }
 
-    pub(super) fn trial_stored(&mut self, stored: Result<(), String>) {
-        let Some((policy, trial)) = self.on_trial.take() else {
+    pub(super) fn rollback_stored(&mut self, stored: Result<(), String>) {
+        let Some((policy, pending)) = self.awaiting_storage.take() else {
             return;
         };
         if let Err(why) = stored {
             let why = format!("its rollback policy could not be stored: {why}");
-            return self.refuse(trial.version, &why);
+            return self.refuse(pending.version, &why);
         }
         tracing::info!(
-            version = trial.version,
-            way_back = trial.way_back.version(),
-            left = ?trial.deadline.saturating_sub(self.now.since_boot),
+            version = pending.version,
+            way_back = pending.way_back.version(),
+            left = ?pending.deadline.saturating_sub(self.now.since_boot),
             "the policy requires confirmation; without it, this node rolls back automatically"
         );
-        self.trial = Some(trial);
+        self.pending_rollback = Some(pending);
         // The new rollback policy has overwritten the obsolete one on disk, so nothing is left to delete.
-        self.forget_trial = false;
+        self.rollback_obsolete = false;
         // A policy that has arrived meanwhile takes precedence if it is newer.
         let wanted = self.wanted_policy.as_ref().map_or(0, |p| p.version());
         if let Some(policy) = policy.filter(|policy| policy.version() > wanted) {
@@ -137,36 +140,40 @@ impl Machine {
     }
 
     /// Ends the pending rollback if the kernel's policy `version` is the rollback policy's or a later one.
-    pub(super) fn settle_trial(&mut self, version: u64, actions: &mut Vec<Action>) {
-        let Some(trial) = self
-            .trial
-            .take_if(|trial| trial.way_back.version() <= version)
+    pub(super) fn settle_rollback(&mut self, version: u64, actions: &mut Vec<Action>) {
+        let Some(pending) = self
+            .pending_rollback
+            .take_if(|pending| pending.way_back.version() <= version)
         else {
             return;
         };
         let good = self.good.as_ref().map_or(0, |policy| policy.version());
-        if good < trial.way_back.version() {
+        if good < pending.way_back.version() {
             // If the manager was killed before storing the kernel's policy, the disk lacks it. The next start must then find
             // the rollback policy, and not the unconfirmed one.
-            self.good = Some(trial.way_back);
+            self.good = Some(pending.way_back);
             self.store(StateFile::Policy, actions);
         }
-        self.forget_trial = true;
+        self.rollback_obsolete = true;
     }
 
     /// After the confirmation deadline, queues the rollback policy for installation, unless a newer policy is queued.
     pub(super) fn go_back(&mut self) {
-        let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_due(self.now)) else {
+        let Some(pending) = self
+            .pending_rollback
+            .as_ref()
+            .filter(|pending| pending.is_due(self.now))
+        else {
             return;
         };
-        let rollback = &trial.way_back;
+        let rollback = &pending.way_back;
         let wanted = self
             .wanted_policy
             .as_ref()
             .map_or(0, |policy| policy.version());
         if wanted < rollback.version() {
             tracing::warn!(
-                version = trial.version,
+                version = pending.version,
                 way_back = rollback.version(),
                 "the policy was not confirmed in time; rolling back"
             );

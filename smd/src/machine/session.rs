@@ -34,9 +34,9 @@ impl Machine {
                     .map(ToString::to_string)
                     .collect(),
                 way_back_version: self
-                    .trial
+                    .pending_rollback
                     .as_ref()
-                    .map_or(0, |trial| trial.way_back.version()),
+                    .map_or(0, |pending| pending.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
                 // The driver fills in `has_relay` and `image_format` before it sends the Hello.
@@ -120,9 +120,9 @@ impl Machine {
             }
             Some(to_manager::Body::Policy(bundle)) => self.offered(bundle, actions),
             Some(to_manager::Body::PolicyDelta(delta)) => self.offered_delta(&delta, actions),
-            Some(to_manager::Body::Trial(trial)) => self.on_trial(trial, actions),
+            Some(to_manager::Body::Trial(message)) => self.on_unconfirmed(message, actions),
             Some(to_manager::Body::Signers(signers)) => {
-                self.told_of_signers(signers.changes, actions)
+                self.receive_signers(signers.changes, actions)
             }
             Some(to_manager::Body::Peers(update)) => self.peers_received(update, actions),
             // Only servers of earlier releases send the node map and the keys as separate messages.
@@ -132,12 +132,12 @@ impl Machine {
                 peers.map = Some(map);
                 peers.tag.clear();
                 peers.on_demand = false;
-                self.told_of_peers(peers, actions);
+                self.receive_peers(peers, actions);
             }
             Some(to_manager::Body::Keys(keys)) => {
                 let mut peers = self.peers.stored.clone();
                 peers.take_keys(keys);
-                self.told_of_peers(peers, actions);
+                self.receive_peers(peers, actions);
             }
             Some(to_manager::Body::Revocations(revocations)) => {
                 self.peers.stored.revocations = Some(revocations);

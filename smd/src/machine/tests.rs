@@ -106,14 +106,14 @@ struct World {
     operation: Option<Operation>,
     disk_policy: u64,
     disk_bundle: Option<v1::PolicyBundle>,
-    disk_trial: Option<StoredRollback>,
+    disk_rollback: Option<StoredRollback>,
     disk_full: bool,
     /// Whether the disk has the policy that was stored last.
     policy_stored: bool,
     /// The number of attempted writes to the simulated disk.
     writes: usize,
     /// The policy versions that the kernel may have only while a rollback policy is on disk.
-    trials: BTreeSet<u64>,
+    unconfirmed_versions: BTreeSet<u64>,
     disk_peers: u64,
     disk_stored_peers: StoredPeers,
     /// The peers that were last loaded into the kernel.
@@ -143,11 +143,11 @@ impl World {
             operation: None,
             disk_policy: 0,
             disk_bundle: None,
-            disk_trial: None,
+            disk_rollback: None,
             disk_full: false,
             policy_stored: true,
             writes: 0,
-            trials: BTreeSet::new(),
+            unconfirmed_versions: BTreeSet::new(),
             disk_peers: 0,
             disk_stored_peers: StoredPeers::default(),
             peers: None,
@@ -173,7 +173,7 @@ impl World {
         self.machine = machine(&self.signer, self.boot, self.moment());
         self.start(Stored {
             policy: self.disk_bundle.clone(),
-            trial: self.disk_trial.clone(),
+            trial: self.disk_rollback.clone(),
             peers: self.disk_stored_peers.clone(),
             ..Stored::default()
         });
@@ -188,7 +188,7 @@ impl World {
 
     /// A policy that requires confirmation, with its rollback policy.
     fn trial(&mut self, version: u64, left: Duration) -> v1::Trial {
-        self.trials.insert(version);
+        self.unconfirmed_versions.insert(version);
         v1::Trial {
             policy: Some(self.bundle(version)),
             way_back: Some(self.bundle(version + 1)),
@@ -199,7 +199,7 @@ impl World {
 
     fn try_out(&mut self, version: u64, left: Duration) {
         let trial = self.trial(version, left);
-        self.tell(on_trial(trial));
+        self.feed(on_unconfirmed(trial));
     }
 
     /// Advances the time, and delivers every tick that falls due.
@@ -210,7 +210,7 @@ impl World {
             self.tick();
         }
         self.now = end;
-        self.tell(Event::Tick);
+        self.feed(Event::Tick);
         self.settle();
     }
 
@@ -221,7 +221,7 @@ impl World {
     }
 }
 
-fn on_trial(trial: v1::Trial) -> Event {
+fn on_unconfirmed(trial: v1::Trial) -> Event {
     Event::Received(ToManager {
         body: Some(to_manager::Body::Trial(trial)),
     })
@@ -247,13 +247,13 @@ impl World {
         bundle(&self.signer, version, CLUSTER)
     }
 
-    fn tell(&mut self, event: Event) {
+    fn feed(&mut self, event: Event) {
         let mut then = Vec::new();
         for action in self.machine.on(event, self.moment()) {
             match action {
                 Action::StoreTrial(trial) => {
                     if !self.disk_full {
-                        self.disk_trial = Some(trial);
+                        self.disk_rollback = Some(trial);
                     }
                     then.push(Event::TrialStored(match self.disk_full {
                         false => Ok(()),
@@ -262,7 +262,7 @@ impl World {
                 }
                 Action::ForgetTrial => {
                     assert!(self.policy_stored, "what came instead is on the disk");
-                    self.disk_trial = None;
+                    self.disk_rollback = None;
                 }
                 Action::Operate(operation) => {
                     assert!(
@@ -275,7 +275,7 @@ impl World {
                 Action::Disconnect => self.disconnects += 1,
                 Action::StorePolicy(policy) => {
                     assert!(policy.version() > self.disk_policy, "what is stored rises");
-                    let kept = self.disk_trial.as_ref();
+                    let kept = self.disk_rollback.as_ref();
                     let kept = kept.and_then(|trial| trial.way_back.as_ref());
                     assert!(
                         self.installed.contains(&policy.version())
@@ -307,7 +307,7 @@ impl World {
             }
         }
         for event in then {
-            self.tell(event);
+            self.feed(event);
         }
     }
 
@@ -321,9 +321,10 @@ impl World {
 
     /// Records that the kernel has installed a policy, and checks that any rollback policy was stored first.
     fn install(&mut self, version: u64) {
-        let trial = self.disk_trial.as_ref();
+        let trial = self.disk_rollback.as_ref();
         assert!(
-            !self.trials.contains(&version) || trial.is_some_and(|trial| trial.version >= version),
+            !self.unconfirmed_versions.contains(&version)
+                || trial.is_some_and(|trial| trial.version >= version),
             "the way back is on the disk before the kernel gets the policy"
         );
         self.installed.push(version);
@@ -340,7 +341,7 @@ impl World {
     fn settle(&mut self) {
         while let Some(operation) = self.operation.take() {
             let outcome = self.operate(operation);
-            self.tell(Event::Kernel(outcome));
+            self.feed(Event::Kernel(outcome));
         }
     }
 
@@ -421,14 +422,14 @@ impl World {
     }
 
     fn start(&mut self, stored: Stored) {
-        self.tell(Event::Started(stored));
+        self.feed(Event::Started(stored));
         self.settle();
     }
 
     fn started() -> Self {
         let mut world = Self::new();
         world.start(Stored::default());
-        world.tell(Event::Connected);
+        world.feed(Event::Connected);
         world
     }
 
@@ -439,7 +440,7 @@ impl World {
             .next_tick()
             .expect("something is waited for")
             .max(self.now);
-        self.tell(Event::Tick);
+        self.feed(Event::Tick);
         self.settle();
     }
 
@@ -509,11 +510,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// A node that has installed policy 3 and then policy 5, which awaits confirmation.
 fn waiting() -> World {
     let mut world = World::started();
-    world.tell(policy(world.bundle(3)));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     world.try_out(5, MINUTE);
     world.settle();
     assert_eq!(world.installed, [3, 5]);
-    assert!(world.disk_trial.is_some());
+    assert!(world.disk_rollback.is_some());
     world
 }

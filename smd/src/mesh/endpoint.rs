@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// How long each candidate address for a peer's endpoint is tried. WireGuard repeats a handshake every 5 s.
-const TRIAL: Duration = Duration::from_secs(6);
+const ATTEMPT: Duration = Duration::from_secs(6);
 
 /// The state of one peer's WireGuard endpoint. It outlives the peer's WireGuard keys and the tunnel device.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl Endpoint {
     ) -> Option<SocketAddr> {
         self.last = current.or(self.last);
         let withdrawn = |it: &SocketAddr| self.candidates.contains(it) && !candidates.contains(it);
-        let tried = self.changed.is_none_or(|at| at + TRIAL <= now);
+        let tried = self.changed.is_none_or(|at| at + ATTEMPT <= now);
         let invalid = self.last.as_ref().is_none_or(withdrawn);
         if invalid || dead && tried {
             self.next = if invalid {
@@ -69,11 +69,11 @@ mod tests {
         assert_eq!(endpoint.choose(vec![a, b], None, false, now), Some(a));
         assert_eq!(endpoint.choose(vec![a, b], Some(a), true, now), None);
         assert_eq!(
-            endpoint.choose(vec![a, b], Some(a), true, now + TRIAL),
+            endpoint.choose(vec![a, b], Some(a), true, now + ATTEMPT),
             Some(b)
         );
         assert_eq!(
-            endpoint.choose(vec![a], Some(b), false, now + TRIAL),
+            endpoint.choose(vec![a], Some(b), false, now + ATTEMPT),
             Some(a)
         );
     }

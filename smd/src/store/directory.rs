@@ -44,7 +44,7 @@ const POLICY: &str = "policy.bin";
 const SELECTORS: &str = "selectors.json";
 const PEERS: &str = "peers.bin";
 const AUDIT: &str = "audit.bin";
-const TRIAL: &str = "trial.bin";
+const ROLLBACK: &str = "trial.bin";
 const SIGNERS: &str = "signers.bin";
 pub(crate) const TUNNEL_KEY: &str = "tunnel.key";
 
@@ -357,17 +357,17 @@ impl Directory {
 
     /// Stores the rollback policy of a policy that is about to be installed.
     pub fn save_trial(&self, trial: &StoredRollback) -> Result<(), FileError> {
-        files::write_private(&self.0.join(TRIAL), &trial.encode_to_vec())
+        files::write_private(&self.0.join(ROLLBACK), &trial.encode_to_vec())
     }
 
     /// The stored rollback policy, not verified yet.
     pub fn trial(&self) -> Result<Option<StoredRollback>, PersistError> {
-        self.load(TRIAL, policy::MAX_MESSAGE as u64)
+        self.load(ROLLBACK, policy::MAX_MESSAGE as u64)
     }
 
     /// Deletes the rollback policy. If it reappears after a crash, it is no newer than the stored policy and has no effect.
     pub fn forget_trial(&self) -> std::io::Result<()> {
-        match std::fs::remove_file(self.0.join(TRIAL)) {
+        match std::fs::remove_file(self.0.join(ROLLBACK)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }

@@ -24,7 +24,7 @@ use crate::supervisor::{Service, ServiceHandle};
 use crate::time::{Clock, Timing};
 
 /// What the identity services need from the rest of the manager.
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct Dependencies<'a> {
     pub(crate) snid: u32,
     pub(crate) directory: &'a Directory,
     pub(crate) access: Arc<dyn KernelAccess>,
@@ -49,7 +49,7 @@ pub(crate) struct Workload {
 
 impl Workload {
     /// Loads the stored material and starts to keep it current. [`Self::follow`] binds the socket.
-    pub(crate) fn start(with: Surroundings<'_>) -> Self {
+    pub(crate) fn start(with: Dependencies<'_>) -> Self {
         let (issuer, stock) = (
             Issuer::new(with.snid, with.clock),
             Stock::load(with.directory),

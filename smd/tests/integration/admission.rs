@@ -73,7 +73,7 @@ impl Swtpm {
         self.run(&format!("pcrextend 16:sha256={}", "ab".repeat(32)));
     }
 
-    fn applicant(&self) -> JoinOptions {
+    fn options(&self) -> JoinOptions {
         JoinOptions {
             tpm: Some(self.device()),
             ..at("192.0.2.1")
@@ -116,12 +116,12 @@ async fn token_for(cluster: &Cluster, machine: Machine) -> JoinToken {
 async fn try_join(
     cluster: &Cluster,
     token: &JoinToken,
-    applicant: JoinOptions,
+    options: JoinOptions,
 ) -> Result<NodeDescription, JoinError> {
     join(
         &Directory::new(&cluster.node_directory("munster")),
         token,
-        &applicant,
+        &options,
     )
     .await
 }
@@ -211,18 +211,15 @@ async fn join_requires_the_expected_tpm_and_pcr_values() {
     let (cluster, own, other) = tokio::join!(Cluster::start(), Swtpm::start(), Swtpm::start());
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
     denied(
-        try_join(&cluster, &token, other.applicant()).await,
+        try_join(&cluster, &token, other.options()).await,
         "a different TPM",
     );
     own.start_something_else();
-    denied(
-        try_join(&cluster, &token, own.applicant()).await,
-        "PCRs 7,16",
-    );
+    denied(try_join(&cluster, &token, own.options()).await, "PCRs 7,16");
     alarmed(&cluster, "not-attested", 2).await;
     assert!(cluster.nodes().await.is_empty());
     own.run("pcrreset 16");
-    try_join(&cluster, &token, own.applicant()).await.unwrap();
+    try_join(&cluster, &token, own.options()).await.unwrap();
 }
 
 #[tokio::test]
@@ -253,24 +250,24 @@ async fn quote_is_valid_only_for_one_token_one_key_and_the_named_pcrs() {
 async fn attested_node_is_restored_only_when_it_is_attested_again() {
     let (cluster, own) = tokio::join!(Cluster::start(), Swtpm::start());
     let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
-    try_join(&cluster, &token, own.applicant()).await.unwrap();
+    try_join(&cluster, &token, own.options()).await.unwrap();
     let early = cluster.make_token("munster", true).await;
     hold(&cluster, true).await.unwrap();
     assert_refused(
-        refusal(try_join(&cluster, &early, own.applicant()).await),
+        refusal(try_join(&cluster, &early, own.options()).await),
         Code::Unauthenticated,
         "not valid",
     );
     let again = cluster.make_token("munster", true).await;
     own.start_something_else();
-    denied(try_join(&cluster, &again, own.applicant()).await, "PCRs");
+    denied(try_join(&cluster, &again, own.options()).await, "PCRs");
     assert_refused(
         hold(&cluster, false).await,
         Code::FailedPrecondition,
         "--again",
     );
     own.run("pcrreset 16");
-    try_join(&cluster, &again, own.applicant()).await.unwrap();
+    try_join(&cluster, &again, own.options()).await.unwrap();
     assert!(cluster.nodes().await[0].quarantine.is_some());
     for left in ["still needed: 2", "still needed: 1"] {
         assert_refused(hold(&cluster, false).await, Code::FailedPrecondition, left);

@@ -87,7 +87,7 @@ async fn until_moved(cluster: &Cluster, nodes: &[&str]) {
     .await;
 }
 
-async fn until_believes_only(node: &Node, root: &Authority) {
+async fn until_trusts_only(node: &Node, root: &Authority) {
     until("the node believes the new root alone", async || {
         let credentials = Directory::new(&node.directory).credentials().unwrap();
         (credentials.ca_der == root.certificate_der()).then_some(())
@@ -115,8 +115,8 @@ async fn nodes_move_to_the_new_root_including_those_that_were_offline() {
         colby.start().await;
         until_moved(&cluster, &["munster", "colby"]).await;
         retire(&cluster, false).await.unwrap();
-        until_believes_only(&munster, &root).await;
-        until_believes_only(&colby, &root).await;
+        until_trusts_only(&munster, &root).await;
+        until_trusts_only(&colby, &root).await;
         assert_eq!(
             cluster
                 .apply(cluster.policy(version))

@@ -140,7 +140,7 @@ impl NodeCertificates {
         let used = match shown {
             Ok(Shown::Current) => return Ok(()),
             Ok(Shown::New) => {
-                let _turn = self.context.turns.store.acquire().await;
+                let _permit = self.context.limits.store.acquire().await;
                 let command = Command::UseCertificate { snid, certificate };
                 self.context.store.propose(command, None).await
             }
@@ -311,7 +311,7 @@ impl NodeCertificates {
                 _ => return,
             }
         };
-        if !self.context.hub.is_connected(snid) {
+        if !self.context.managers.is_connected(snid) {
             return;
         }
         {
@@ -329,12 +329,14 @@ impl NodeCertificates {
             self.quarantine_command(&name, caller, policy),
             caller.from.clone(),
         );
-        let Context { store, hub, .. } = self.context.clone();
+        let Context {
+            store, managers, ..
+        } = self.context.clone();
         // Use a separate task, so that the caller cannot cancel the quarantine by disconnecting.
         tokio::spawn(async move {
             match store.propose(command, None).await {
                 Ok(_) => {
-                    hub.disconnect(snid);
+                    managers.disconnect(snid);
                     tracing::error!(
                         node = name,
                         snid,
@@ -418,7 +420,9 @@ pub async fn watch(context: Context, metrics: Arc<Metrics>) {
         metrics.certificates_overdue.set(overdue);
         let count = i64::try_from(ended.len()).unwrap_or(i64::MAX);
         metrics.certificates_ended.set(count);
-        ended.iter().for_each(|snid| context.hub.disconnect(*snid));
+        ended
+            .iter()
+            .for_each(|snid| context.managers.disconnect(*snid));
         tokio::time::sleep(EXPIRY_POLL).await;
     }
 }

@@ -49,9 +49,9 @@ fn is_covered(holder: &Holder, zones: &[(u32, Arc<Zone>)]) -> bool {
 }
 
 /// Waits for a permit to sign zone CAs, or fails after [`PATIENCE`].
-async fn signing_turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
-    let turn = timeout(PATIENCE, turns.clone().acquire_owned()).await;
-    turn.ok().and_then(Result::ok).ok_or_else(|| {
+async fn signing_permit(limits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Status> {
+    let permit = timeout(PATIENCE, limits.clone().acquire_owned()).await;
+    permit.ok().and_then(Result::ok).ok_or_else(|| {
         Status::resource_exhausted("the server is busy signing the CAs of other nodes; try again")
     })
 }
@@ -88,7 +88,7 @@ impl ZoneCas {
         let _own_turn = certificates.zone_turn(snid).await;
         let mut request = CaRequest::new(snid, request_der).map_err(invalid)?;
         // Wait for the signing permit before charging the node's quota, so that a busy server costs the node nothing.
-        let turn = signing_turn(&context.turns.zone_cas).await?;
+        let permit = signing_permit(&context.limits.zone_cas).await?;
         let (cluster, epoch, holder, zones) = {
             let state = context.store.state();
             let identities = state.identities();
@@ -121,7 +121,7 @@ impl ZoneCas {
         };
         let cas = compute(move || {
             // The signing continues if the request is cancelled.
-            let _turn = turn;
+            let _permit = permit;
             let certify = |(scid, zone): (u32, Arc<Zone>)| {
                 let certificate_der = zone_roots::certify(&cluster, &zone, &request, now)?;
                 Ok(ZoneCa {
@@ -132,7 +132,7 @@ impl ZoneCas {
             zones.into_iter().map(certify).collect()
         });
         let cas: Vec<_> = cas.await?;
-        let _turn = context.turns.store.acquire().await;
+        let _permit = context.limits.store.acquire().await;
         let command = Command::Identity(IdentityCommand::Certify(snid, record));
         match context.store.propose(command, None).await {
             Ok(_) => {
@@ -153,11 +153,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_is_refused_if_no_turn_becomes_free() {
-        let turns = Arc::new(Semaphore::new(1));
-        let first = signing_turn(&turns).await.unwrap();
-        let refused = signing_turn(&turns).await.unwrap_err();
+        let limits = Arc::new(Semaphore::new(1));
+        let first = signing_permit(&limits).await.unwrap();
+        let refused = signing_permit(&limits).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop(first);
-        assert!(signing_turn(&turns).await.is_ok());
+        assert!(signing_permit(&limits).await.is_ok());
     }
 }

@@ -192,7 +192,7 @@ async fn newer(
     // A leader that is unreachable, or of an earlier release, reports no root CAs.
     let roots = leader.roots().await.unwrap_or_default();
     if roots.replace(&own.roots_der) {
-        own.believe(directory, &roots.ca_der)?;
+        own.trust_roots(directory, &roots.ca_der)?;
         return Ok(Some(own));
     }
     let had = &own.own.certificate_der;

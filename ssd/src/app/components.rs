@@ -167,7 +167,7 @@ impl Components {
             ca: self.ca.subscribe(),
             metrics: self.metrics.clone(),
             alarms: Alarms::new(&self.context),
-            hub: self.context.hub.clone(),
+            managers: self.context.managers.clone(),
             clock: self.context.clock.clone(),
             node_certificates: self.node_certificates,
             shutdown: shutdown.clone(),

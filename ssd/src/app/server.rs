@@ -102,13 +102,13 @@ impl Server {
         let context = Context {
             introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(config.keys_in_advance)),
-            turns: Arc::default(),
+            limits: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
             trust_domains: watch::Sender::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,
-            hub: ManagerRegistry::new(metrics.clone()),
+            managers: ManagerRegistry::new(metrics.clone()),
             key_lease: config.key_lease,
             fail_safe_ports: config.fail_safe_ports.as_slice().into(),
             audit,
@@ -196,7 +196,7 @@ impl Server {
 
         let drained = async {
             shutdown.cancelled().await;
-            context.hub.close();
+            context.managers.close();
             context.audit.close();
             tokio::time::sleep(DRAIN_TIMEOUT).await;
         };

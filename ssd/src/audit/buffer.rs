@@ -27,7 +27,7 @@ pub(super) struct EventBuffer {
 
 impl EventBuffer {
     /// Whether a node's batch, given as stream id and sequence number, is new. Records a new batch as seen.
-    pub(super) fn is_news(&mut self, snid: SnId, batch: (u64, u64)) -> bool {
+    pub(super) fn is_new(&mut self, snid: SnId, batch: (u64, u64)) -> bool {
         let newest = self.newest.entry(snid).or_default();
         // A resent batch is within the window of unacknowledged batches. Older numbers count as new, or the events of a
         // node that was restored to an earlier state, sequence numbers included, would be dropped.

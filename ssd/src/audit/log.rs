@@ -208,7 +208,7 @@ impl Audit {
             // Publish and queue under one lock: a cancelled call leaves either the whole batch or no trace, and a
             // resent batch is acknowledged only after the original is written.
             let mut shared = self.shared.lock();
-            let events = if shared.is_news(snid, news) {
+            let events = if shared.is_new(snid, news) {
                 self.metrics.audit_events.inc_by(events.len() as u64);
                 self.metrics.audit_dropped_by_managers.inc_by(dropped);
                 self.metrics.flows_lost.inc_by(report.loss.flows);

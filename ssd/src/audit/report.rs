@@ -8,7 +8,7 @@ use dsi_engine::Reason;
 use prost::Message as _;
 use siphasher::sip::SipHasher13;
 
-use super::sanitize::tame_process;
+use super::sanitize::sanitize_process;
 use crate::history::{Loss, Origin, Report};
 use crate::state::SnId;
 
@@ -57,7 +57,7 @@ pub(super) fn split(
     (report.rules, report.records_flows) = (rules, true);
     owners.truncate(MAX_ENTRIES);
     for owner in &mut owners {
-        owner.process.iter_mut().for_each(tame_process);
+        owner.process.iter_mut().for_each(sanitize_process);
     }
     (report, Some(owners))
 }

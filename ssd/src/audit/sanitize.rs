@@ -52,16 +52,16 @@ pub(super) fn sanitize(snid: SnId, name: &str, batch: AuditBatch) -> Vec<AuditEv
             &mut event.hook,
             &mut event.phase,
         ] {
-            tame(text, MAX_TEXT);
+            sanitize_text(text, MAX_TEXT);
         }
-        tame(&mut event.path, MAX_PATH);
+        sanitize_text(&mut event.path, MAX_PATH);
         for (process, scid, node) in [
             (&mut event.source_process, event.sscid, event.ssnid),
             (&mut event.target_process, event.tscid, event.tsnid),
         ] {
             // A node knows only its own processes, so its manager may not name a process on another node.
             process.take_if(|_| ![0, snid].contains(&node) || scid == ScId::OUTSIDE.0);
-            process.iter_mut().for_each(tame_process);
+            process.iter_mut().for_each(sanitize_process);
         }
     }
     events
@@ -91,19 +91,19 @@ fn loss(id: String, suppressed: u64) -> AuditEvent {
 }
 
 /// Bounds the texts of a process. Command lines may hold secrets, and are not stored.
-pub(super) fn tame_process(process: &mut ProcessContext) {
-    tame(&mut process.comm, MAX_TEXT);
-    tame(&mut process.user, MAX_TEXT);
-    tame(&mut process.program, MAX_NAME);
-    tame(&mut process.unit, MAX_NAME);
+pub(super) fn sanitize_process(process: &mut ProcessContext) {
+    sanitize_text(&mut process.comm, MAX_TEXT);
+    sanitize_text(&mut process.user, MAX_TEXT);
+    sanitize_text(&mut process.program, MAX_NAME);
+    sanitize_text(&mut process.unit, MAX_NAME);
     for text in process.container.iter_mut().flat_map(|it| it.texts_mut()) {
-        tame(text, MAX_NAME);
+        sanitize_text(text, MAX_NAME);
     }
     process.command = String::new();
 }
 
 /// Truncates untrusted text, and replaces characters that could control an administrator's terminal.
-pub(super) fn tame(text: &mut String, longest: usize) {
+pub(super) fn sanitize_text(text: &mut String, longest: usize) {
     if text.len() > longest || text.chars().any(is_unprintable) {
         *text = text
             .chars()

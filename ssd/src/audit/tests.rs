@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::file::{LogFile, history, put_aside};
 use super::log::{MAX_READERS, READER_QUEUE};
 use super::record::EventRecord;
-use super::sanitize::{MAX_TEXT, tame};
+use super::sanitize::{MAX_TEXT, sanitize_text};
 use super::{Audit, AuditLimits};
 use crate::metrics::Metrics;
 use crate::state::SnId;
@@ -350,13 +350,13 @@ fn readers_are_bounded_and_leave_room_when_they_go() {
 #[test]
 fn text_is_truncated_and_has_no_control_characters() {
     let mut text = "a\u{1b}[2J\nb".to_owned();
-    tame(&mut text, MAX_TEXT);
+    sanitize_text(&mut text, MAX_TEXT);
     assert_eq!(text, "a\u{fffd}[2J\u{fffd}b");
     let mut turned = "a\u{202e}b\u{200b}\u{feff}".to_owned();
-    tame(&mut turned, MAX_TEXT);
+    sanitize_text(&mut turned, MAX_TEXT);
     assert_eq!(turned, "a\u{fffd}b\u{fffd}\u{fffd}");
     let mut long = "x".repeat(10_000);
-    tame(&mut long, MAX_TEXT);
+    sanitize_text(&mut long, MAX_TEXT);
     assert_eq!(long.len(), MAX_TEXT);
 }
 

@@ -15,7 +15,7 @@ const FEW: usize = 8;
 /// report repeats it.
 pub(super) async fn store(context: &Context) {
     loop {
-        let mut reports = context.hub.take_key_epochs().await;
+        let mut reports = context.managers.take_key_epochs().await;
         {
             let state = context.store.state();
             reports.retain(|snid, (verifies, sends)| {
@@ -35,9 +35,9 @@ pub(super) async fn store(context: &Context) {
         };
         let mut commits = JoinSet::new();
         for command in commands {
-            let (store, turns) = (context.store.clone(), context.turns.clone());
+            let (store, limits) = (context.store.clone(), context.limits.clone());
             commits.spawn(async move {
-                let _turn = turns.store.acquire().await;
+                let _permit = limits.store.acquire().await;
                 store.propose(command, None).await.err()
             });
         }

@@ -68,7 +68,7 @@ impl Watch {
     /// Watches for changes of the managers' reports and of the cluster state from now on.
     pub fn new(context: &Context) -> Self {
         Self {
-            changes: context.hub.changes(),
+            changes: context.managers.changes(),
             revisions: context.store.revisions(),
         }
     }
@@ -105,7 +105,7 @@ async fn activate(context: &Context) {
         let due = {
             let state = context.store.state();
             state.key_epochs().next.filter(|&epoch| {
-                let progress = progress(&state, &context.hub.connected(), epoch);
+                let progress = progress(&state, &context.managers.connected(), epoch);
                 let waits_for_return = resumed && found == Some(epoch);
                 progress.waiting.is_empty() && (!waits_for_return || progress.away.is_empty())
             })

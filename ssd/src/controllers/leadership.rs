@@ -64,7 +64,7 @@ pub async fn send_on(context: Context) {
             if led {
                 tracing::warn!("this server is no longer the leader");
             }
-            context.hub.close();
+            context.managers.close();
         }
         led = leads;
         tokio::select! {

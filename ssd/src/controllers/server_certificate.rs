@@ -23,7 +23,7 @@ pub(crate) async fn keep(
     let refresh = |decided: &[u8]| {
         let mut ca = Ca::read(directory)?;
         if ca.is_under(decided) && follows(decided, &ca.credentials.roots_der) {
-            ca.credentials.believe(directory, decided)?;
+            ca.credentials.trust_roots(directory, decided)?;
         }
         let renewed = ca.renew(directory, clock);
         if ca.certificates() != current.borrow().certificates() {

@@ -98,7 +98,7 @@ pub async fn run(
     let check_nodes = async {
         let (mut nodes, began) = (Nodes::new(settings), Instant::now());
         loop {
-            let health = context.hub.take_health();
+            let health = context.managers.take_health();
             let found = {
                 let state = context.store.state();
                 // A node that never had label keys has joined, but its manager has not been started yet.

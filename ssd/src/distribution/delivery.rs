@@ -181,7 +181,7 @@ async fn compute_delta(store: &dyn Store, turn: Arc<Semaphore>, (base, version):
     let new = read(store, version).await?;
     let made = tokio::task::spawn_blocking(move || {
         // Hold the permit until the delta is computed, even if no manager waits for it any more.
-        let _turn = turn;
+        let _permit = turn;
         let new = new.parts(version);
         let delta = delta::make(old.parts(base), new)?;
         let (len, whole) = (delta.encoded_len(), new.size());

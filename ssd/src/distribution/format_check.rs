@@ -66,17 +66,17 @@ pub fn listed(names: &[String], see: &str) -> String {
 pub fn check<'a>(
     format: u32,
     nodes: impl Iterator<Item = &'a Node>,
-    hub: &ManagerRegistry,
+    managers: &ManagerRegistry,
     include_offline: bool,
 ) -> Result<(), TooNew> {
     let (mut old, mut offline) = (Vec::new(), Vec::new());
     for node in nodes {
         // A node that never had label keys has only just joined. It has no policy to be left behind with.
         let has_run = node.verifies_epoch > 0;
-        match hub.image_format(node.snid) {
+        match managers.image_format(node.snid) {
             Some(reads) if reads >= format => {}
             None if !has_run => {}
-            _ if hub.is_connected(node.snid) => old.push(node.name.clone()),
+            _ if managers.is_connected(node.snid) => old.push(node.name.clone()),
             _ if include_offline => offline.push(node.name.clone()),
             _ => {}
         }

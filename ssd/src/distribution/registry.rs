@@ -52,7 +52,7 @@ pub struct ManagerReport {
 impl From<&v1::Hello> for ManagerReport {
     fn from(hello: &v1::Hello) -> Self {
         Self {
-            module_version: tame(&hello.module_version),
+            module_version: sanitize_text(&hello.module_version),
             policy_version: hello.policy_version,
             key_epoch: hello.key_epoch,
             known_signers_version: hello.signers_version,
@@ -193,7 +193,7 @@ impl ManagerRegistry {
         };
         self.changed(snid);
         Session {
-            hub: self.clone(),
+            managers: self.clone(),
             snid,
             id,
             ended,
@@ -378,7 +378,7 @@ impl ManagerRegistry {
 
 /// A manager's connection. Dropping it marks the node as disconnected.
 pub struct Session {
-    hub: ManagerRegistry,
+    managers: ManagerRegistry,
     snid: SnId,
     id: u64,
     ended: CancellationToken,
@@ -401,24 +401,24 @@ impl Session {
             live.lacks_module = lacks_module;
             let report = &mut live.report;
             report.policy_version = state.policy_version;
-            report.mode = tame(&state.mode);
+            report.mode = sanitize_text(&state.mode);
             report.key_epoch = state.key_epoch;
             report.node_map_version = state.node_map_version;
             report.signers_version = state.signers_version;
             report.known_signers_version = state.signers_version.max(report.known_signers_version);
-            report.error = tame(&state.error);
+            report.error = sanitize_text(&state.error);
             report.refused_policy_version = state.refused_policy_version;
         });
-        let mut shared = self.hub.shared.lock();
+        let mut shared = self.managers.shared.lock();
         let (verifies, sends) = shared.key_epochs.entry(self.snid).or_default();
         *verifies = state.newest_key_epoch.max(*verifies);
         *sends = state.oldest_key_epoch.max(*sends);
-        self.hub.has_key_epochs.notify_one();
+        self.managers.has_key_epochs.notify_one();
     }
 
     fn update(&self, now_unix_ms: i64, change: impl FnOnce(&mut Live)) {
         {
-            let mut shared = self.hub.shared.lock();
+            let mut shared = self.managers.shared.lock();
             let Some(live) = shared.nodes.get_mut(&self.snid) else {
                 return;
             };
@@ -428,14 +428,14 @@ impl Session {
             live.last_seen_unix_ms = now_unix_ms;
             change(live);
         }
-        self.hub.changed(self.snid);
+        self.managers.changed(self.snid);
     }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
         {
-            let mut shared = self.hub.shared.lock();
+            let mut shared = self.managers.shared.lock();
             let Some(live) = shared.nodes.get_mut(&self.snid) else {
                 return;
             };
@@ -443,9 +443,9 @@ impl Drop for Session {
                 return;
             }
             live.session = None;
-            self.hub.metrics.managers.dec();
+            self.managers.metrics.managers.dec();
         }
-        self.hub.changed(self.snid);
+        self.managers.changed(self.snid);
     }
 }
 
@@ -472,12 +472,12 @@ fn bounded(scan: &v1::ProcessScan) -> v1::ProcessScan {
 
 /// A manager's text as one printable line of at most this many characters.
 pub(super) fn one_line(text: &str, longest: usize) -> String {
-    let tamed = tame(text).replace('\n', "\u{fffd}");
-    tamed.chars().take(longest).collect()
+    let sanitized = sanitize_text(text).replace('\n', "\u{fffd}");
+    sanitized.chars().take(longest).collect()
 }
 
 /// Truncates a manager's text, and replaces characters that could control a terminal. Line breaks stay.
-fn tame(text: &str) -> String {
+fn sanitize_text(text: &str) -> String {
     text.chars()
         .take(MAX_TEXT)
         .map(|c| {
@@ -512,15 +512,15 @@ mod tests {
 
     #[test]
     fn progress_counts_connected_nodes_only() {
-        let hub = ManagerRegistry::new(Metrics::new().0);
+        let managers = ManagerRegistry::new(Metrics::new().0);
         assert!(
-            hub.progress(1, 9, None).is_done(),
+            managers.progress(1, 9, None).is_done(),
             "with nobody there, nobody is waited for"
         );
-        let first = hub.connect(1, &hello(0), 0);
-        let second = hub.connect(2, &hello(3), 0);
+        let first = managers.connect(1, &hello(0), 0);
+        let second = managers.connect(2, &hello(3), 0);
         assert_eq!(
-            hub.progress(3, 9, None),
+            managers.progress(3, 9, None),
             Progress {
                 enforcing: 1,
                 refused: 0,
@@ -529,18 +529,18 @@ mod tests {
         );
         first.report(&state(2, 3), 0);
         assert_eq!(
-            hub.progress(3, 9, None),
+            managers.progress(3, 9, None),
             Progress {
                 enforcing: 1,
                 refused: 1,
                 expected: 2
             }
         );
-        assert!(hub.progress(3, 9, None).is_done());
-        assert!(!hub.progress(4, 9, None).is_done());
+        assert!(managers.progress(3, 9, None).is_done());
+        assert!(!managers.progress(4, 9, None).is_done());
         drop(second);
         assert_eq!(
-            hub.progress(3, 9, None),
+            managers.progress(3, 9, None),
             Progress {
                 enforcing: 0,
                 refused: 1,
@@ -551,9 +551,10 @@ mod tests {
 
     #[test]
     fn node_with_a_policy_unknown_to_the_server_counts_as_refusing() {
-        let hub = ManagerRegistry::new(Metrics::new().0);
-        let _both = [(1, 7), (2, 9)].map(|(snid, policy)| hub.connect(snid, &hello(policy), 0));
-        let progress = |highest| hub.progress(6, highest, None);
+        let managers = ManagerRegistry::new(Metrics::new().0);
+        let _both =
+            [(1, 7), (2, 9)].map(|(snid, policy)| managers.connect(snid, &hello(policy), 0));
+        let progress = |highest| managers.progress(6, highest, None);
         assert_eq!((progress(9).enforcing, progress(9).refused), (2, 0));
         assert_eq!((progress(7).enforcing, progress(7).refused), (1, 1));
         assert_eq!((progress(6).enforcing, progress(6).refused), (0, 2));
@@ -578,14 +579,14 @@ mod tests {
 
     #[test]
     fn newer_session_replaces_the_older_one() {
-        let hub = ManagerRegistry::new(Metrics::new().0);
-        let older = hub.connect(1, &hello(1), 0);
-        let newer = hub.connect(1, &hello(2), 0);
+        let managers = ManagerRegistry::new(Metrics::new().0);
+        let older = managers.connect(1, &hello(1), 0);
+        let newer = managers.connect(1, &hello(2), 0);
         assert!(older.ended().is_cancelled() && !newer.ended().is_cancelled());
         older.report(&state(9, 0), 0);
         drop(older);
         assert_eq!(
-            hub.progress(2, 9, None),
+            managers.progress(2, 9, None),
             Progress {
                 enforcing: 1,
                 refused: 0,
@@ -593,7 +594,7 @@ mod tests {
             },
             "the older one has no say"
         );
-        hub.close();
+        managers.close();
         assert!(newer.ended().is_cancelled());
     }
 }

@@ -14,7 +14,7 @@ use super::{ExportSettingError, StoreError};
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A file in the server's directory is missing or invalid.
-    #[error("server directory: {0}{cure}", cure = cure(.0))]
+    #[error("server directory: {0}{advice}", advice = advice(.0))]
     File(#[from] FileError),
     /// A certificate or key is damaged.
     #[error("{}: {source}", path.display())]
@@ -68,7 +68,7 @@ pub enum RunError {
     Store(#[from] StoreError),
 }
 
-fn cure(error: &FileError) -> &'static str {
+fn advice(error: &FileError) -> &'static str {
     if error.is_not_found() {
         "; create it with `dsictl cluster init`"
     } else {

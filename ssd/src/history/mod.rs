@@ -248,7 +248,7 @@ impl History {
         self.with_snapshot(|opened, snapshot| {
             // Get the rollups before the time since which the flows are complete, because a rollup may be newer than
             // the snapshot.
-            let rollups = opened.rollups.suiting(&query.filter);
+            let rollups = opened.rollups.usable_for(&query.filter);
             let complete_since_unix_ms = opened.facts.read().complete_since(Kind::FlowHorizon);
             let (flows, omitted) = snapshot.flows(query, &rollups)?;
             let period = (query.filter.since_ms, query.filter.until_ms);

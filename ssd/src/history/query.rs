@@ -11,7 +11,7 @@ use redb::Error;
 use super::block::{Lane, Loss};
 use super::file::{Block, Snapshot};
 use super::filter::Filter;
-use super::rollup::{Entry, Rollup, Suiting};
+use super::rollup::{Entry, Rollup, UsableRollups};
 use super::row::{Key, Row, Sum};
 
 /// The most flows in a response, which is then under 8 MiB.
@@ -140,7 +140,7 @@ impl Snapshot {
     pub(super) fn flows(
         &self,
         query: &Query,
-        rollups: &Suiting,
+        rollups: &UsableRollups,
     ) -> Result<(Vec<Flow>, u64), Error> {
         let (mut sums, mut omitted) = (Vec::new(), 0);
         for worker in self.scan(query, rollups)? {
@@ -174,7 +174,7 @@ impl Snapshot {
         Ok((flows.collect(), omitted))
     }
 
-    fn scan(&self, query: &Query, rollups: &Suiting) -> Result<Vec<Sums>, Error> {
+    fn scan(&self, query: &Query, rollups: &UsableRollups) -> Result<Vec<Sums>, Error> {
         std::thread::scope(|scope| {
             let (mut queues, mut workers) = (Vec::new(), Vec::new());
             for worker in 0..WORKERS {

@@ -48,7 +48,7 @@ pub(super) struct Rollup {
 
 impl Rollup {
     /// Whether the rollup can replace its blocks for this filter. Sums cannot be split by time.
-    fn suits(&self, filter: &Filter) -> bool {
+    fn is_usable_for(&self, filter: &Filter) -> bool {
         filter.since_ms <= self.period.0 && filter.until_ms >= self.period.1
     }
 
@@ -97,7 +97,7 @@ impl Rollup {
 }
 
 /// The rollups that one query uses, by stream and start of the span.
-pub(super) type Suiting = BTreeMap<BlockKey, Arc<Rollup>>;
+pub(super) type UsableRollups = BTreeMap<BlockKey, Arc<Rollup>>;
 
 /// The rollups, by stream and start of the span. `None` marks a span that gets no rollup.
 #[derive(Debug, Default)]
@@ -105,11 +105,13 @@ pub(super) struct Rollups(RwLock<BTreeMap<BlockKey, Option<Arc<Rollup>>>>);
 
 impl Rollups {
     /// The rollups that a query with this filter can use.
-    pub(super) fn suiting(&self, filter: &Filter) -> Suiting {
+    pub(super) fn usable_for(&self, filter: &Filter) -> UsableRollups {
         let spans = self.0.read();
         let built = spans.iter();
         let built = built.filter_map(|(span, rollup)| Some((*span, rollup.clone()?)));
-        built.filter(|(_, rollup)| rollup.suits(filter)).collect()
+        built
+            .filter(|(_, rollup)| rollup.is_usable_for(filter))
+            .collect()
     }
 
     /// Drops the rollup that covers this block.

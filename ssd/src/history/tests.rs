@@ -282,7 +282,7 @@ async fn rollups_give_the_sums_of_the_stored_records() {
     let everything = Filter::new(&FlowFilter::default()).unwrap();
     let opened = server.history.opened().unwrap();
     until_true("rollups", async || {
-        opened.rollups.suiting(&everything).len() >= 2
+        opened.rollups.usable_for(&everything).len() >= 2
     })
     .await;
 

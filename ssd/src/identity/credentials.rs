@@ -91,7 +91,11 @@ impl Credentials {
     }
 
     /// Saves these root CAs and trusts them from now on.
-    pub(crate) fn believe(&mut self, directory: &Path, roots_der: &[u8]) -> Result<(), FileError> {
+    pub(crate) fn trust_roots(
+        &mut self,
+        directory: &Path,
+        roots_der: &[u8],
+    ) -> Result<(), FileError> {
         if self.roots_der != roots_der {
             write_chain(directory, config::ROOTS, roots_der)?;
             self.roots_der = roots_der.to_vec();

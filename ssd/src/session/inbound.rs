@@ -46,7 +46,7 @@ pub(super) async fn receive(
                     // Keep the stream open: a node may really have a newer policy than the server, if the server was
                     // restored from an old backup.
                     if state.policy_version > context.store.state().highest_policy() {
-                        context.hub.count_bad_input("policy-never-sent");
+                        context.managers.count_bad_input("policy-never-sent");
                     }
                     session.report(&state, context.clock.unix_ms());
                 }
@@ -80,10 +80,10 @@ pub(super) async fn receive(
                         context.introductions.introduce(snid, &snids);
                     }
                 }
-                from_manager::Body::Heartbeat(_) => context.hub.count_heartbeat(),
+                from_manager::Body::Heartbeat(_) => context.managers.count_heartbeat(),
                 from_manager::Body::Addresses(report) => {
                     if !reporter.addresses(&report) {
-                        context.hub.count_bad_input("address-report");
+                        context.managers.count_bad_input("address-report");
                         tracing::warn!(
                             node = name,
                             snid,
@@ -93,7 +93,7 @@ pub(super) async fn receive(
                 }
                 from_manager::Body::Transport(report) => {
                     if !reporter.transport(report) {
-                        context.hub.count_bad_input("tunnel-key");
+                        context.managers.count_bad_input("tunnel-key");
                     }
                 }
                 from_manager::Body::Hello(_) => {

@@ -41,7 +41,9 @@ pub async fn start(
     let hello = read_hello(&context, &mut incoming).await?;
     // Register for inspections first, so that a node that is shown as connected can be inspected.
     let (replies, requests) = context.inspections.connect(snid, &hello);
-    let session = context.hub.connect(snid, &hello, context.clock.unix_ms());
+    let session = context
+        .managers
+        .connect(snid, &hello, context.clock.unix_ms());
     // Check again: the node may have been removed while the server waited for the manager's Hello. A later removal ends
     // the session itself.
     member(&context, snid)?;
@@ -53,7 +55,7 @@ pub async fn start(
         "manager connected"
     );
     if let Some(ahead) = ManagerReport::from(&hello).ahead(&context.store.state()) {
-        context.hub.count_ahead();
+        context.managers.count_ahead();
         tracing::error!(node = name, snid, "{ahead}");
     }
 
@@ -94,11 +96,11 @@ pub async fn start(
             // begun.
             () = session.ended().cancelled() => {
                 // Send the manager the reason why its session ends, if its queue has room.
-                let _ = outgoing.try_send(Err(farewell(&context, snid)));
+                let _ = outgoing.try_send(Err(closing_status(&context, snid)));
             }
             received = receive(&context, (&session, &reporter, &replies, contacts), snid, &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
-                    context.hub.count_bad_input(cause);
+                    context.managers.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
                     let _ = outgoing.try_send(Err(status));
                 }
@@ -108,7 +110,7 @@ pub async fn start(
             () = send_checks(checks, &outgoing) => {}
             () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}
             () = notices::send(notices, &outgoing) => {}
-            () = heartbeats::send(context.turns.began, snid, &outgoing), if answers_heartbeats => {}
+            () = heartbeats::send(context.limits.began, snid, &outgoing), if answers_heartbeats => {}
         }
         drop(session);
         tracing::info!(node = name, snid, "manager disconnected");
@@ -128,7 +130,7 @@ async fn read_hello(
         body: Some(from_manager::Body::Hello(hello)),
     }) = first
     else {
-        context.hub.count_bad_input("protocol");
+        context.managers.count_bad_input("protocol");
         return Err(Status::invalid_argument(
             "a manager's first message must be Hello",
         ));
@@ -162,7 +164,7 @@ pub fn member(context: &Context, snid: SnId) -> Result<String, Status> {
 }
 
 /// The status that a manager gets when the server closes its stream.
-pub fn farewell(context: &Context, snid: SnId) -> Status {
+pub fn closing_status(context: &Context, snid: SnId) -> Status {
     let now = context.clock.unix_ms() / 1000;
     let state = context.store.state();
     let node = state.nodes().get(&snid);

@@ -49,7 +49,7 @@ pub(super) async fn send(
             }
             Some(Due::Policy(policy)) => {
                 if outgoing.capacity() == 0 && sent.policy_version > first {
-                    context.hub.count_bad_input("not-reading");
+                    context.managers.count_bad_input("not-reading");
                 }
                 let making = async {
                     // Reserve room in the manager's queue first, so that no large message waits, and goes stale, for a
@@ -106,15 +106,15 @@ async fn peers(
     let is_cheap = contacts.is_some_and(|it| it.is_waiting() || it.count() <= MANY_CONTACTS)
         && context.changes.is_large(&context.store.state());
     let (version, prepared) = {
-        let _turn = match is_cheap {
+        let _permit = match is_cheap {
             true => None,
-            false => Some(context.turns.keys.acquire().await),
+            false => Some(context.limits.keys.acquire().await),
         };
         let (state, base) = (context.store.state(), sent.peers.unwrap_or_default());
         let prepared = context.changes.since(&state, snid, base, contacts)?;
         (state.node_map_version(), prepared)
     };
-    context.hub.count_contacts(prepared.new_contacts);
+    context.managers.count_contacts(prepared.new_contacts);
     (context.introductions).introduce(snid, &prepared.first_contacts);
     Some(sent.peers_sent(version, prepared.finish().await))
 }

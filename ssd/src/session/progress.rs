@@ -7,7 +7,7 @@ use crate::distribution::node_map::{self, NodeMapUpdate, Tag};
 use crate::state::{Pending, SnId, State};
 
 /// The first protocol version in which a manager rolls back by itself.
-const WITH_TRIALS: u32 = 3;
+const WITH_ROLLBACK: u32 = 3;
 
 /// The first protocol version in which a manager accepts changes of the signer set.
 const WITH_SIGNERS: u32 = 4;
@@ -20,9 +20,9 @@ pub(super) struct SentState {
     pub(super) peers: Option<Tag>,
     pub(super) policy_version: u64,
     /// Whether the manager can be sent a policy that has to be confirmed.
-    pub(super) takes_trials: bool,
+    pub(super) can_roll_back: bool,
     /// The version of the rollback policy that the manager has.
-    pub(super) way_back: u64,
+    pub(super) rollback: u64,
     /// The version of the signer set that the manager has; `None` if it accepts no changes of the signer set.
     pub(super) signers_version: Option<u64>,
     /// Whether the manager can be sent deltas.
@@ -66,8 +66,8 @@ impl SentState {
             node_map_version: None,
             peers: hello.peers.as_deref().map(node_map::tag),
             policy_version: hello.policy_version,
-            takes_trials: hello.protocol >= WITH_TRIALS,
-            way_back: hello.way_back_version,
+            can_roll_back: hello.protocol >= WITH_ROLLBACK,
+            rollback: hello.way_back_version,
             signers_version: (hello.protocol >= WITH_SIGNERS).then_some(hello.signers_version),
             takes_deltas: hello.takes_deltas,
             base: Some(hello.policy_version),
@@ -99,13 +99,13 @@ impl SentState {
             return plain(state.newest_policy());
         };
         // A manager that cannot roll back, or is not in the canary, gets the previously active policy.
-        if !self.takes_trials || !pending.is_for(snid) {
+        if !self.can_roll_back || !pending.is_for(snid) {
             return plain(state.policy_before_pending());
         }
         // A manager that has the policy but not its rollback policy gets both.
         let version = pending.version;
-        let lacks_way_back = version == self.policy_version && self.way_back < pending.way_back;
-        (version > self.policy_version || lacks_way_back)
+        let lacks_rollback = version == self.policy_version && self.rollback < pending.way_back;
+        (version > self.policy_version || lacks_rollback)
             .then(|| Due::Policy(Policy::Trial(pending.clone())))
     }
 
@@ -136,7 +136,7 @@ impl SentState {
         self.policy_version = match policy {
             Policy::Plain(version) => *version,
             Policy::Trial(pending) => {
-                self.way_back = pending.way_back;
+                self.rollback = pending.way_back;
                 pending.version
             }
         };

@@ -35,8 +35,8 @@ const fn has(node_map_version: Option<u64>, policy_version: u64) -> SentState {
         node_map_version,
         peers: None,
         policy_version,
-        takes_trials: true,
-        way_back: 0,
+        can_roll_back: true,
+        rollback: 0,
         signers_version: Some(0),
         takes_deltas: true,
         base: Some(policy_version),
@@ -122,7 +122,7 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
     assert_eq!(due(has(Some(1), 5)), trial);
     // A manager of an earlier release cannot roll back, and would keep the pending policy for ever.
     let older = SentState {
-        takes_trials: false,
+        can_roll_back: false,
         ..has(Some(1), 5)
     };
     assert_eq!(due(older), None);
@@ -147,7 +147,7 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
     // The manager has the policy, but has lost the rollback policy.
     assert_eq!(due(has(Some(1), 6)), trial);
     let whole = SentState {
-        way_back: 7,
+        rollback: 7,
         ..has(Some(1), 6)
     };
     assert_eq!(due(whole), None);
@@ -175,7 +175,7 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
     state.absorb(Change::Pending(None));
     for (version, due) in [(5, 7), (6, 7)] {
         let sent = SentState {
-            takes_trials: false,
+            can_roll_back: false,
             ..has(Some(1), version)
         };
         assert_eq!(sent.due(&state, 1), Some(Due::Policy(Policy::Plain(due))));
@@ -187,7 +187,7 @@ struct PendingDelivery {
     store: Arc<SlowStore>,
     received: mpsc::Receiver<Result<Encoded, Status>>,
     missed: watch::Sender<u64>,
-    turns: Arc<ConcurrencyLimits>,
+    limits: Arc<ConcurrencyLimits>,
     _directory: tempfile::TempDir,
 }
 
@@ -220,13 +220,13 @@ impl PendingDelivery {
         let context = Context {
             introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(0)),
-            turns: Arc::default(),
+            limits: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
             trust_domains: watch::Sender::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),
-            hub: ManagerRegistry::new(metrics.clone()),
+            managers: ManagerRegistry::new(metrics.clone()),
             key_lease: Duration::ZERO,
             fail_safe_ports: Arc::default(),
             audit: Audit::start(directory.path(), &limits, metrics).unwrap(),
@@ -235,7 +235,7 @@ impl PendingDelivery {
         };
         let (outgoing, received) = mpsc::channel(OUT_QUEUE);
         let (missed, misses) = watch::channel(0);
-        let turns = context.turns.clone();
+        let limits = context.limits.clone();
         let sent = SentState {
             peers: contacts.as_ref().map(|_| Tag::default()),
             ..has(Some(1), 1)
@@ -248,7 +248,7 @@ impl PendingDelivery {
             store,
             received,
             missed,
-            turns,
+            limits,
             _directory: directory,
         }
     }
@@ -307,8 +307,8 @@ async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
 async fn contact_waits_neither_for_a_policy_nor_for_the_keys_of_other_managers() {
     let contacts = Arc::new(Contacts::default());
     let mut manager = PendingDelivery::with(Some(contacts.clone())).await;
-    let turns = manager.turns.clone();
-    turns.keys.forget_permits(usize::MAX);
+    let limits = manager.limits.clone();
+    limits.keys.forget_permits(usize::MAX);
     manager.store.change(joined(2));
     for expected in [vec![], vec![2]] {
         contacts.request(&expected);

@@ -190,7 +190,7 @@ impl State {
             changes.push(Change::Pending(None));
         }
         if let Some(trial) = trial {
-            let way_back = self.way_back(record.version, trial)?;
+            let way_back = self.rollback_record(record.version, trial)?;
             record.standing = Standing::Trial;
             changes.push(Change::Pending(Some(Pending {
                 version: record.version,
@@ -258,7 +258,7 @@ impl State {
     }
 
     /// Checks the rollback policy for `version`, and returns the record to store.
-    fn way_back(&self, version: u64, trial: &Trial) -> Result<PolicyRecord, Rejection> {
+    fn rollback_record(&self, version: u64, trial: &Trial) -> Result<PolicyRecord, Rejection> {
         let in_force = self
             .policies
             .get(&self.newest_policy())

@@ -175,12 +175,12 @@ impl Servers {
     /// Replaces all servers with a new one. Returns its id and the new set.
     pub fn anew(&self, server: Server) -> (ServerId, Self) {
         let last = self.last + 1;
-        let anew = Self {
+        let replaced = Self {
             members: BTreeMap::from([(last, server)]),
             tokens: BTreeMap::new(),
             last,
         };
-        (last, anew)
+        (last, replaced)
     }
 
     /// A copy of the server set without the tokens that this administrator created.

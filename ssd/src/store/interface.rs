@@ -188,7 +188,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Waits until a removed server is no longer a voter and another server is the leader; false on timeout.
-    async fn parted_from(&self, _: ServerId) -> bool {
+    async fn await_removal(&self, _: ServerId) -> bool {
         true
     }
 

@@ -68,7 +68,7 @@ impl Report for Settings {
 /// `dsictl audit level`
 pub fn run(arguments: &AuditLevel, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    let settings = session.talk(async |client| {
+    let settings = session.with_leader(async |client| {
         let mut cache = NameCache::fetch(client).await?;
         let names = cache.newest_policy().await;
         let zone = arguments.zone.as_ref().map(|it| zone_number(&names, it));

@@ -50,7 +50,7 @@ fn try_check(session: &Session, found: &mut Findings) -> Result<(), Failure> {
     for scan in &status.unconfined {
         check_scan(scan, &mut found.about(format!("node {}", scan.node)));
     }
-    let (servers, roots) = session.talk(async |mut client| {
+    let (servers, roots) = session.with_leader(async |mut client| {
         let servers = client.list_servers(v1::ListServersRequest {}).await;
         let servers = servers.map_err(Failure::server("listing the servers"))?;
         let roots = client.list_roots(v1::ListRootsRequest {}).await;

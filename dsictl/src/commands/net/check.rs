@@ -118,7 +118,8 @@ impl Report for Checked {
 
 /// `dsictl net check`
 pub fn check(arguments: Check, session: &Session, output: &Output) -> Result<(), Failure> {
-    let mut checked = session.talk(async |client| collect(arguments, client, output).await)?;
+    let mut checked =
+        session.with_leader(async |client| collect(arguments, client, output).await)?;
     let paths = &mut checked.paths;
     paths.sort_by(|one, other| (&one.from, &one.to).cmp(&(&other.from, &other.to)));
     output.report(&checked)?;

@@ -98,7 +98,7 @@ impl Report for Addresses {
 
 fn list(node: String, session: &Session, output: &Output) -> Result<(), Failure> {
     let request = v1::ListAddressesRequest { name: node.clone() };
-    let answer = session.talk(async |mut client| {
+    let answer = session.with_leader(async |mut client| {
         let answer = client.list_addresses(request).await;
         answer.map_err(Failure::server("listing the addresses"))
     })?;

@@ -73,7 +73,7 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
         demands: Some(demands(arguments)?).filter(|demands| *demands != v1::Demands::default()),
     };
     let demands = request.demands.is_some();
-    let answer = session.talk(async |mut client| {
+    let answer = session.with_leader(async |mut client| {
         let answer = client.create_join_token(request).await;
         Ok(answer
             .map_err(Failure::server("creating the token"))?
@@ -144,7 +144,7 @@ pub fn approve(arguments: &Approve, profile: &Path, output: &Output) -> Result<(
         name: arguments.name.clone(),
         key: arguments.key.clone(),
     };
-    let answer = Session::open(profile)?.talk(async |mut client| {
+    let answer = Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.approve_node(request).await;
         Ok(answer
             .map_err(Failure::server("approving the node"))?
@@ -172,7 +172,7 @@ pub fn set_id(arguments: &SetId, profile: &Path, output: &Output) -> Result<(), 
         name: arguments.name.clone(),
         snid: arguments.snid,
     };
-    let answer = Session::open(profile)?.talk(async |mut client| {
+    let answer = Session::open(profile)?.with_leader(async |mut client| {
         let answer = client.set_node_id(request).await;
         Ok(answer
             .map_err(Failure::server("setting the node's SnID"))?

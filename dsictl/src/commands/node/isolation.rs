@@ -33,7 +33,7 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     let request = v1::RemoveNodeRequest {
         name: arguments.name.clone(),
     };
-    let removed = Session::open(profile)?.talk(async |mut client| {
+    let removed = Session::open(profile)?.with_leader(async |mut client| {
         let deadline = Instant::now() + arguments.timeout;
         let answer = client.remove_node(request).await;
         session::last("removing the node", answer, deadline, |m| m.done).await
@@ -160,7 +160,7 @@ fn set_quarantine(
     timeout: Duration,
     profile: &Path,
 ) -> Result<v1::SetQuarantineProgress, Failure> {
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let deadline = Instant::now() + timeout;
         let answer = client.set_quarantine(request).await;
         session::last(
@@ -182,7 +182,7 @@ fn require_confirmed(
     if nodes.is_empty() {
         return Ok(());
     }
-    Err(Failure::NotToldYet {
+    Err(Failure::NodesPending {
         name,
         standing,
         nodes,

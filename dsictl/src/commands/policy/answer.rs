@@ -215,10 +215,10 @@ fn ends(
     space: &Space,
     answer: &Answer,
 ) -> Option<String> {
-    let (matter, _) = question.scope().filter(|_| answer.cases.len() > 1)?;
-    let (source, target) = words.ends(&matter, space, &answer.asked);
+    let (access, _) = question.scope().filter(|_| answer.cases.len() > 1)?;
+    let (source, target) = words.ends(&access, space, &answer.asked);
     let when = words.when(space, &answer.asked);
-    Some(match matter.deed.is_system() {
+    Some(match access.deed.is_system() {
         true => format!("{source}{when}"),
         false => format!("{source} -> {target}{when}"),
     })

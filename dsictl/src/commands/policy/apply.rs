@@ -8,7 +8,7 @@ use dsi_advisor::policy::NamedPolicy;
 use dsi_bundle::policy::MAX_CONFIRM;
 
 use super::{
-    delivery::{Content, Delivery, Trial, TrialOption, Waiting, next_version},
+    delivery::{ConfirmOption, Confirmation, Content, Delivery, Waiting, next_version},
     live, lockout,
     validate::warn,
 };
@@ -38,7 +38,7 @@ pub struct PolicyApply {
     pub comment: String,
     /// Whether the policy needs confirmation
     #[command(flatten)]
-    pub trial: TrialOption,
+    pub confirmation: ConfirmOption,
     /// Apply the policy only to these nodes until `policy promote`. Unless it is promoted, they roll back automatically
     /// after one day, or after the --confirm-within time
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
@@ -73,36 +73,36 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
     };
     let session = Session::open(profile)?;
     let signer = session.signer()?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
         // A canary policy without `--confirm-within` gets the longest confirmation period, so that it is rolled back
         // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
-        let within = arguments.trial.confirm_within.or(canary_deadline);
+        let within = arguments.confirmation.confirm_within.or(canary_deadline);
         let asked = NamedPolicy::unsigned(
             &content.name,
             content.source.clone(),
             content.document.clone(),
         )?;
-        let (force, trial) = (arguments.force, within.is_some());
+        let (force, rolls_back) = (arguments.force, within.is_some());
         let asked = (&asked, status.policy_version);
-        lockout::check(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, rolls_back, output).await?;
         let version = next_version(&status, force)?;
         if !arguments.no_flows && status.policy_version > 0 {
             let (since_ms, strict) = (live::start_ms(arguments.since), arguments.keep_flows);
             live::check(&session, &mut client, asked, since_ms, strict, output).await?;
         }
-        let mut trial =
-            Trial::sign(within, version, &session, &signer, &mut client, &status).await?;
-        if let Some(trial) = &mut trial {
-            trial.canary.clone_from(&arguments.canary);
-            trial.abandon_after = arguments.abandon_after.unwrap_or(0);
+        let mut confirmation =
+            Confirmation::sign(within, version, &session, &signer, &mut client, &status).await?;
+        if let Some(confirmation) = &mut confirmation {
+            confirmation.canary.clone_from(&arguments.canary);
+            confirmation.abandon_after = arguments.abandon_after.unwrap_or(0);
         }
         let delivery = Delivery {
             content: &content,
             bundle: content.sign(&signer, version, session.profile.cluster.uuid)?,
             comment: arguments.comment.clone(),
-            trial,
+            confirmation,
             confirms: 0,
             force,
             waiting: &arguments.waiting,

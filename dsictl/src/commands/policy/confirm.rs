@@ -78,9 +78,9 @@ impl Report for Plan {
 pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let signer = session.signer()?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
-        let (version, way_back) = match (&status.pending, arguments.version) {
+        let (version, rollback) = match (&status.pending, arguments.version) {
             (Some(pending), None) => (pending.version, Some(pending.way_back)),
             (Some(pending), Some(version)) if pending.version == version => (version, None),
             (_, version) => return Err(too_late(&mut client, version, status).await?),
@@ -88,8 +88,8 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
         let (info, policy) = fetch_from(&session, &mut client, Some(version)).await?;
         // An administrator who names the version to confirm already knows that policy and may be short of time, so the
         // changes are not shown.
-        if let Some(way_back) = way_back {
-            let (_, before) = fetch_from(&session, &mut client, Some(way_back)).await?;
+        if let Some(rollback) = rollback {
+            let (_, before) = fetch_from(&session, &mut client, Some(rollback)).await?;
             let (before, after) = (
                 load_policy::signed(before)?,
                 load_policy::signed(policy.clone())?,
@@ -116,7 +116,7 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             content: &content,
             bundle: content.sign(&signer, next, session.profile.cluster.uuid)?,
             comment: commented(&format!("version {version} confirmed"), &arguments.comment),
-            trial: None,
+            confirmation: None,
             confirms: version,
             force: arguments.force,
             waiting: &arguments.waiting,
@@ -134,13 +134,13 @@ async fn too_late(
 ) -> Result<Failure, Failure> {
     let policies = list(client).await?;
     let info = |version: u64| policies.iter().find(|info| info.version == version);
-    let way_back = match version {
+    let rollback = match version {
         // Without a version, the administrator means the policy that was rolled back last.
         None => info(status.policy_version).filter(|info| info.way_back_of != 0),
-        Some(version) => info(version).and_then(|trial| info(trial.taken_back_by)),
+        Some(version) => info(version).and_then(|policy| info(policy.taken_back_by)),
     };
-    Ok(match way_back {
-        Some(way_back) => taken_back(way_back),
+    Ok(match rollback {
+        Some(rollback) => taken_back(rollback),
         None => Failure::NothingToConfirm {
             version,
             waits: status.pending.map(|pending| pending.version),

@@ -8,8 +8,8 @@ mod step;
 mod watch;
 
 pub use self::{
-    options::{TrialOption, Waiting},
+    options::{ConfirmOption, Waiting},
     send::{Delivery, Sending, take_back},
-    signing::{Content, Trial, next_version},
+    signing::{Confirmation, Content, next_version},
     step::applied_in_words,
 };

@@ -114,7 +114,7 @@ fn live_flows(
     }
     let since_ms = live::start_ms(arguments.since);
     let session = Session::open(profile)?;
-    let report = session.talk(async |mut client| {
+    let report = session.with_leader(async |mut client| {
         let records = Records::fetch(&session, since_ms, DELIVERED, None).await?;
         let live = records.resolve(&mut client, before, None).await?;
         Ok(CutOffReport::new(&live, before, after, records.gaps))

@@ -154,8 +154,8 @@ pub fn history(arguments: &PolicyHistory, profile: &Path, output: &Output) -> Re
         arguments.before.unwrap_or(0),
         arguments.limit.unwrap_or(usize::MAX),
     );
-    let policies =
-        Session::open(profile)?.talk(async |mut client| page(&mut client, before, limit).await)?;
+    let policies = Session::open(profile)?
+        .with_leader(async |mut client| page(&mut client, before, limit).await)?;
     output.report(&History {
         policies: policies.into_iter().map(Stored::from).collect(),
     })

@@ -99,12 +99,12 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
         })?;
     let is_whole = arguments.policy.is_some() || !arguments.replace.is_empty();
     let file = is_whole.then(|| made.main_file());
-    let lesson = LearnReport::new(&base.name, made, wider, file.is_some());
+    let report = LearnReport::new(&base.name, made, wider, file.is_some());
     match file {
         Some(file) if !output.is_json() => output.raw(&file)?,
-        _ => output.report(&lesson)?,
+        _ => output.report(&report)?,
     }
-    remarks(&lesson)
+    remarks(&report)
         .iter()
         .for_each(|remark| output.note(remark));
     if arguments.flows && !is_whole {
@@ -122,7 +122,7 @@ fn take_flows(
     let mut verdicts = DELIVERED.to_vec();
     verdicts.extend(arguments.enforced.then_some(FlowVerdict::Denied));
     let session = Session::open(profile)?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let snid = match &arguments.node {
             Some(name) => {
                 let snid = NameCache::fetch(client.clone()).await?.node_number(name);

@@ -38,7 +38,7 @@ fn of_server(
     take: &mut dyn FnMut(&Denial),
 ) -> Result<(), Failure> {
     let reading = "reading the audit log";
-    Session::open(profile)?.talk(async |mut client| {
+    Session::open(profile)?.with_leader(async |mut client| {
         let node_snid = match node {
             Some(name) => NameCache::fetch(client.clone())
                 .await?

@@ -49,7 +49,7 @@ pub fn retention(
     profile: &Path,
     output: &Output,
 ) -> Result<(), Failure> {
-    let keep = Session::open(profile)?.talk(async |mut client| {
+    let keep = Session::open(profile)?.with_leader(async |mut client| {
         if let Some(keep) = arguments.keep.or(arguments.keep_all.then_some(0)) {
             let answer = client.set_retention(v1::SetRetentionRequest { keep }).await;
             answer.map_err(Failure::server("setting the retention"))?;

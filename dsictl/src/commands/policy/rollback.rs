@@ -14,7 +14,8 @@ use serde::Serialize;
 
 use super::{
     delivery::{
-        Content, Delivery, Trial, TrialOption, Waiting, applied_in_words, next_version, take_back,
+        ConfirmOption, Confirmation, Content, Delivery, Waiting, applied_in_words, next_version,
+        take_back,
     },
     diff::{Summary, summary},
     lockout,
@@ -45,7 +46,7 @@ pub struct PolicyRollback {
     pub force: bool,
     /// Whether the policy needs confirmation
     #[command(flatten)]
-    pub trial: TrialOption,
+    pub confirmation: ConfirmOption,
     /// How long to wait for the nodes
     #[command(flatten)]
     pub waiting: Waiting,
@@ -133,7 +134,7 @@ pub fn rollback(
     output: &Output,
 ) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
         match (&status.pending, arguments.version) {
             (Some(pending), None) => {
@@ -174,17 +175,18 @@ pub fn rollback(
         if !plan.goes_ahead {
             return Ok(());
         }
-        let within = arguments.trial.confirm_within;
-        let (force, trial) = (arguments.force, within.is_some());
+        let within = arguments.confirmation.confirm_within;
+        let (force, rolls_back) = (arguments.force, within.is_some());
         let asked = (&after, newest);
-        lockout::check(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, rolls_back, output).await?;
         let version = next_version(&status, force)?;
-        let trial = Trial::sign(within, version, &session, &signer, &mut client, &status).await?;
+        let confirmation =
+            Confirmation::sign(within, version, &session, &signer, &mut client, &status).await?;
         let delivery = Delivery {
             content: &content,
             bundle: content.sign(&signer, version, session.profile.cluster.uuid)?,
             comment: commented(&format!("back to version {to}"), &arguments.comment),
-            trial,
+            confirmation,
             confirms: 0,
             force,
             waiting: &arguments.waiting,
@@ -203,17 +205,20 @@ async fn undo(
     pending: &v1::PendingPolicy,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (_, trial) = fetch_from(session, client, Some(pending.version)).await?;
-    let (info, way_back) = fetch_from(session, client, Some(pending.way_back)).await?;
-    let (trial, way_back) = (load_policy::signed(trial)?, load_policy::signed(way_back)?);
-    output.line(&Plan::new(info, &trial, &way_back, true))?;
+    let (_, unconfirmed) = fetch_from(session, client, Some(pending.version)).await?;
+    let (info, rollback) = fetch_from(session, client, Some(pending.way_back)).await?;
+    let (unconfirmed, rollback) = (
+        load_policy::signed(unconfirmed)?,
+        load_policy::signed(rollback)?,
+    );
+    output.line(&Plan::new(info, &unconfirmed, &rollback, true))?;
     take_back(client, pending, comment.to_owned(), waiting, output).await
 }
 
 /// `dsictl policy abandon`
 pub fn abandon(arguments: &PolicyAbandon, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
         match &status.pending {
             Some(pending) if !pending.canary.is_empty() => {
@@ -226,11 +231,11 @@ pub fn abandon(arguments: &PolicyAbandon, profile: &Path, output: &Output) -> Re
 }
 
 /// The error that reports that a policy was already rolled back.
-pub fn taken_back(way_back: &v1::PolicyInfo) -> Failure {
+pub fn taken_back(rollback: &v1::PolicyInfo) -> Failure {
     Failure::TakenBack {
-        version: way_back.way_back_of,
-        way_back: way_back.version,
-        since: moment_ms(way_back.applied_unix_ms),
+        version: rollback.way_back_of,
+        way_back: rollback.version,
+        since: moment_ms(rollback.applied_unix_ms),
     }
 }
 

@@ -153,7 +153,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
     let mut request = v1::ApplyPolicyRequest::decode(bytes.as_slice())
         .map_err(|_| nothing("not a file that `dsictl policy apply` wrote for other signers"))?;
     let session = Session::open(profile)?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let bundle = request.policy.clone().unwrap_or_default();
         let read = |bundle: &v1::PolicyBundle| {
@@ -178,19 +178,19 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             ));
         }
         let before = in_force(&session, &mut client).await?;
-        if let Some(way_back) = &request.way_back {
+        if let Some(rollback) = &request.way_back {
             // The rollback policy is signed too, without being shown, so it must have exactly the source of the active
             // policy.
             let source = before.as_ref().map(|policy| &policy.bundle().source);
-            if source != Some(&way_back.source)
-                || Some(way_back.version) != bundle.version.checked_add(1)
+            if source != Some(&rollback.source)
+                || Some(rollback.version) != bundle.version.checked_add(1)
             {
                 return Err(nothing(
                     "the rollback policy does not match the active policy, or does not have the next version; apply \
                      the policy again",
                 ));
             }
-            read(way_back)?;
+            read(rollback)?;
         }
         let before = before.map(load_policy::signed).transpose()?;
         let after = NamedPolicy::unsigned(
@@ -217,9 +217,9 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             return Err(Failure::not_a_signer(signers));
         }
         request.force |= arguments.force;
-        let (force, trial) = (request.force, request.way_back.is_some());
+        let (force, rolls_back) = (request.force, request.way_back.is_some());
         let asked = (&after, status.policy_version);
-        lockout::check(&session, &mut client, asked, force, trial, output).await?;
+        lockout::check(&session, &mut client, asked, force, rolls_back, output).await?;
         for bundle in request.policy.iter_mut().chain(&mut request.way_back) {
             add_signature(&mut bundle.signature, &signer, &bundle.image)
                 .map_err(Failure::Signing)?;

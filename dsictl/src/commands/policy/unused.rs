@@ -59,7 +59,8 @@ pub fn unused(arguments: &PolicyUnused, profile: &Path, output: &Output) -> Resu
     }
     let since_ms = live::ago_ms(arguments.period);
     let session = Session::open(profile)?;
-    let report = session.talk(async |mut client| find(&session, &mut client, since_ms).await)?;
+    let report =
+        session.with_leader(async |mut client| find(&session, &mut client, since_ms).await)?;
     output.report(&report)?;
     if !report.is_empty() {
         output.note(

@@ -27,7 +27,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Queries these nodes for their containers. Call it only inside [`Session::talk`].
+    /// Queries these nodes for their containers. Call it only inside [`Session::with_leader`].
     pub async fn on(snids: &BTreeSet<u32>, session: &Session, cache: &NameCache) -> Self {
         let mut nodes = snids.iter().filter_map(|it| Some((*it, cache.node(*it)?)));
         let (mut running, mut requests) = (Self::default(), JoinSet::new());

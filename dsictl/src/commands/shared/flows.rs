@@ -13,7 +13,7 @@ use crate::{
     failure::Failure,
 };
 
-/// Queries the history. Call it only inside [`Session::talk`]. A server without a history gives a [`Failure::Server`] with
+/// Queries the history. Call it only inside [`Session::with_leader`]. A server without a history gives a [`Failure::Server`] with
 /// [`Code::Unimplemented`].
 pub async fn query(
     session: &Session,

@@ -142,7 +142,7 @@ impl Wait {
         output: &Output,
         call: impl AsyncFnOnce(Client) -> Result<Response<Streaming<v1::NetworkProgress>>, Status>,
     ) -> Result<(), Failure> {
-        let progress = session.talk(async |client| {
+        let progress = session.with_leader(async |client| {
             let answer = call(client).await;
             let deadline = Instant::now() + self.timeout;
             session::last(action, answer, deadline, |m| m.finished).await

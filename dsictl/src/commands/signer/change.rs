@@ -108,7 +108,7 @@ fn change(
 ) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let signer = session.signer()?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let mut list = signers.list().to_vec();
         edit(&mut list)?;
@@ -149,7 +149,7 @@ pub fn agree(arguments: &SignerSign, profile: &Path, output: &Output) -> Result<
         detail: "not a signer change file written by `dsictl signer`".to_owned(),
     })?;
     let session = Session::open(profile)?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let set = parse(&change.set)?;
         let (needed, list) = (set.needed(), named(&set));

@@ -96,7 +96,7 @@ impl Report for List {
 pub fn list(profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
     let own = session.own_certificate();
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let numbers = (signers.version(), signers.needed());
         output.report(&List::of(numbers, signers.list(), own.as_deref())?)

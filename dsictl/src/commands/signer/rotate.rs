@@ -59,7 +59,7 @@ pub fn rotate(arguments: &SignerRotate, profile: &Path, output: &Output) -> Resu
         return Ok(());
     }
     let old = session.signer()?;
-    session.talk(async |mut client| {
+    session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let new = if next_at(SIGNER).exists() {
             signing_key::signer_at(&next_at(SIGNER_KEY), &next_at(SIGNER))?

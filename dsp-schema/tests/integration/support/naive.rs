@@ -10,10 +10,10 @@ use std::net::IpAddr;
 
 /// The outcome of a request. It is `Told` if the request is allowed now, but would be denied with staged denies
 /// enforced and staged grants removed.
-pub fn outcome(dsp: &Dsp, matter: &AccessRequest, at: &Point) -> Outcome {
+pub fn outcome(dsp: &Dsp, access: &AccessRequest, at: &Point) -> Outcome {
     match (
-        allows(dsp, matter, at, false),
-        allows(dsp, matter, at, true),
+        allows(dsp, access, at, false),
+        allows(dsp, access, at, true),
     ) {
         (false, _) => Outcome::Denied,
         (true, false) => Outcome::Told,
@@ -23,7 +23,7 @@ pub fn outcome(dsp: &Dsp, matter: &AccessRequest, at: &Point) -> Outcome {
 
 /// Evaluates the rules one by one: a deny overrides a grant, which overrides the default. With `meant`, staged denies
 /// are enforced and staged grants are ignored.
-fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
+fn allows(dsp: &Dsp, access: &AccessRequest, at: &Point, meant: bool) -> bool {
     let fits = |nodes: &Nodes, asked: SnId| nodes.is_any() || nodes.iter().any(|n| n == asked);
     let is = |zones: &Zones, asked: ScId| zones.iter().any(|zone| zone == asked);
     let placed = |place: &Option<Place>, port: u16| {
@@ -66,7 +66,7 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
             grant |= permissions.grant & bit != 0 && !(condition.staged && meant);
             deny |= permissions.deny & bit != 0 && (!condition.staged || meant);
         };
-        match (&rule.body, matter.deed) {
+        match (&rule.body, access.deed) {
             (
                 RuleBody::SocketPermission {
                     source,
@@ -75,8 +75,8 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
                     permissions,
                 },
                 Operation::Socket(permission),
-            ) if is(source, matter.source)
-                && is(target, matter.target)
+            ) if is(source, access.source)
+                && is(target, access.target)
                 && fits(source_nodes, at.source_node) =>
             {
                 note(permissions, permission.bit());
@@ -89,8 +89,8 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
                     permissions,
                 },
                 Operation::Process(permission),
-            ) if is(source, matter.source)
-                && is(target, matter.target)
+            ) if is(source, access.source)
+                && is(target, access.target)
                 && fits(source_nodes, at.source_node) =>
             {
                 note(permissions, permission.bit());
@@ -102,7 +102,7 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
                     permissions,
                 },
                 Operation::System(permission),
-            ) if is(source, matter.source) && fits(source_nodes, at.source_node) => {
+            ) if is(source, access.source) && fits(source_nodes, at.source_node) => {
                 note(permissions, permission.bit());
                 if permission == SystemPermission::SetTime {
                     let bit = SystemPermission::SysAdmin.bit();
@@ -123,12 +123,12 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
                 } else {
                     at.own_port
                 };
-                let forth = is(&ends.source, matter.source)
-                    && is(&ends.target, matter.target)
+                let forth = is(&ends.source, access.source)
+                    && is(&ends.target, access.target)
                     && fits(&ends.source_nodes, at.source_node)
                     && fits(&ends.target_nodes, at.target_node);
-                let back = is(&ends.target, matter.source)
-                    && is(&ends.source, matter.target)
+                let back = is(&ends.target, access.source)
+                    && is(&ends.source, access.target)
                     && fits(&ends.target_nodes, at.source_node)
                     && fits(&ends.source_nodes, at.target_node);
                 let bits = match deed {
@@ -151,10 +151,10 @@ fn allows(dsp: &Dsp, matter: &AccessRequest, at: &Point, meant: bool) -> bool {
     if !grant && !deny {
         (grant, deny) = (administers, never);
     }
-    let own = match matter.deed {
-        Operation::Socket(_) => (matter.source, matter.target) == (ScId::DEFAULT, ScId::DEFAULT),
-        Operation::Process(_) => matter.source == matter.target,
-        Operation::System(_) => matter.source == ScId::DEFAULT,
+    let own = match access.deed {
+        Operation::Socket(_) => (access.source, access.target) == (ScId::DEFAULT, ScId::DEFAULT),
+        Operation::Process(_) => access.source == access.target,
+        Operation::System(_) => access.source == ScId::DEFAULT,
         _ => false,
     };
     !deny && (grant || own || dsp.default_allow)

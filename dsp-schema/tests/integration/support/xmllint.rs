@@ -50,9 +50,9 @@ pub fn verdicts(documents: &[&[u8]]) -> Vec<bool> {
             .filter_map(|line| line.strip_suffix(" validates"))
             .collect();
         let valid: Vec<bool> = names.iter().map(|n| valid.contains(n.as_str())).collect();
-        let (last, judged) = valid.split_last().unwrap();
+        let (last, checked) = valid.split_last().unwrap();
         assert!(*last, "xmllint did not come to the end: {said}");
-        verdicts.extend(judged);
+        verdicts.extend(checked);
     }
     verdicts
 }

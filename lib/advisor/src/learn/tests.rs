@@ -351,7 +351,7 @@ fn gaps_and_enforced_denials_are_counted_and_reported() {
         (3, 7, 1, 1)
     );
     assert_eq!(made.proposal.rules.len(), 1);
-    let lesson = LearnReport {
+    let report = LearnReport {
         policy: "shop.xml".into(),
         rules: vec![],
         wider: vec![],
@@ -359,13 +359,13 @@ fn gaps_and_enforced_denials_are_counted_and_reported() {
         seen: made.account,
         document: None,
     };
-    let told = remarks(&lesson).join("\n");
+    let printed = remarks(&report).join("\n");
     for text in [
         "denials without an event: 7",
         "--enforced",
         "from 1970-01-01T00:00:01.000Z to",
     ] {
-        assert!(told.contains(text), "{told}");
+        assert!(printed.contains(text), "{printed}");
     }
     let policy = policy();
     let mut learner = Learner::new(&policy, "shop.xml", true, Widening::default());

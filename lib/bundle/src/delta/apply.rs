@@ -49,13 +49,13 @@ pub fn apply(base: Parts<'_>, delta: &PolicyDelta) -> Result<PolicyBundle, Delta
 }
 
 fn source(base: &[u8], delta: &PolicyDelta) -> Result<Vec<u8>, DeltaError> {
-    const FAULT: DeltaError = DeltaError::Malformed("edits within the source");
+    const MALFORMED: DeltaError = DeltaError::Malformed("edits within the source");
     let (mut old, mut added) = (base, &*delta.added_source);
     let mut source = Vec::with_capacity(old.len().saturating_add(added.len()));
     for [stay, go, come] in edits(&delta.source)? {
-        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(FAULT)?);
-        old.split_off(..*go as usize).ok_or(FAULT)?;
-        source.extend_from_slice(added.split_off(..*come as usize).ok_or(FAULT)?);
+        source.extend_from_slice(old.split_off(..*stay as usize).ok_or(MALFORMED)?);
+        old.split_off(..*go as usize).ok_or(MALFORMED)?;
+        source.extend_from_slice(added.split_off(..*come as usize).ok_or(MALFORMED)?);
     }
     source.extend_from_slice(old);
     Ok(source)
@@ -219,17 +219,17 @@ struct Stay {
 
 impl Renumbering {
     fn new(numbers: &[u32]) -> Result<Self, DeltaError> {
-        const FAULT: DeltaError = DeltaError::Malformed("edits within the rules");
+        const MALFORMED: DeltaError = DeltaError::Malformed("edits within the rules");
         let mut runs = Vec::new();
         let (mut first, mut now) = (1_u32, 1_u32);
         for [stay, go, come] in edits(numbers)? {
-            let end = first.checked_add(*stay).ok_or(FAULT)?;
+            let end = first.checked_add(*stay).ok_or(MALFORMED)?;
             runs.push(Stay { first, end, now });
-            first = end.checked_add(*go).ok_or(FAULT)?;
+            first = end.checked_add(*go).ok_or(MALFORMED)?;
             now = now
                 .checked_add(*stay)
                 .and_then(|now| now.checked_add(*come))
-                .ok_or(FAULT)?;
+                .ok_or(MALFORMED)?;
         }
         runs.push(Stay {
             first,

@@ -54,7 +54,7 @@ pub trait AcceptObserver: Send + Sync + 'static {
     }
 }
 
-struct Stranger {
+struct UnauthenticatedPeer {
     from: IpAddr,
     since: Instant,
     hold: CloseOnDrop,
@@ -63,7 +63,7 @@ struct Stranger {
 #[derive(Default)]
 struct Places {
     /// The unauthenticated connections, by connection number.
-    strangers: BTreeMap<u64, Stranger>,
+    unauthenticated: BTreeMap<u64, UnauthenticatedPeer>,
     /// The managers' connections, by key hash and connection number.
     managers: BTreeMap<([u8; 32], u64), CloseOnDrop>,
     numbered: u64,
@@ -76,13 +76,13 @@ impl Places {
     /// most. `None` if the new connection has to wait.
     fn eviction_for(&self, from: IpAddr) -> Option<u64> {
         let mut counts = HashMap::<IpAddr, usize>::new();
-        for stranger in self.strangers.values() {
-            *counts.entry(stranger.from).or_default() += 1;
+        for peer in self.unauthenticated.values() {
+            *counts.entry(peer.from).or_default() += 1;
         }
-        let newest_first = self.strangers.iter().rev();
-        let (number, stranger) = newest_first.max_by_key(|(_, it)| counts[&it.from])?;
-        let is_unfair = counts[&stranger.from] > counts.get(&from).unwrap_or(&0) + 1;
-        (is_unfair || stranger.since.elapsed() >= GRACE).then_some(*number)
+        let newest_first = self.unauthenticated.iter().rev();
+        let (number, peer) = newest_first.max_by_key(|(_, it)| counts[&it.from])?;
+        let is_unfair = counts[&peer.from] > counts.get(&from).unwrap_or(&0) + 1;
+        (is_unfair || peer.since.elapsed() >= GRACE).then_some(*number)
     }
 }
 
@@ -108,25 +108,25 @@ impl Callers {
         loop {
             {
                 let mut places = self.places();
-                if places.strangers.len() >= MAX_STRANGERS
+                if places.unauthenticated.len() >= MAX_STRANGERS
                     && let Some(number) = places.eviction_for(from)
                 {
-                    places.strangers.remove(&number);
+                    places.unauthenticated.remove(&number);
                     self.observer.cut("too-many-strangers");
                 }
-                if places.strangers.len() < MAX_STRANGERS {
+                if places.unauthenticated.len() < MAX_STRANGERS {
                     let ((hold, held), since) = (oneshot::channel(), Instant::now());
                     places.numbered += 1;
                     let number = places.numbered;
                     places
-                        .strangers
-                        .insert(number, Stranger { from, since, hold });
+                        .unauthenticated
+                        .insert(number, UnauthenticatedPeer { from, since, hold });
                     return Some(Caller {
                         tcp,
                         callers: self.clone(),
                         number,
                         held,
-                        standing: Standing::Stranger { sent: 0 },
+                        state: CallerState::Unauthenticated { sent: 0 },
                     });
                 }
                 if places.waits == 0 {
@@ -148,8 +148,8 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-enum Standing {
-    Stranger {
+enum CallerState {
+    Unauthenticated {
         sent: usize,
     },
     Manager([u8; 32]),
@@ -164,7 +164,7 @@ pub struct Caller {
     callers: Arc<Callers>,
     number: u64,
     held: oneshot::Receiver<()>,
-    standing: Standing,
+    state: CallerState,
 }
 
 impl Caller {
@@ -174,12 +174,13 @@ impl Caller {
             return;
         };
         let mut places = self.callers.places();
-        let Some(Stranger { hold, .. }) = places.strangers.remove(&self.number) else {
+        let Some(UnauthenticatedPeer { hold, .. }) = places.unauthenticated.remove(&self.number)
+        else {
             return;
         };
         places.waits = MAX_WAITS.min(places.waits + WAITS_PER_HANDSHAKE);
         if !matches!(identity.role, Role::Manager { .. }) {
-            self.standing = Standing::Unbounded;
+            self.state = CallerState::Unbounded;
             return;
         }
         let key = dsi_pki::key_sha256(certificate_der).unwrap_or_default();
@@ -189,22 +190,22 @@ impl Caller {
             self.callers.observer.cut("too-many-of-a-manager");
         }
         places.managers.insert((key, self.number), hold);
-        self.standing = Standing::Manager(key);
+        self.state = CallerState::Manager(key);
     }
 
     /// The TCP stream, unless the connection was evicted. An eviction wakes the task.
     fn tcp(&mut self, task: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
-        let is_cut = match self.standing {
-            Standing::Unbounded => false,
-            Standing::Cut => true,
-            Standing::Stranger { sent } if sent > MAX_FROM_STRANGER => {
+        let is_cut = match self.state {
+            CallerState::Unbounded => false,
+            CallerState::Cut => true,
+            CallerState::Unauthenticated { sent } if sent > MAX_FROM_STRANGER => {
                 self.callers.observer.cut("stranger-sends-too-much");
                 true
             }
             _ => Pin::new(&mut self.held).poll(task).is_ready(),
         };
         if is_cut {
-            self.standing = Standing::Cut;
+            self.state = CallerState::Cut;
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok(Pin::new(&mut self.tcp))
@@ -214,8 +215,8 @@ impl Caller {
 impl Drop for Caller {
     fn drop(&mut self) {
         let mut places = self.callers.places();
-        places.strangers.remove(&self.number);
-        if let Standing::Manager(key) = self.standing {
+        places.unauthenticated.remove(&self.number);
+        if let CallerState::Manager(key) = self.state {
             places.managers.remove(&(key, self.number));
         }
     }
@@ -237,7 +238,7 @@ impl AsyncRead for Caller {
     ) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         ready!(self.tcp(task)?.poll_read(task, into))?;
-        if let Standing::Stranger { sent } = &mut self.standing {
+        if let CallerState::Unauthenticated { sent } = &mut self.state {
             *sent += into.filled().len() - before;
         }
         Poll::Ready(Ok(()))

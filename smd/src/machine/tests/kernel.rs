@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn module_is_set_up_before_connecting_to_a_server() {
     let mut world = World::new();
-    world.tell(Event::Started(Stored::default()));
+    world.feed(Event::Started(Stored::default()));
     assert!(world.connects.is_empty() && world.operation.is_some());
     world.settle();
     assert_eq!((world.connects.len(), world.ready), (1, 1));
@@ -26,9 +26,9 @@ fn absent_module_is_retried_and_then_set_up() {
         (1, 1),
         "a server hears of it all the same"
     );
-    world.tell(Event::Connected);
+    world.feed(Event::Connected);
     assert!(world.last_report().unwrap().error.contains("insmod dsm.ko"));
-    world.tell(policy(world.bundle(4)));
+    world.feed(policy(world.bundle(4)));
     let report = world.last_report().unwrap();
     assert_eq!(report.refused_policy_version, 4);
     assert!(report.error.contains("insmod dsm.ko"), "{}", report.error);
@@ -47,27 +47,27 @@ fn absent_module_is_retried_and_then_set_up() {
 #[test]
 fn reloaded_module_is_restored() {
     let mut world = World::started();
-    world.tell(Event::Received(map(9, &[1, 2])));
-    world.tell(Event::Received(keys(1)));
-    world.tell(policy(world.bundle(3)));
+    world.feed(Event::Received(map(9, &[1, 2])));
+    world.feed(Event::Received(keys(1)));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     world.kernel = Some(fresh_module());
     world.tick();
     assert_eq!(world.installed, [3, 3]);
     assert_eq!(world.kernel.as_ref().unwrap().policy_version, 3);
-    world.tell(Event::Connected);
+    world.feed(Event::Connected);
     assert_eq!(world.last_report().unwrap().node_map_version, 9);
 }
 
 #[test]
 fn module_reloaded_after_a_refusal_is_restored() {
     let mut world = World::started();
-    world.tell(Event::Received(map(9, &[1, 2])));
-    world.tell(Event::Received(keys(1)));
-    world.tell(policy(world.bundle(3)));
+    world.feed(Event::Received(map(9, &[1, 2])));
+    world.feed(Event::Received(keys(1)));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     world.kernel_refuses = Some("no");
-    world.tell(policy(world.bundle(4)));
+    world.feed(policy(world.bundle(4)));
     world.settle();
     // Control case: a module that refuses a policy and was not reloaded is not set up again.
     let connects = world.connects.len();
@@ -89,8 +89,8 @@ fn module_reloaded_after_a_refusal_is_restored() {
 #[test]
 fn reloaded_module_with_its_own_policy_is_restored() {
     let mut world = World::started();
-    world.tell(Event::Received(map(9, &[1, 2])));
-    world.tell(policy(world.bundle(3)));
+    world.feed(Event::Received(map(9, &[1, 2])));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     let mut other = fresh_module();
     (other.snid, other.cluster) = (1, Some(*CLUSTER.as_bytes()));
@@ -106,8 +106,8 @@ fn reloaded_module_with_its_own_policy_is_restored() {
     let mut other = fresh_module();
     (other.snid, other.cluster) = (1, Some(*CLUSTER.as_bytes()));
     world.kernel = Some(other);
-    world.tell(Event::Connected);
-    world.tell(policy(world.bundle(4)));
+    world.feed(Event::Connected);
+    world.feed(policy(world.bundle(4)));
     world.settle();
     assert_eq!(
         (world.disconnects, world.connects.len()),
@@ -120,9 +120,9 @@ fn reloaded_module_with_its_own_policy_is_restored() {
 #[test]
 fn report_names_the_keys_that_the_kernel_has() {
     let mut world = World::started();
-    world.tell(Event::Received(map(9, &[1, 2])));
-    world.tell(Event::Received(keys(1)));
-    world.tell(Event::Received(keys(2)));
+    world.feed(Event::Received(map(9, &[1, 2])));
+    world.feed(Event::Received(keys(1)));
+    world.feed(Event::Received(keys(2)));
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!((report.newest_key_epoch, report.oldest_key_epoch), (2, 2));

@@ -5,16 +5,16 @@ use super::*;
 #[test]
 fn peers_go_to_the_kernel_before_a_policy() {
     let mut world = World::started();
-    world.tell(Event::Tick);
+    world.feed(Event::Tick);
     world.now += Duration::from_secs(60);
-    world.tell(Event::Tick);
+    world.feed(Event::Tick);
     assert!(matches!(world.operation, Some(Operation::Poll)));
-    world.tell(policy(world.bundle(3)));
-    world.tell(Event::Received(map(9, &[1, 2])));
-    world.tell(Event::Received(keys(1)));
+    world.feed(policy(world.bundle(3)));
+    world.feed(Event::Received(map(9, &[1, 2])));
+    world.feed(Event::Received(keys(1)));
     let operation = world.operation.take().unwrap();
     let outcome = world.operate(operation);
-    world.tell(Event::Kernel(outcome));
+    world.feed(Event::Kernel(outcome));
     assert!(matches!(world.operation, Some(Operation::SetPeers(_))));
     world.settle();
     assert_eq!(
@@ -27,13 +27,13 @@ fn peers_go_to_the_kernel_before_a_policy() {
 #[test]
 fn invalid_peers_are_reported_and_the_known_ones_stay() {
     let mut world = World::started();
-    world.tell(Event::Received(map(1, &[1, 2])));
+    world.feed(Event::Received(map(1, &[1, 2])));
     world.settle();
     let mut other = map(2, &[1, 2]);
     if let Some(to_manager::Body::Nodes(map)) = &mut other.body {
         map.self_snid = 2;
     }
-    world.tell(Event::Received(other));
+    world.feed(Event::Received(other));
     world.settle();
     let report = world.last_report().unwrap();
     assert!(report.error.contains("map of node 2"), "{}", report.error);
@@ -60,24 +60,24 @@ fn peers(base: &str, tag: &str, version: u64, nodes: &[u32]) -> Event {
 fn hello_reports_the_map_tag_and_updates_apply_only_to_that_base() {
     let mut world = World::started();
     assert_eq!(world.connects[0].peers.as_deref(), Some(&[][..]));
-    world.tell(peers("", "first", 1, &[1, 2]));
-    world.tell(peers("first", "second", 2, &[3]));
+    world.feed(peers("", "first", 1, &[1, 2]));
+    world.feed(peers("first", "second", 2, &[3]));
     world.settle();
     let known = world.machine.peers().unwrap().map.nodes.len();
     assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
     // A node map update that is based on a map that this node does not have is rejected.
-    world.tell(peers("other", "third", 3, &[4]));
+    world.feed(peers("other", "third", 3, &[4]));
     world.tick();
     assert_eq!((world.disk_peers, world.disconnects), (2, 1));
     let hello = world.connects.last().unwrap();
     assert_eq!(hello.peers.as_deref(), Some(&b"second"[..]));
-    world.tell(Event::Connected);
-    world.tell(peers("second", "third", 3, &[4]));
+    world.feed(Event::Connected);
+    world.feed(peers("second", "third", 3, &[4]));
     world.settle();
     assert_eq!((world.disk_peers, world.disconnects), (3, 1));
     // A server of an earlier release sends its map without a tag, so the next Hello has an empty tag.
-    world.tell(Event::Received(map(4, &[1, 2])));
-    world.tell(Event::Disconnected("it stops".into()));
+    world.feed(Event::Received(map(4, &[1, 2])));
+    world.feed(Event::Disconnected("it stops".into()));
     world.tick();
     assert_eq!(
         world.connects.last().unwrap().peers.as_deref(),
@@ -99,16 +99,16 @@ fn large_map_is_stored_later_after_a_join_and_at_once_after_a_removal() {
         Event::Received(ToManager { body })
     };
     let mut world = World::started();
-    world.tell(on_demand(peers("", "first", 1, &[1, 2]), &[]));
-    world.tell(on_demand(peers("first", "second", 2, &[3]), &[]));
+    world.feed(on_demand(peers("", "first", 1, &[1, 2]), &[]));
+    world.feed(on_demand(peers("first", "second", 2, &[3]), &[]));
     world.settle();
     let loaded = world.last_report().unwrap().node_map_version;
     assert_eq!((loaded, world.disk_peers), (2, 1));
     assert!(world.machine.unstored_peers().is_some() && world.machine.not_stored().is_empty());
     world.now += Duration::from_secs(5);
-    world.tell(Event::Tick);
+    world.feed(Event::Tick);
     assert_eq!(world.disk_peers, 2);
-    world.tell(on_demand(peers("second", "third", 3, &[]), &[2]));
+    world.feed(on_demand(peers("second", "third", 3, &[]), &[2]));
     assert_eq!(world.disk_peers, 3);
     assert!(world.machine.unstored_peers().is_none());
 }
@@ -117,7 +117,7 @@ fn large_map_is_stored_later_after_a_join_and_at_once_after_a_removal() {
 fn connection_is_replaced_at_once_only_if_its_address_was_removed() {
     let mut world = World::started();
     for (broke_connection, counts) in [(false, (0, 1)), (true, (1, 2))] {
-        world.tell(Event::AddressesChanged { broke_connection });
+        world.feed(Event::AddressesChanged { broke_connection });
         assert_eq!((world.disconnects, world.connects.len()), counts);
     }
 }
@@ -139,13 +139,13 @@ fn settings_survive_updates_and_only_a_server_that_sends_them_gets_reports() {
         self_snid: 1,
         ..Default::default()
     };
-    world.tell(Event::Received(ToManager {
+    world.feed(Event::Received(ToManager {
         body: Some(to_manager::Body::Peers(first)),
     }));
     assert!(world.machine.server_accepts_reports());
     world.restart();
-    world.tell(Event::Connected);
-    world.tell(peers("first", "second", 2, &[1]));
+    world.feed(Event::Connected);
+    world.feed(peers("first", "second", 2, &[1]));
     assert_eq!(world.machine.peers().unwrap().map.network, network);
     assert!(!world.machine.server_accepts_reports());
 }
@@ -173,9 +173,9 @@ impl World {
 #[test]
 fn gossiped_revocations_apply_only_without_a_server_and_if_newer() {
     let mut world = World::started();
-    world.tell(peers("", "first", 5, &[1, 2, 3]));
+    world.feed(peers("", "first", 5, &[1, 2, 3]));
     let after = |world: &mut World, node_map_version, snids: &[u32]| {
-        world.tell(Event::Revoked(v1::Revocations {
+        world.feed(Event::Revoked(v1::Revocations {
             node_map_version,
             snids: snids.to_vec(),
             ..Default::default()
@@ -186,7 +186,7 @@ fn gossiped_revocations_apply_only_without_a_server_and_if_newer() {
         in_kernel
     };
     assert_eq!(after(&mut world, 7, &[2]), [1, 2, 3]);
-    world.tell(Event::Disconnected("it is cut off".into()));
+    world.feed(Event::Disconnected("it is cut off".into()));
     assert_eq!(after(&mut world, 4, &[2]), [1, 2, 3], "restored since");
     assert_eq!(after(&mut world, 7, &[1, 9]), [1, 2, 3]);
     assert_eq!(after(&mut world, 6, &[2]), [1, 3]);
@@ -206,24 +206,24 @@ fn gossiped_revocations_apply_only_without_a_server_and_if_newer() {
 #[test]
 fn other_nodes_are_trusted_without_a_server_until_the_lease_expires() {
     let mut world = World::started();
-    world.tell(lease(MINUTE));
-    world.tell(peers("", "first", 1, &[1, 2, 3]));
+    world.feed(lease(MINUTE));
+    world.feed(peers("", "first", 1, &[1, 2, 3]));
     // While a server is connected, the lease does not expire, however long the server is silent.
     world.pass(10 * MINUTE);
     let all = (vec![1, 2, 3], vec![1, 2, 3]);
     assert_eq!(world.trusted_nodes(), all);
-    world.tell(Event::Disconnected("it stops".into()));
+    world.feed(Event::Disconnected("it stops".into()));
     world.pass(MINUTE / 2);
     assert_eq!(world.trusted_nodes(), all);
     // A server that sends the node map in time renews the lease.
-    world.tell(Event::Connected);
-    world.tell(peers("", "first", 1, &[1, 2, 3]));
-    world.tell(Event::Disconnected("it stops again".into()));
+    world.feed(Event::Connected);
+    world.feed(peers("", "first", 1, &[1, 2, 3]));
+    world.feed(Event::Disconnected("it stops again".into()));
     world.pass(MINUTE / 2 + MINUTE / 4);
     // A connection that ends before the node map arrives does not renew the lease.
-    world.tell(Event::Connected);
-    world.tell(lease(MINUTE));
-    world.tell(Event::Disconnected("it is silent".into()));
+    world.feed(Event::Connected);
+    world.feed(lease(MINUTE));
+    world.feed(Event::Disconnected("it is silent".into()));
     assert_eq!(world.trusted_nodes(), all);
     world.pass(MINUTE / 4);
     assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));
@@ -234,8 +234,8 @@ fn other_nodes_are_trusted_without_a_server_until_the_lease_expires() {
     assert_eq!(world.trusted_nodes(), (vec![1], vec![1]));
     let hello = world.connects.last().unwrap();
     assert_eq!(hello.peers.as_deref(), Some(&[][..]));
-    world.tell(Event::Connected);
-    world.tell(peers("", "second", 1, &[1, 2]));
+    world.feed(Event::Connected);
+    world.feed(peers("", "second", 1, &[1, 2]));
     world.settle();
     assert_eq!(world.trusted_nodes(), (vec![1, 2], vec![1, 2]));
 }
@@ -244,8 +244,8 @@ fn other_nodes_are_trusted_without_a_server_until_the_lease_expires() {
 fn lease_starts_with_the_manager_and_a_zero_lease_never_expires() {
     for (length, after) in [(MINUTE, vec![1]), (Duration::ZERO, vec![1, 2])] {
         let mut world = World::started();
-        world.tell(lease(length));
-        world.tell(peers("", "first", 1, &[1, 2]));
+        world.feed(lease(length));
+        world.feed(peers("", "first", 1, &[1, 2]));
         world.settle();
         world.restart();
         world.pass(MINUTE / 2);

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn good_policy_is_installed_then_stored_then_reported() {
     let mut world = World::started();
-    world.tell(policy(world.bundle(3)));
+    world.feed(policy(world.bundle(3)));
     assert_eq!(world.disk_policy, 0, "not before the kernel has it");
     world.settle();
     assert_eq!(
@@ -27,10 +27,10 @@ fn good_policy_is_installed_then_stored_then_reported() {
 fn a_node_without_a_policy_takes_whatever_version_its_cluster_has() {
     let mut world = World::started();
     let high = 5 << 32;
-    world.tell(policy(world.bundle(high)));
+    world.feed(policy(world.bundle(high)));
     world.settle();
     assert_eq!(world.last_report().unwrap().policy_version, high);
-    world.tell(policy(world.bundle(high + (2 << 32))));
+    world.feed(policy(world.bundle(high + (2 << 32))));
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!(report.policy_version, high);
@@ -44,7 +44,7 @@ fn a_node_without_a_policy_takes_whatever_version_its_cluster_has() {
 #[test]
 fn invalid_policies_are_refused_and_change_nothing() {
     let mut world = World::started();
-    world.tell(policy(world.bundle(3)));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     let foreign = signature::generate_signer("signer").unwrap();
     let good = world.bundle(5);
@@ -83,7 +83,7 @@ fn invalid_policies_are_refused_and_change_nothing() {
     ];
     for (bad, word) in cases {
         let version = bad.version;
-        world.tell(policy(bad));
+        world.feed(policy(bad));
         world.settle();
         let report = world.last_report().unwrap();
         assert_eq!(
@@ -98,7 +98,7 @@ fn invalid_policies_are_refused_and_change_nothing() {
             "{word}"
         );
     }
-    world.tell(policy(good));
+    world.feed(policy(good));
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!(
@@ -112,7 +112,7 @@ fn invalid_policies_are_refused_and_change_nothing() {
 fn policy_that_the_kernel_refuses_is_not_stored_and_its_error_is_reported() {
     let mut world = World::started();
     world.kernel_refuses = Some("image: bucket 7 is too long");
-    world.tell(policy(world.bundle(3)));
+    world.feed(policy(world.bundle(3)));
     world.settle();
     let report = world.last_report().unwrap();
     assert_eq!(
@@ -125,7 +125,7 @@ fn policy_that_the_kernel_refuses_is_not_stored_and_its_error_is_reported() {
     );
     assert!(report.error.contains("bucket 7"), "{}", report.error);
     world.kernel_refuses = None;
-    world.tell(policy(world.bundle(4)));
+    world.feed(policy(world.bundle(4)));
     world.settle();
     assert_eq!(world.last_report().unwrap().error, "");
     assert_eq!(world.disk_policy, 4);
@@ -135,7 +135,7 @@ fn policy_that_the_kernel_refuses_is_not_stored_and_its_error_is_reported() {
 fn newest_of_several_waiting_policies_is_installed() {
     let mut world = World::started();
     for version in [3, 4, 6, 5] {
-        world.tell(policy(world.bundle(version)));
+        world.feed(policy(world.bundle(version)));
     }
     world.settle();
     assert_eq!(world.installed, [3, 6]);

@@ -61,7 +61,7 @@ proptest! {
             match step {
                 Step::Policy(version) => {
                     let bundle = world.bundle(version);
-                    world.tell(policy(bundle));
+                    world.feed(policy(bundle));
                 }
                 Step::Trial(version) => world.try_out(version, MINUTE),
                 Step::Pass(seconds) => world.pass(Duration::from_secs(seconds)),
@@ -75,11 +75,11 @@ proptest! {
                 Step::Damaged(version) => {
                     let mut bundle = world.bundle(version);
                     bundle.image[130] ^= 4;
-                    world.tell(policy(bundle));
+                    world.feed(policy(bundle));
                 }
-                Step::Map(version) => world.tell(Event::Received(map(version, &[1, 2]))),
-                Step::Connected => world.tell(Event::Connected),
-                Step::Disconnected => world.tell(Event::Disconnected("gone".into())),
+                Step::Map(version) => world.feed(Event::Received(map(version, &[1, 2]))),
+                Step::Connected => world.feed(Event::Connected),
+                Step::Disconnected => world.feed(Event::Disconnected("gone".into())),
                 Step::KernelGone => world.kernel = None,
                 Step::KernelBack => { world.kernel.get_or_insert_with(fresh_module); }
                 Step::KernelReloaded => world.kernel = Some(fresh_module()),
@@ -100,11 +100,11 @@ proptest! {
         // State that a full disk has left behind is resolved at the next start.
         world.restart();
         world.pass(2 * MINUTE);
-        prop_assert!(!world.trials.contains(&world.in_force()), "{} is in force", world.in_force());
-        prop_assert_eq!(&world.disk_trial, &None);
-        world.tell(Event::Connected);
+        prop_assert!(!world.unconfirmed_versions.contains(&world.in_force()), "{} is in force", world.in_force());
+        prop_assert_eq!(&world.disk_rollback, &None);
+        world.feed(Event::Connected);
         let bundle = world.bundle(99);
-        world.tell(policy(bundle));
+        world.feed(policy(bundle));
         world.settle();
         prop_assert_eq!(world.kernel.as_ref().map(|kernel| kernel.policy_version), Some(99));
         prop_assert_eq!(world.disk_policy, 99);

@@ -7,7 +7,7 @@ fn reconnects_back_off_until_a_server_sends_a_message() {
     let mut world = World::started();
     let mut pauses = Vec::new();
     for _ in 0..12 {
-        world.tell(Event::Disconnected("gone".into()));
+        world.feed(Event::Disconnected("gone".into()));
         let before = world.connects.len();
         let lost = world.now;
         while world.connects.len() == before {
@@ -23,10 +23,10 @@ fn reconnects_back_off_until_a_server_sends_a_message() {
             .all(|pause| *pause <= timing.reconnect_longest)
     );
     assert!(pauses[11] >= timing.reconnect_longest / 2);
-    world.tell(Event::Connected);
-    world.tell(Event::Received(map(1, &[1])));
+    world.feed(Event::Connected);
+    world.feed(Event::Received(map(1, &[1])));
     world.settle();
-    world.tell(Event::Disconnected("gone".into()));
+    world.feed(Event::Disconnected("gone".into()));
     let pause = world.machine.next_tick().unwrap() - world.now;
     assert!(pause <= timing.reconnect_first, "{pause:?}");
 }
@@ -60,9 +60,9 @@ fn events_wait_for_a_server_and_come_after_the_report() {
         instance: 0x1234_5678_0bad_cafe,
         phase: Some(dsi_netlink::Phase::Installation),
     };
-    world.tell(Event::Notice(Notice::Denial(Box::new(event))));
+    world.feed(Event::Notice(Notice::Denial(Box::new(event))));
     assert!(!world.machine.has_outgoing() && world.machine.next_outgoing().is_none());
-    world.tell(Event::Connected);
+    world.feed(Event::Connected);
     let bodies: Vec<_> = std::iter::from_fn(|| world.machine.next_outgoing())
         .map(|message| message.body)
         .collect();
@@ -84,13 +84,13 @@ fn events_wait_for_a_server_and_come_after_the_report() {
     );
 
     // The connection is lost before the server has acknowledged the batch.
-    world.tell(Event::Disconnected("gone".into()));
-    world.tell(Event::Connected);
+    world.feed(Event::Disconnected("gone".into()));
+    world.feed(Event::Connected);
     assert_eq!(world.last_batch(), Some(sent.clone()));
     let sequence = sent.sequence;
     let taken = to_manager::Body::AuditTaken(v1::AuditTaken { sequence });
-    world.tell(Event::Received(ToManager { body: Some(taken) }));
-    world.tell(Event::Disconnected("gone".into()));
-    world.tell(Event::Connected);
+    world.feed(Event::Received(ToManager { body: Some(taken) }));
+    world.feed(Event::Disconnected("gone".into()));
+    world.feed(Event::Connected);
     assert_eq!(world.last_batch(), None);
 }

@@ -23,7 +23,7 @@ fn stored_policy_that_fails_verification_is_not_installed() {
         policy: Some(policy),
         ..Stored::default()
     });
-    world.tell(Event::Connected);
+    world.feed(Event::Connected);
     assert!(world.installed.is_empty());
     assert!(
         world
@@ -37,12 +37,12 @@ fn stored_policy_that_fails_verification_is_not_installed() {
 #[test]
 fn failed_writes_are_retried_until_the_disk_has_room() {
     let mut world = World::started();
-    world.tell(policy(world.bundle(3)));
-    world.tell(Event::Received(map(1, &[1, 2])));
+    world.feed(policy(world.bundle(3)));
+    world.feed(Event::Received(map(1, &[1, 2])));
     world.settle();
     world.disk_full = true;
-    world.tell(policy(world.bundle(4)));
-    world.tell(Event::Received(map(2, &[1, 2])));
+    world.feed(policy(world.bundle(4)));
+    world.feed(Event::Received(map(2, &[1, 2])));
     world.settle();
     assert_eq!((world.in_force(), world.disk_policy), (4, 3));
     let report = world.last_report().unwrap();
@@ -74,16 +74,16 @@ fn policy_that_the_kernel_had_before_the_disk_is_sent_again_and_kept() {
     for by_delta in [false, true] {
         let mut world = World::started();
         let former = world.bundle(3);
-        world.tell(policy(former.clone()));
+        world.feed(policy(former.clone()));
         world.settle();
         let new = world.bundle(4);
-        world.tell(policy(new.clone()));
+        world.feed(policy(new.clone()));
         world.execute_and_restart();
         assert_eq!((world.in_force(), world.disk_policy), (4, 3));
         assert_eq!(world.connects.last().unwrap().policy_version, 3);
-        world.tell(Event::Connected);
+        world.feed(Event::Connected);
         assert_eq!(world.last_report().unwrap().policy_version, 4);
-        world.tell(match by_delta {
+        world.feed(match by_delta {
             true => policy_delta(delta(&former, &new)),
             false => policy(new),
         });

@@ -86,7 +86,7 @@ impl AdminService {
         check_comment(&comment)?;
         let refused = |cause, status| self.policy_refused(&administrator, cause, status);
         let within = Duration::from_millis(confirm_within_ms);
-        check_trial_options(way_back.is_some(), within, confirms, &canary, abandon_after)?;
+        check_confirmation_options(way_back.is_some(), within, confirms, &canary, abandon_after)?;
         let canary = self.canary(&canary, abandon_after)?;
         let now_unix_ms = self.context.clock.unix_ms();
         let checked = self.check_both(&administrator, policy, way_back, canary.as_ref(), force);
@@ -94,7 +94,10 @@ impl AdminService {
         let record = accepted.record(&comment, &administrator, now_unix_ms);
         let (highest, lost) = {
             let state = self.context.store.state();
-            (state.highest_policy(), self.context.hub.lost_policy(&state))
+            (
+                state.highest_policy(),
+                self.context.managers.lost_policy(&state),
+            )
         };
         policy_check::follows(record.version, highest, lost)
             .map_err(|refusal| refused("version", status_of_refusal(&refusal)))?;
@@ -122,7 +125,7 @@ impl AdminService {
             confirms: (confirms != 0).then_some(confirms),
         });
         // Subscribe before the policy is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         self.context
             .store
             .propose(command, Some(files))
@@ -153,7 +156,7 @@ impl AdminService {
         } = request.into_inner();
         let act = act.saying("version", version).saying("comment", &comment);
         check_comment(&comment)?;
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let command = act.command(Command::TakePolicyBack {
             version,
             by: Some(administrator.clone()),
@@ -313,7 +316,7 @@ impl AdminService {
         let state = self.context.store.state();
         let nodes = state.admitted();
         let nodes = nodes.filter(|node| canary.is_none_or(|it| it.nodes.contains(&node.snid)));
-        format_check::check(format, nodes, &self.context.hub, include_offline)
+        format_check::check(format, nodes, &self.context.managers, include_offline)
             .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
     }
 
@@ -367,25 +370,25 @@ fn check_comment(comment: &str) -> Result<(), Status> {
 }
 
 /// Checks that a request's options for confirm-or-roll-back fit together.
-fn check_trial_options(
-    has_way_back: bool,
+fn check_confirmation_options(
+    has_rollback: bool,
     within: Duration,
     confirms: u64,
     canary: &[String],
     abandon_after: u64,
 ) -> Result<(), Status> {
-    if confirms != 0 && has_way_back {
+    if confirms != 0 && has_rollback {
         return Err(Status::invalid_argument(
             "a confirmation is final and cannot have a rollback policy",
         ));
     }
-    if has_way_back == within.is_zero() || within > MAX_CONFIRM {
+    if has_rollback == within.is_zero() || within > MAX_CONFIRM {
         return Err(Status::invalid_argument(format!(
             "a policy that requires confirmation needs both a rollback policy and a timeout of at most {} seconds",
             MAX_CONFIRM.as_secs()
         )));
     }
-    if !has_way_back && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
+    if !has_rollback && !canary.is_empty() || canary.is_empty() && abandon_after > 0 {
         return Err(Status::invalid_argument(
             "a canary requires a rollback policy, and a denial limit requires a canary",
         ));
@@ -407,7 +410,7 @@ fn progress(context: &Context, version: u64) -> Progress {
     let state = context.store.state();
     let pending = state.pending().filter(|pending| pending.version == version);
     let canary = pending.and_then(|pending| pending.canary.as_ref());
-    context.hub.progress(
+    context.managers.progress(
         version,
         state.highest_policy(),
         canary.map(|canary| &canary.nodes),
@@ -427,10 +430,11 @@ async fn report_progress(
         for (at, snid) in changed.iter().enumerate() {
             let node = snid.and_then(|snid| {
                 let state = context.store.state();
-                let has_refused = context
-                    .hub
-                    .has_refused(snid, version, state.highest_policy());
-                let mut node = context.hub.describe(&state, state.nodes().get(&snid)?);
+                let has_refused =
+                    context
+                        .managers
+                        .has_refused(snid, version, state.highest_policy());
+                let mut node = context.managers.describe(&state, state.nodes().get(&snid)?);
                 // Hide an unrelated error: if a node lacks the policy, clients take its error to mean that it refused
                 // the policy.
                 if !has_refused && node.policy_version < version {

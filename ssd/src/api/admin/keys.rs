@@ -89,7 +89,7 @@ pub async fn report_rotation(
 ) {
     let mut last_sent = None;
     loop {
-        let progress = progress(&context.store.state(), &context.hub.connected(), epoch);
+        let progress = progress(&context.store.state(), &context.managers.connected(), epoch);
         let finished = progress.finished;
         if last_sent.as_ref() != Some(&progress) {
             last_sent = Some(progress.clone());

@@ -176,7 +176,7 @@ impl AdminService {
             name,
             add: parse(&add)?,
             remove: parse(&remove)?,
-            offline: !self.context.hub.is_connected(snid),
+            offline: !self.context.managers.is_connected(snid),
         };
         self.change_network_state(act, command).await
     }
@@ -189,7 +189,7 @@ impl AdminService {
         // Check before proposing, so that an older server never finds the command in its Raft log.
         enabled(&self.context.store.state())?;
         // Subscribe before the change is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let command = act.command(Command::Network(command));
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
@@ -217,8 +217,9 @@ impl AdminService {
     }
 
     fn is_too_old(&self, node: &Node) -> bool {
-        let hub = &self.context.hub;
-        hub.is_connected(node.snid) && hub.image_format(node.snid) < Some(FORMAT_WITH_TRANSPORTS)
+        let managers = &self.context.managers;
+        managers.is_connected(node.snid)
+            && managers.image_format(node.snid) < Some(FORMAT_WITH_TRANSPORTS)
     }
 
     /// Refuses settings that would cut a node off, or leave its traffic outside the tunnel.
@@ -288,7 +289,7 @@ impl AdminService {
             match obstacle {
                 Obstacle::TooOld => self.is_too_old(node),
                 Obstacle::NoTunnel => report.is_some_and(|it| !it.error.is_empty()),
-                Obstacle::Offline => !self.context.hub.is_connected(node.snid),
+                Obstacle::Offline => !self.context.managers.is_connected(node.snid),
                 Obstacle::NeedsTunnel => report.is_some_and(has_indirect_path),
             }
         };

@@ -79,7 +79,7 @@ impl AdminService {
         tracing::info!(administrator, node = name, snid, "node SnID set");
         let state = self.context.store.state();
         let node = match state.node_named(&name) {
-            Some(node) => self.context.hub.describe(&state, node),
+            Some(node) => self.context.managers.describe(&state, node),
             None => v1::Node {
                 snid,
                 name,
@@ -99,10 +99,10 @@ impl AdminService {
             let state = self.context.store.state();
             state
                 .node_named(&name)
-                .map(|node| self.context.hub.describe(&state, node))
+                .map(|node| self.context.managers.describe(&state, node))
         };
         // Subscribe before the removal is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let act = act.saying("name", &name);
         let command = act.command(Command::RemoveNode { name: name.clone() });
         let outcome = self.context.store.propose(command, None).await;
@@ -117,7 +117,7 @@ impl AdminService {
             )));
         };
         // Disconnect only after the removal is stored, so that the node cannot reconnect.
-        self.context.hub.disconnect(snid);
+        self.context.managers.disconnect(snid);
         tracing::info!(administrator, node = name, snid, "node removed");
         let node = v1::Node {
             snid,
@@ -144,7 +144,7 @@ impl AdminService {
             Status::invalid_argument(format!("unknown phase; the phases are {known}"))
         })?;
         // Subscribe before the phase is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let command = act.command(Command::SetPhase {
             phase: wanted,
             names,
@@ -174,7 +174,7 @@ impl AdminService {
         let mut rest = state.nodes().range(after.saturating_add(1)..);
         let limit = NonZero::new(limit).map_or(usize::MAX, |it| it.get() as usize);
         let page = rest.by_ref().take(limit);
-        let page = page.map(|(_, node)| self.context.hub.describe(&state, node));
+        let page = page.map(|(_, node)| self.context.managers.describe(&state, node));
         (page.collect(), rest.next().is_some())
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn having(
     node_map_version: u64,
     is: impl Fn(SnId) -> bool,
 ) -> [Vec<String>; 3] {
-    let connected = context.hub.connected();
+    let connected = context.managers.connected();
     let [mut done, mut waiting, mut away] = [const { Vec::new() }; 3];
     let state = context.store.state();
     for member in state.admitted().filter(|node| is(node.snid)) {

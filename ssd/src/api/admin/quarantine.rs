@@ -46,7 +46,7 @@ impl AdminService {
             )));
         }
         // Subscribe before the change is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let quarantine = held.then(|| Quarantine {
             since_unix_ms: self.context.clock.unix_ms(),
             by: administrator.clone(),
@@ -68,7 +68,7 @@ impl AdminService {
         };
         if held {
             // Disconnect only after the quarantine is stored, so that the node cannot reconnect.
-            self.context.hub.disconnect(snid);
+            self.context.managers.disconnect(snid);
         }
         tracing::info!(
             administrator,
@@ -85,7 +85,7 @@ impl AdminService {
                     let state = context.store.state();
                     let node = state.nodes().get(&snid);
                     SetQuarantineProgress {
-                        node: node.map(|node| context.hub.describe(&state, node)),
+                        node: node.map(|node| context.managers.describe(&state, node)),
                         finished: waiting.is_empty(),
                         done,
                         waiting,

@@ -211,7 +211,7 @@ impl AdminService {
             .nodes
             .iter()
             .filter_map(|name| state.node_named(name));
-        left.for_each(|node| self.context.hub.disconnect(node.snid));
+        left.for_each(|node| self.context.managers.disconnect(node.snid));
         Ok(())
     }
 

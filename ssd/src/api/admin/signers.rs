@@ -45,7 +45,7 @@ impl AdminService {
             image_sha256: files.map(|files| Sha256::digest(&files.image).into()),
         });
         // Subscribe before the change is stored, or a fast node's answer would be missed.
-        let changes = self.context.hub.changes();
+        let changes = self.context.managers.changes();
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
         let Outcome::SignersChanged { version } = outcome else {
@@ -65,7 +65,7 @@ impl AdminService {
 /// change of that set.
 fn strays(context: &Context) -> BTreeSet<SnId> {
     let known = context.store.state().signers().version();
-    let connected = context.hub.connected().into_iter();
+    let connected = context.managers.connected().into_iter();
     connected
         .filter(|(_, report)| report.known_signers_version > known)
         .map(|(snid, _)| snid)
@@ -79,7 +79,7 @@ fn signers_known(
     version: u64,
     strays: &BTreeSet<SnId>,
 ) -> v1::ChangeSignersProgress {
-    let connected = context.hub.connected();
+    let connected = context.managers.connected();
     let mut progress = v1::ChangeSignersProgress {
         version,
         ..v1::ChangeSignersProgress::default()

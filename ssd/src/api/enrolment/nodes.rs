@@ -160,7 +160,7 @@ impl EnrolmentService {
         // Return the certificate only after the token has been spent, for the SnID that the certificate names.
         self.store.propose(command, None).await.map_err(refused)?;
         // Any open session of this node uses a certificate that is now superseded.
-        self.hub.disconnect(snid);
+        self.managers.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
         Ok(self.welcome(snid, certificate_der))
     }

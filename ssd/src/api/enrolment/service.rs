@@ -25,7 +25,7 @@ pub struct EnrolmentService {
     /// Raises an alarm when a token may have been copied.
     pub alarms: Alarms,
     /// The registry of connected managers.
-    pub hub: ManagerRegistry,
+    pub managers: ManagerRegistry,
     /// The server's clock.
     pub clock: Clock,
     /// The lifetime of node certificates.

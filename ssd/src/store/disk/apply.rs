@@ -129,7 +129,7 @@ impl Disk {
             let mut state = self.state.write();
             changes.into_iter().for_each(|change| state.absorb(change));
         }
-        self.tell(concerns_managers);
+        self.notify(concerns_managers);
         Ok(Answer::Command(Ok(outcome)))
     }
 

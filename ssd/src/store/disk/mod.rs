@@ -78,7 +78,7 @@ impl Disk {
         self.news.subscribe()
     }
 
-    fn tell(&self, concerns_managers: bool) {
+    fn notify(&self, concerns_managers: bool) {
         let next = |revision: &mut Revision| *revision += 1;
         self.changed.send_modify(next);
         if concerns_managers {

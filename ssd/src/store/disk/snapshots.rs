@@ -107,7 +107,7 @@ impl Disk {
         self.format.store(format, Ordering::Relaxed);
         self.kept.write().clear();
         *self.state.write() = received.into_state();
-        self.tell(true);
+        self.notify(true);
         Ok(())
     }
 }

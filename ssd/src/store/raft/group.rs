@@ -147,9 +147,9 @@ impl GroupStore {
         let (raft, elections) = take_part(&disk, &network, heartbeat).await?;
         let (published, mut standing) = watch::channel(Standing::Follows(None));
         let watching = watch_standing(raft.clone(), disk.own(), published);
-        let relieving = handover::relieve(raft.clone());
+        let taking_over = handover::take_over(raft.clone());
         let electing = elections.clone().run(network.clone());
-        let watcher = tokio::spawn(async move { tokio::join!(watching, relieving, electing) });
+        let watcher = tokio::spawn(async move { tokio::join!(watching, taking_over, electing) });
         let store = Self {
             disk,
             raft,
@@ -397,7 +397,7 @@ impl Store for GroupStore {
         // the Raft log needs.
         let turn = self.reading.clone().lock_owned().await;
         let read = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = turn;
             disk.policy_files(version)
         });
         read.await.map_err(|_| StoreError::Stopped)?
@@ -472,8 +472,8 @@ impl Store for GroupStore {
         copy
     }
 
-    async fn parted_from(&self, id: ServerId) -> bool {
-        self.wait_for_parting(id).await
+    async fn await_removal(&self, id: ServerId) -> bool {
+        self.wait_for_removal(id).await
     }
 
     async fn close(&self) {

@@ -1,7 +1,7 @@
 //! An arbiter's brief leadership.
 //!
 //! When the leader is lost and the remaining server lacks entries that the arbiter has, the arbiter leads for as long
-//! as it takes to hand them over. The server then takes the leadership at once ([`relieve`]).
+//! as it takes to hand them over. The server then takes the leadership at once ([`take_over`]).
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub async fn take_state(
 }
 
 /// Starts an election whenever an arbiter is the leader and this server has caught up with it.
-pub async fn relieve(raft: Raft) {
+pub async fn take_over(raft: Raft) {
     let mut metrics = raft.metrics();
     let lease = Duration::from_millis(raft.config().election_timeout_max);
     loop {

@@ -27,7 +27,7 @@ const AWAY: Duration = Duration::from_secs(15);
 const STEP: Duration = Duration::from_secs(30);
 
 /// How long a removed server may take to give up its vote: a membership step, an election, and another step.
-const PARTING: Duration = Duration::from_secs(90);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(90);
 
 impl GroupStore {
     /// The cluster's servers, as this one sees them.
@@ -77,7 +77,7 @@ impl GroupStore {
     }
 
     /// Waits until a membership without this voter is committed, and another server is the leader.
-    pub(super) async fn wait_for_parting(&self, id: ServerId) -> bool {
+    pub(super) async fn wait_for_removal(&self, id: ServerId) -> bool {
         let mut metrics = self.raft.metrics();
         let parted = metrics.wait_for(|metrics| {
             let config = &metrics.membership_config;
@@ -86,7 +86,7 @@ impl GroupStore {
             let votes = config.voter_ids().any(|voter| voter == id);
             agreed && !votes && metrics.current_leader.is_some_and(|leader| leader != id)
         });
-        matches!(timeout(PARTING, parted).await, Ok(Ok(_)))
+        matches!(timeout(REMOVAL_TIMEOUT, parted).await, Ok(Ok(_)))
     }
 
     /// Makes the Raft membership match the servers in the state, whenever this server is the leader.

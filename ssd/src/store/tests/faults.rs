@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use self::group::Group;
 use self::network::{Net, Up};
 use super::durability::{compiled, policy};
-use super::linearizability::{Clients, Register, Told};
+use super::linearizability::{Clients, Register, RequestOutcome};
 use super::runtime::{simulate, sleep};
 use crate::state::servers::ServerId;
 use crate::state::{Command, Outcome, State};
@@ -70,7 +70,7 @@ const REGISTER: &str = "register";
 
 impl Net {
     /// Creates a join token through the leader, and returns its SnID.
-    async fn propose(&self, name: &str, value: u64) -> Told<u32> {
+    async fn propose(&self, name: &str, value: u64) -> RequestOutcome<u32> {
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&value.to_le_bytes());
         let command = Command::CreateToken {
@@ -85,10 +85,12 @@ impl Net {
             now_unix_ms: 0,
         };
         match self.commit(command, Vec::new()).await {
-            Told::Done(Answer::Command(Ok(Outcome::TokenCreated { snid }))) => Told::Done(snid),
-            Told::Done(answer) => panic!("{answer:?}"),
-            Told::Refused => Told::Refused,
-            Told::Nothing => Told::Nothing,
+            RequestOutcome::Done(Answer::Command(Ok(Outcome::TokenCreated { snid }))) => {
+                RequestOutcome::Done(snid)
+            }
+            RequestOutcome::Done(answer) => panic!("{answer:?}"),
+            RequestOutcome::Refused => RequestOutcome::Refused,
+            RequestOutcome::Nothing => RequestOutcome::Nothing,
         }
     }
 
@@ -113,18 +115,18 @@ impl Net {
             }
         };
         match self.commit(command, files.encode_to_vec()).await {
-            Told::Done(Answer::Command(Ok(_))) => Some(version),
-            Told::Done(answer) => {
+            RequestOutcome::Done(Answer::Command(Ok(_))) => Some(version),
+            RequestOutcome::Done(answer) => {
                 // The policy was rejected, so an earlier attempt to add this version must have been stored.
                 let newest = self.serving().iter().filter_map(newest).max();
                 assert!(newest >= Some(version), "{answer:?}");
                 None
             }
-            Told::Refused | Told::Nothing => None,
+            RequestOutcome::Refused | RequestOutcome::Nothing => None,
         }
     }
 
-    async fn commit(&self, command: Command, files: Vec<u8>) -> Told<Answer> {
+    async fn commit(&self, command: Command, files: Vec<u8>) -> RequestOutcome<Answer> {
         for Up { raft, .. } in self.serving() {
             let proposal = Proposal::Command {
                 command: Some(Box::new(command.clone())),
@@ -133,27 +135,27 @@ impl Net {
             };
             let written = timeout(Duration::from_millis(500), raft.client_write(proposal)).await;
             match written {
-                Ok(Ok(response)) => return Told::Done(response.data),
+                Ok(Ok(response)) => return RequestOutcome::Done(response.data),
                 // A server that is not the leader rejects the command at once.
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {}
-                _ => return Told::Nothing,
+                _ => return RequestOutcome::Nothing,
             }
         }
-        Told::Refused
+        RequestOutcome::Refused
     }
 }
 
 #[tonic::async_trait]
 impl Register for Net {
-    async fn write(&self, value: u64) -> Told<()> {
+    async fn write(&self, value: u64) -> RequestOutcome<()> {
         match self.propose(REGISTER, value).await {
-            Told::Done(_) => Told::Done(()),
-            Told::Refused => Told::Refused,
-            Told::Nothing => Told::Nothing,
+            RequestOutcome::Done(_) => RequestOutcome::Done(()),
+            RequestOutcome::Refused => RequestOutcome::Refused,
+            RequestOutcome::Nothing => RequestOutcome::Nothing,
         }
     }
 
-    async fn read(&self) -> Told<u64> {
+    async fn read(&self) -> RequestOutcome<u64> {
         for up in self.serving() {
             let confirmed = up.confirmed.by(&up.raft, FRESH);
             if let Ok(true) = timeout(Duration::from_secs(1), confirmed).await {
@@ -161,10 +163,10 @@ impl Register for Net {
                 let value = state.token(REGISTER).map_or([0; 8], |token| {
                     *token.hash.first_chunk().expect("it is longer")
                 });
-                return Told::Done(u64::from_le_bytes(value));
+                return RequestOutcome::Done(u64::from_le_bytes(value));
             }
         }
-        Told::Refused
+        RequestOutcome::Refused
     }
 }
 
@@ -198,7 +200,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
             5 => sleep(Duration::from_millis(random.u64(..700))).await,
             _ => {
                 let name = format!("n{step}");
-                if let Told::Done(snid) = group.net.propose(&name, 7).await {
+                if let RequestOutcome::Done(snid) = group.net.propose(&name, 7).await {
                     acknowledged.insert(name, snid);
                 }
                 if with_arbiter && step % 4 == 0 {
@@ -232,7 +234,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
         let states = group.net.serving().into_iter();
         let mut states: Vec<_> = states.map(|up| up.disk.state().read().clone()).collect();
         let agree = states.windows(2).all(|pair| pair[0] == pair[1]);
-        if agree && matches!(last, Told::Done(_)) && states[0].token("last").is_some() {
+        if agree && matches!(last, RequestOutcome::Done(_)) && states[0].token("last").is_some() {
             for (name, snid) in &acknowledged {
                 let kept = states[0].token(name).map(|token| token.snid);
                 assert_eq!(kept, Some(*snid), "{name} was acknowledged");

@@ -18,7 +18,7 @@ use super::runtime::sleep;
 const CLIENTS: usize = 3;
 
 /// What became of a request.
-pub enum Told<T> {
+pub enum RequestOutcome<T> {
     /// The request was carried out.
     Done(T),
     /// The request was not carried out, and never will be.
@@ -31,10 +31,10 @@ pub enum Told<T> {
 #[tonic::async_trait]
 pub trait Register: Clone + Send + Sync + 'static {
     /// Replaces the register's value.
-    async fn write(&self, value: u64) -> Told<()>;
+    async fn write(&self, value: u64) -> RequestOutcome<()>;
 
     /// Reads the register's value; 0 before the first write.
-    async fn read(&self) -> Told<u64>;
+    async fn read(&self) -> RequestOutcome<u64>;
 }
 
 type Entry = (usize, Action<RegisterOperation<u64>>);
@@ -133,20 +133,20 @@ async fn ask(register: impl Register, record: Arc<Mutex<Record>>) {
         };
         let outcome = match asks {
             Write(value) => match register.write(value).await {
-                Told::Done(()) => Told::Done(Write(value)),
-                Told::Refused => Told::Refused,
-                Told::Nothing => Told::Nothing,
+                RequestOutcome::Done(()) => RequestOutcome::Done(Write(value)),
+                RequestOutcome::Refused => RequestOutcome::Refused,
+                RequestOutcome::Nothing => RequestOutcome::Nothing,
             },
             Read(_) => match register.read().await {
-                Told::Done(value) => Told::Done(Read(Some(value))),
-                Told::Refused | Told::Nothing => Told::Refused,
+                RequestOutcome::Done(value) => RequestOutcome::Done(Read(Some(value))),
+                RequestOutcome::Refused | RequestOutcome::Nothing => RequestOutcome::Refused,
             },
         };
         let mut record = record.lock();
         match outcome {
-            Told::Done(answer) => record.entries.push(Some((client, Response(answer)))),
-            Told::Refused => record.entries[call] = None,
-            Told::Nothing => client = record.client(),
+            RequestOutcome::Done(answer) => record.entries.push(Some((client, Response(answer)))),
+            RequestOutcome::Refused => record.entries[call] = None,
+            RequestOutcome::Nothing => client = record.client(),
         }
     }
 }

@@ -8,7 +8,7 @@ use dsi_bundle::policy::MAX_CONFIRM;
 
 /// Whether a policy needs confirmation.
 #[derive(Debug, Args)]
-pub struct TrialOption {
+pub struct ConfirmOption {
     /// Make all nodes roll back to the current policy automatically, unless `policy confirm` is run within this time
     #[arg(long, value_name = "TIME", value_parser = confirm_time)]
     pub confirm_within: Option<Duration>,

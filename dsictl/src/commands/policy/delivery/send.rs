@@ -15,7 +15,7 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::{
     options::Waiting,
-    signing::{Content, Trial},
+    signing::{Confirmation, Content},
     step::Step,
     watch::watch,
 };
@@ -34,7 +34,7 @@ pub struct Delivery<'a> {
     /// The comment for the policy history.
     pub comment: String,
     /// The confirmation period, canary nodes and rollback policy, if the policy must be confirmed.
-    pub trial: Option<Trial>,
+    pub confirmation: Option<Confirmation>,
     /// The unconfirmed policy version that this policy confirms; 0 for none.
     pub confirms: u64,
     /// Whether the policy may cut off fail-safe ports.
@@ -59,12 +59,13 @@ impl Delivery<'_> {
             ..v1::ApplyPolicyRequest::default()
         };
         let mut before = 0;
-        if let Some(trial) = self.trial {
-            before = trial.before;
-            request.confirm_within_ms = u64::try_from(trial.within.as_millis()).unwrap_or(u64::MAX);
-            request.way_back = Some(trial.way_back);
-            request.canary = trial.canary;
-            request.abandon_after = trial.abandon_after;
+        if let Some(confirmation) = self.confirmation {
+            before = confirmation.before;
+            request.confirm_within_ms =
+                u64::try_from(confirmation.within.as_millis()).unwrap_or(u64::MAX);
+            request.way_back = Some(confirmation.rollback);
+            request.canary = confirmation.canary;
+            request.abandon_after = confirmation.abandon_after;
         }
         let sending = Sending {
             request,

@@ -89,18 +89,18 @@ impl Content {
 }
 
 /// The confirmation period, canary nodes and rollback policy of a policy that needs confirmation.
-pub struct Trial {
+pub struct Confirmation {
     pub(super) within: Duration,
     /// The policy version that was active before the unconfirmed policy.
     pub(super) before: u64,
-    pub(super) way_back: v1::PolicyBundle,
+    pub(super) rollback: v1::PolicyBundle,
     /// The nodes that get the policy before it is confirmed; empty for all nodes.
     pub canary: Vec<String>,
     /// The number of denials on the canary nodes that triggers a rollback; 0 for no limit.
     pub abandon_after: u64,
 }
 
-impl Trial {
+impl Confirmation {
     /// If the new policy, version `from`, needs confirmation, signs its rollback policy: the active policy's content
     /// under the next version.
     pub async fn sign(
@@ -116,14 +116,14 @@ impl Trial {
         };
         let before = status.policy_version;
         if before == 0 {
-            return Err(Failure::NoWayBack);
+            return Err(Failure::NoRollbackPolicy);
         }
         let (_, policy) = fetch_from(session, client, Some(before)).await?;
         let content = Content::again(policy)?;
         Ok(Some(Self {
             within,
             before,
-            way_back: content.sign(signer, above(from)?, session.profile.cluster.uuid)?,
+            rollback: content.sign(signer, above(from)?, session.profile.cluster.uuid)?,
             canary: Vec::new(),
             abandon_after: 0,
         }))

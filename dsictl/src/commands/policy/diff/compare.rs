@@ -131,23 +131,23 @@ impl Pair<'_> {
                 now: after.map(|scid| self.end(scid)),
             },
             ChangeKind::Permission {
-                matter,
+                access,
                 space,
                 before,
                 after,
             }
             | ChangeKind::Unix {
-                matter,
+                access,
                 space,
                 before,
                 after,
                 ..
             } => About::Permission {
-                class: matter.deed.class(),
-                permission: matter.deed.permission(),
-                source: self.end(matter.source),
-                target: (!matter.deed.is_system()).then(|| self.end(matter.target)),
-                place: Box::new(Where::of(words, space, &matter.domain())),
+                class: access.deed.class(),
+                permission: access.deed.permission(),
+                source: self.end(access.source),
+                target: (!access.deed.is_system()).then(|| self.end(access.target)),
+                place: Box::new(Where::of(words, space, &access.domain())),
                 paths: paths(what).to_vec(),
                 was: before.name(),
                 now: after.name(),
@@ -200,13 +200,13 @@ impl Pair<'_> {
             let rules = (change.before.clone(), change.after.clone(), flows);
             let called = self.called(words, &change.what);
             let (ChangeKind::Permission {
-                matter,
+                access,
                 space,
                 before,
                 after,
             }
             | ChangeKind::Unix {
-                matter,
+                access,
                 space,
                 before,
                 after,
@@ -216,19 +216,19 @@ impl Pair<'_> {
                 lines.push((Sentence::Whole(other(words, &change.what, called)), rules));
                 continue;
             };
-            let (source, mut target) = words.ends_called(called, matter, space, &matter.domain());
+            let (source, mut target) = words.ends_called(called, access, space, &access.domain());
             // Lists every AF_UNIX socket path, because an omitted one could be the socket that controls systemd.
             if let paths @ [_, ..] = paths(change.what.first()) {
                 target += &format!(" at {}", paths.join(", "));
             }
-            let when = words.when(space, &matter.domain());
+            let when = words.when(space, &access.domain());
             let key = (
-                matter.deed.class(),
+                access.deed.class(),
                 [*before, *after],
                 [source.clone(), target.clone(), when.clone()],
                 change.what.pairs(),
             );
-            let verb = verb(matter.deed);
+            let verb = verb(access.deed);
             match known.get(&key).and_then(|n| lines.get_mut(*n)) {
                 Some((Sentence::May { verbs, .. }, all)) => {
                     verbs.push(verb);
@@ -241,7 +241,7 @@ impl Pair<'_> {
                     lines.push((
                         Sentence::May {
                             outcomes: [*before, *after],
-                            class: matter.deed.class(),
+                            class: access.deed.class(),
                             source,
                             verbs: vec![verb],
                             target,

@@ -30,7 +30,7 @@ impl Sentence {
                 target,
                 when,
             } => {
-                let (sign, may, told) = match outcomes {
+                let (sign, may, note) = match outcomes {
                     [_, Outcome::Denied] => ('-', "may no longer", ""),
                     [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is logged"),
                     [Outcome::Denied, _] => ('+', "may now", ""),
@@ -44,7 +44,7 @@ impl Sentence {
                     _ => String::new(),
                 };
                 format!(
-                    "{sign} {source} {may} {}{object}{when}{told} ({class})",
+                    "{sign} {source} {may} {}{object}{when}{note} ({class})",
                     verbs.join(", ")
                 )
             }

@@ -47,7 +47,10 @@ async fn heal(group: &Group) {
 }
 
 async fn write(group: &Group, name: &str) {
-    assert!(matches!(group.net.propose(name, 7).await, Told::Done(_)));
+    assert!(matches!(
+        group.net.propose(name, 7).await,
+        RequestOutcome::Done(_)
+    ));
 }
 
 fn all_have(group: &Group, name: &str) -> bool {
@@ -179,7 +182,7 @@ fn reverted_leader_does_not_resume_its_term() {
         group.files.lock().insert(1, copy);
         group.start(1).await;
         let written = group.net.propose("b", 7).await;
-        assert!(matches!(written, Told::Refused));
+        assert!(matches!(written, RequestOutcome::Refused));
         sleep(LONG).await;
         write(&group, "c").await;
         sleep(LONG).await;

@@ -196,7 +196,7 @@ impl Group {
         let raft = raft.await.unwrap();
         let elections = Elections::new(raft.clone(), storage).await.unwrap();
         if !is_arbiter {
-            tokio::spawn(handover::relieve(raft.clone()));
+            tokio::spawn(handover::take_over(raft.clone()));
         }
         let up = Up {
             life,
