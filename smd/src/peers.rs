@@ -16,7 +16,7 @@ use self::map::Owners;
 
 /// Why a server's node map or keys are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PeersFault {
+pub enum PeersError {
     /// The map is another node's.
     #[error("the server sent the node map of node {found}, but this is node {own}")]
     OtherNode {
@@ -55,6 +55,9 @@ pub enum PeersFault {
     #[error("the server sent an update for a node map that this node does not have")]
     OtherBase,
 }
+
+#[doc(hidden)]
+pub use PeersError as PeersFault;
 
 /// A key that is wiped when it is dropped. It is boxed, so that moving it leaves no copy.
 #[derive(Clone, PartialEq, Eq)]
@@ -106,17 +109,17 @@ impl fmt::Debug for Keys {
 
 impl Keys {
     /// Checks a server's keys.
-    pub fn read(keys: &v1::Keys) -> Result<Self, PeersFault> {
+    pub fn read(keys: &v1::Keys) -> Result<Self, PeersError> {
         if keys.epoch == 0 {
-            return Err(PeersFault::Epoch);
+            return Err(PeersError::Epoch);
         }
-        let secret = Secret::read(&keys.receive_secret).ok_or(PeersFault::Secret)?;
+        let secret = Secret::read(&keys.receive_secret).ok_or(PeersError::Secret)?;
         let send = keys
             .send
             .iter()
             .map(|pair| {
                 let key = Secret::read(&pair.key);
-                Ok((pair.snid, key.ok_or(PeersFault::Key(pair.snid))?))
+                Ok((pair.snid, key.ok_or(PeersError::Key(pair.snid))?))
             })
             .collect::<Result<_, _>>()?;
         Ok(Self {
@@ -211,12 +214,12 @@ impl StoredPeers {
     ///
     /// # Errors
     /// The map is malformed, or the update has a different base. Nothing changes then.
-    pub fn take(&mut self, update: v1::Peers) -> Result<(), PeersFault> {
+    pub fn take(&mut self, update: v1::Peers) -> Result<(), PeersError> {
         let is_all = update.base.is_empty();
         if !is_all && update.base != self.tag {
-            return Err(PeersFault::OtherBase);
+            return Err(PeersError::OtherBase);
         }
-        let mut map = update.map().map_err(|_| PeersFault::Map)?;
+        let mut map = update.map().map_err(|_| PeersError::Map)?;
         let different = map.nodes.iter().map(|node| node.snid);
         let different: BTreeSet<u32> = different.chain(update.gone).collect();
         let stays = |snid: u32| !is_all && !different.contains(&snid);
@@ -281,11 +284,11 @@ impl StoredPeers {
     }
 
     /// Validates the stored map and keys; `None` if there is no map.
-    pub fn read(&self, own: u32) -> Result<Option<Peers>, PeersFault> {
+    pub fn read(&self, own: u32) -> Result<Option<Peers>, PeersError> {
         self.read_into(own, &mut Owners::default())
     }
 
-    fn read_into(&self, own: u32, owners: &mut Owners) -> Result<Option<Peers>, PeersFault> {
+    fn read_into(&self, own: u32, owners: &mut Owners) -> Result<Option<Peers>, PeersError> {
         let Some(map) = &self.map else {
             return Ok(None);
         };
@@ -413,14 +416,14 @@ mod tests {
                 epoch: 0,
                 ..good.clone()
             }),
-            Err(PeersFault::Epoch)
+            Err(PeersError::Epoch)
         );
         assert_eq!(
             Keys::read(&v1::Keys {
                 receive_secret: vec![1],
                 ..good.clone()
             }),
-            Err(PeersFault::Secret)
+            Err(PeersError::Secret)
         );
         let send = vec![v1::PairKey {
             snid: 2,
@@ -428,7 +431,7 @@ mod tests {
         }];
         assert_eq!(
             Keys::read(&v1::Keys { send, ..good }),
-            Err(PeersFault::Key(2))
+            Err(PeersError::Key(2))
         );
     }
 
@@ -474,12 +477,12 @@ mod tests {
             base: b"x".into(),
             ..change.clone()
         };
-        assert_eq!(stored.take(other), Err(PeersFault::OtherBase));
+        assert_eq!(stored.take(other), Err(PeersError::OtherBase));
         let broken = v1::Peers {
             nodes: vec![0xff].into(),
             ..change.clone()
         };
-        assert_eq!(stored.take(broken), Err(PeersFault::Map));
+        assert_eq!(stored.take(broken), Err(PeersError::Map));
         assert_eq!(stored, before);
         stored.take(change).unwrap();
         let peers = stored.read(1).unwrap().unwrap();

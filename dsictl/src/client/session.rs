@@ -14,7 +14,7 @@ use dsi_api::v1::{
     identities_client::IdentitiesClient, inspection_client::InspectionClient,
 };
 use dsi_bundle::{
-    policy::{MAX_MESSAGE, MAX_TRIAL},
+    policy::{MAX_MESSAGE, MAX_MESSAGE_WITH_ROLLBACK},
     signature::Signer,
     signers::Signers,
 };
@@ -138,7 +138,7 @@ impl Session {
             self.channel.replace(Some(connection.clone()));
             let client = AdminClient::new(connection)
                 .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(MAX_TRIAL);
+                .max_encoding_message_size(MAX_MESSAGE_WITH_ROLLBACK);
             let result = conversation(client).await;
             self.channel.take();
             result

@@ -10,7 +10,7 @@ use super::set::Set;
 use super::space::{
     ADDRESS, DIMENSIONS, OWN_PORT, PHASE, REMOTE_PORT, SOURCE_NODE, TARGET_NODE, TIME, network,
 };
-use crate::model::Whose;
+use crate::model::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::InstanceEntry;
 use dsi_engine::image::PortEntry;
@@ -30,7 +30,7 @@ pub(super) enum Detail {
     /// The claim is about the AF_UNIX sockets with this path or abstract name.
     Path(String),
     /// A transition of the matching processes to a new zone.
-    Transition(Whose, ScId),
+    Transition(ProcessFilter, ScId),
 }
 
 /// What one rule grants and denies for each source zone with each target zone, on a set of nodes, addresses, ports,
@@ -63,7 +63,7 @@ impl Claim {
         }
     }
 
-    pub(super) fn transition(&self) -> Option<(&Whose, ScId)> {
+    pub(super) fn transition(&self) -> Option<(&ProcessFilter, ScId)> {
         match self.detail.as_deref()? {
             Detail::Transition(whose, new) => Some((whose, *new)),
             Detail::Path(_) => None,
@@ -283,7 +283,7 @@ impl Reader<'_, '_> {
     fn transitions(&mut self) {
         let image = self.image;
         let of_all = image.entries::<TransitionEntry>().map(|e| {
-            let detail = (&b""[..], Whose::ANY.user, e.new);
+            let detail = (&b""[..], ProcessFilter::ANY.user, e.new);
             (e.parent, e.binary, detail, e.rule)
         });
         let of_some = image.entries::<InstanceEntry>().map(|e| {
@@ -298,7 +298,7 @@ impl Reader<'_, '_> {
         }));
         let detail = |(name, user, new)| {
             let name = String::from_utf8_lossy(name).into_owned();
-            Detail::Transition(Whose { name, user }, new)
+            Detail::Transition(ProcessFilter { name, user }, new)
         };
         let details: Vec<Detail> = details.values.into_iter().map(detail).collect();
         self.add(Family::Transition, rows, &[], &details);

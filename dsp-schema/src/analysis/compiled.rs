@@ -4,7 +4,7 @@
 use super::claims::Claims;
 use crate::compile::{CompileError, CompileInput, compile};
 use crate::model::names::Names;
-use crate::model::{Dsp, Rule, Whose};
+use crate::model::{Dsp, ProcessFilter, Rule};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
@@ -109,7 +109,7 @@ impl Compiled {
 
 /// An image's workload selectors with their zones, by program path. Selectors without a path are under the empty path.
 #[derive(Debug)]
-pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeSet<(Whose, ScId)>>);
+pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeSet<(ProcessFilter, ScId)>>);
 
 impl Workloads {
     pub(super) fn of(image: &Image<'_>) -> Self {
@@ -118,18 +118,18 @@ impl Workloads {
         for e in image.entries::<WorkloadEntry>() {
             let (name, user) = (text(e.name), e.user);
             let selectors = all.entry(text(e.path)).or_default();
-            selectors.insert((Whose { name, user }, e.zone));
+            selectors.insert((ProcessFilter { name, user }, e.zone));
         }
         Self(all)
     }
 
     /// The unit, cgroup and user conditions of the workload selectors that can apply to the program at `path`.
-    pub(super) fn conditions(&self, path: &str) -> Vec<&Whose> {
+    pub(super) fn conditions(&self, path: &str) -> Vec<&ProcessFilter> {
         let general = self.0.get("").map_or(0, BTreeSet::len);
         let combined = general * self.0.len() <= MOST_COMBINATIONS;
         let paths = [path].into_iter().chain(combined.then_some(""));
         let selectors = paths.filter_map(|path| self.0.get(path)).flatten();
-        let conditions: BTreeSet<&Whose> = selectors.map(|(whose, _)| whose).collect();
+        let conditions: BTreeSet<&ProcessFilter> = selectors.map(|(whose, _)| whose).collect();
         conditions.into_iter().filter(|c| !c.is_any()).collect()
     }
 }

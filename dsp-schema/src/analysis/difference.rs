@@ -15,7 +15,7 @@ use super::processes::{conditions, describe_outcomes, jobs};
 use super::set::{Ranges, Set};
 use super::space::Space;
 use super::{containers, programs, workloads};
-use crate::model::Whose;
+use crate::model::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
 use dsi_engine::permission::ENCRYPT;
@@ -354,7 +354,7 @@ impl Comparison<'_> {
         }
         let mut decided: BTreeMap<(Option<ScId>, Option<ScId>), Rules> = BTreeMap::new();
         let mut found = Vec::new();
-        for job in jobs(&[conditions(of(0)), conditions(of(1))], &Whose::ANY) {
+        for job in jobs(&[conditions(of(0)), conditions(of(1))], &ProcessFilter::ANY) {
             let of = |policy: &Policy<'_>| policy.transition_of(&job.instance(), parent, binary);
             let (was, is) = (of(&old), of(&new));
             let became = |t: &dsi_engine::Transition| (!t.decision.is_refusal()).then_some(t.scid);

@@ -9,7 +9,7 @@ use super::compiled::Compiled;
 use super::operation::Operation;
 use super::paths::WORKLOAD_SOCKET;
 use super::question::{End, Question};
-use crate::model::{RuleBody, Whose, is_of_init};
+use crate::model::{ProcessFilter, RuleBody, is_of_init};
 use crate::text::attribute;
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
@@ -25,7 +25,7 @@ pub struct Grant {
     ends: Vec<(&'static str, String)>,
     permissions: BTreeSet<&'static str>,
     /// For a transition, the processes that it applies to.
-    whose: Whose,
+    whose: ProcessFilter,
     /// For an `<allow>`, the ports or AF_UNIX sockets that it covers.
     traffic: Option<Traffic>,
 }
@@ -112,7 +112,7 @@ impl Grant {
             element,
             ends,
             permissions: BTreeSet::new(),
-            whose: Whose::ANY,
+            whose: ProcessFilter::ANY,
             traffic: None,
         }
     }
@@ -148,7 +148,7 @@ impl Question {
     /// Widens the question to what a long-form rule can express. Such a rule names no source port and not port 0, and
     /// cannot grant replies or `chroot` alone.
     #[must_use]
-    pub fn as_a_rule_says_it(mut self) -> Self {
+    pub fn widened_to_rule(mut self) -> Self {
         let turned = self.is_turned();
         if let Self::Permission {
             deed,
@@ -168,6 +168,11 @@ impl Question {
             to.ports = to.ports.filter(|ports| *ports != NO_PORT);
         }
         self
+    }
+
+    #[doc(hidden)]
+    pub fn as_a_rule_says_it(self) -> Self {
+        self.widened_to_rule()
     }
 
     /// Whether a datagram is granted by the permission to receive. The sender is then the rule's target.
@@ -244,7 +249,7 @@ impl Compiled {
     /// The access that the narrowest rule for a question covers, in the form that this policy uses.
     pub fn narrowest(&self, question: &Question) -> Question {
         self.short(question)
-            .unwrap_or_else(|| question.as_a_rule_says_it())
+            .unwrap_or_else(|| question.widened_to_rule())
     }
 
     /// The access that an `<allow>` for a question covers, if the short form is used. Only the short form can name a path.
@@ -258,7 +263,7 @@ impl Compiled {
     }
 
     /// Like [`Self::remedy`], with a transition limited to the processes in `whose`. `None` if no transition can name them.
-    pub fn remedy_of(&self, question: &Question, whose: &Whose) -> Option<String> {
+    pub fn remedy_of(&self, question: &Question, whose: &ProcessFilter) -> Option<String> {
         if is_of_init(&whose.name) {
             return None;
         }
@@ -417,7 +422,7 @@ impl Compiled {
                     if *deed == Operation::System(SystemPermission::SetTime)
                         && !self.denies_the_clock(rule) =>
                 {
-                    question.as_a_rule_says_it()
+                    question.widened_to_rule()
                 }
                 (_, Reason::DeniedByRule, _) => return Err(Obstacle::Denied { rule }),
                 (

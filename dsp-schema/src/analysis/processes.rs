@@ -6,7 +6,7 @@
 //! module lists the classes and never computes their zones.
 
 use super::claims::Claim;
-use crate::model::Whose;
+use crate::model::ProcessFilter;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 const MOST: usize = 5000;
 
 /// The process conditions in claims about transitions; empty if no transition has one.
-pub(super) fn conditions<'c>(claims: impl Iterator<Item = &'c Claim>) -> Vec<&'c Whose> {
+pub(super) fn conditions<'c>(claims: impl Iterator<Item = &'c Claim>) -> Vec<&'c ProcessFilter> {
     let whose = claims.filter_map(|claim| Some(claim.transition()?.0));
     whose.filter(|whose| !whose.is_any()).collect()
 }
@@ -43,7 +43,7 @@ impl Job {
 }
 
 /// One process from each class that the conditions of the policies distinguish, among the processes in `asked`.
-pub(super) fn jobs(policies: &[Vec<&Whose>], asked: &Whose) -> Vec<Job> {
+pub(super) fn jobs(policies: &[Vec<&ProcessFilter>], asked: &ProcessFilter) -> Vec<Job> {
     let names = Names::of(policies, asked);
     let (cgroups, units): (Vec<&str>, Vec<&str>) = names
         .said
@@ -102,7 +102,7 @@ struct Names<'w> {
 }
 
 impl<'w> Names<'w> {
-    fn of(policies: &[Vec<&'w Whose>], asked: &'w Whose) -> Self {
+    fn of(policies: &[Vec<&'w ProcessFilter>], asked: &'w ProcessFilter) -> Self {
         let mut said: BTreeMap<&str, Users> = BTreeMap::new();
         said.entry("").or_default();
         said.entry(&asked.name).or_default();
@@ -144,7 +144,7 @@ impl<'w> Names<'w> {
 /// Collects the classes of processes.
 struct Kinds<'a> {
     names: &'a Names<'a>,
-    asked: &'a Whose,
+    asked: &'a ProcessFilter,
     looked_at: usize,
     found: Vec<Job>,
 }

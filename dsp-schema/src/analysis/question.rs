@@ -5,7 +5,7 @@ use super::operation::{AccessRequest, Operation};
 use super::paths::SocketPath;
 use super::set::Set;
 use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME, network};
-use crate::model::Whose;
+use crate::model::ProcessFilter;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
 use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
@@ -152,7 +152,7 @@ pub struct When {
     /// The time, in seconds since 1970.
     pub time: Option<u64>,
     /// For a transition or workload, the process that executes the binary.
-    pub whose: Whose,
+    pub whose: ProcessFilter,
 }
 
 impl When {

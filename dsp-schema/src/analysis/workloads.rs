@@ -8,7 +8,7 @@ use super::change::{Change, ChangeKind};
 use super::compiled::Compiled;
 use super::processes::{Job, describe_outcomes, jobs};
 use super::question::Program;
-use crate::model::Whose;
+use crate::model::ProcessFilter;
 use dsi_engine::workload::file_name;
 use dsi_engine::{Reason, ScId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ impl Compiled {
     pub(super) fn starts(
         &self,
         program: Program,
-        whose: &Whose,
+        whose: &ProcessFilter,
         becomes: Option<ScId>,
     ) -> BTreeMap<Finding, Vec<String>> {
         let finding = |selected: Option<(ScId, u32)>| {
@@ -105,7 +105,10 @@ pub(super) fn changes(before: &Compiled, after: &Compiled) -> Vec<Change> {
         let zones = |selected: [Option<(ScId, u32)>; 2]| selected.map(|s| s.map(|(zone, _)| zone));
         let mut rules: BTreeMap<[Option<ScId>; 2], [BTreeSet<u32>; 2]> = BTreeMap::new();
         let mut found = Vec::new();
-        for job in jobs(&[old.conditions(path), new.conditions(path)], &Whose::ANY) {
+        for job in jobs(
+            &[old.conditions(path), new.conditions(path)],
+            &ProcessFilter::ANY,
+        ) {
             let selected = |path| [before, after].map(|policy| policy.selected(&job, path));
             let here = selected(path);
             let outcome = zones(here);

@@ -8,7 +8,7 @@ use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
 use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::Selector;
-use crate::model::{Dsp, Permissions, Rule, RuleBody, Whose};
+use crate::model::{Dsp, Permissions, ProcessFilter, Rule, RuleBody};
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
@@ -75,7 +75,7 @@ struct Tables<'d> {
     encrypted: BTreeSet<ScId>,
     transitions: Vec<TransitionEntry>,
     /// Transitions with a unit, cgroup or user, by parent and binary.
-    instances: BTreeMap<(ScId, ScId, Whose), (ScId, u32)>,
+    instances: BTreeMap<(ScId, ScId, ProcessFilter), (ScId, u32)>,
     hostings: Vec<HostingEntry>,
     conditions: Vec<ConditionEntry>,
 }
@@ -212,7 +212,7 @@ impl<'d> Tables<'d> {
         parent: &Zones,
         binary: &Zones,
         new: ScId,
-        whose: &Whose,
+        whose: &ProcessFilter,
         rule: u32,
     ) {
         for parent in parent.iter() {

@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Range;
 
 /// The most errors that one parse reports; further errors are only counted.
-pub const MAX_FAULTS: usize = 100;
+pub const MAX_ERRORS: usize = 100;
 
 /// Another location that a diagnostic refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Diagnostic {
     }
 }
 
-/// Collects diagnostics in any order. It keeps only the first [`MAX_FAULTS`] of the document, so a document that is full
+/// Collects diagnostics in any order. It keeps only the first [`MAX_ERRORS`] of the document, so a document that is full
 /// of errors needs no more memory than any other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Collector {
@@ -56,7 +56,7 @@ pub(crate) struct Collector {
 impl Collector {
     pub(crate) fn push(&mut self, fault: Diagnostic) {
         self.faults.push(fault);
-        if self.faults.len() >= 10 * MAX_FAULTS {
+        if self.faults.len() >= 10 * MAX_ERRORS {
             self.settle();
         }
     }
@@ -73,8 +73,8 @@ impl Collector {
     fn settle(&mut self) {
         self.faults
             .sort_by_key(|fault| (fault.span.start, fault.span.end));
-        self.omitted += self.faults.len().saturating_sub(MAX_FAULTS);
-        self.faults.truncate(MAX_FAULTS);
+        self.omitted += self.faults.len().saturating_sub(MAX_ERRORS);
+        self.faults.truncate(MAX_ERRORS);
     }
 }
 

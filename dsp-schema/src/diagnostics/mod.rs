@@ -16,7 +16,9 @@ mod terminal;
 
 pub use container::ContainerError;
 pub(crate) use diagnostic::Collector;
-pub use diagnostic::{Diagnostic, Diagnostics, MAX_FAULTS, Related};
+#[doc(hidden)]
+pub use diagnostic::MAX_ERRORS as MAX_FAULTS;
+pub use diagnostic::{Diagnostic, Diagnostics, MAX_ERRORS, Related};
 pub(crate) use kind::NAMESPACES;
 pub use kind::{DiagnosticKind, Id};
 pub use source::{Position, Source};

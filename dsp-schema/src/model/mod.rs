@@ -16,7 +16,9 @@ mod size;
 
 pub use container::ContainerSelector;
 pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
-pub use process::Whose;
+pub use process::ProcessFilter;
+#[doc(hidden)]
+pub use process::ProcessFilter as Whose;
 pub(crate) use process::is_of_init;
 pub use program::ProgramDigest;
 pub use rule::{Ends, Permissions, Place, Rule, RuleBody};

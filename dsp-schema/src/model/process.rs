@@ -5,7 +5,7 @@ use dsi_engine::instance::ANY_USER;
 
 /// The unit or cgroup, and the user, that a process must have to match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Whose {
+pub struct ProcessFilter {
     /// Name of a unit, as `shop.service`; of all instances of a template, as `shop@*.service`; or path of a cgroup, which
     /// stands for those below it too. Empty for any.
     pub name: String,
@@ -13,7 +13,7 @@ pub struct Whose {
     pub user: u32,
 }
 
-impl Whose {
+impl ProcessFilter {
     /// The condition that matches every process.
     pub const ANY: Self = Self {
         name: String::new(),
@@ -26,7 +26,7 @@ impl Whose {
     }
 }
 
-impl Default for Whose {
+impl Default for ProcessFilter {
     fn default() -> Self {
         Self::ANY
     }

@@ -3,7 +3,7 @@
 
 use super::container::ContainerSelector;
 use super::members::{Nodes, Zones};
-use super::process::Whose;
+use super::process::ProcessFilter;
 use super::program::ProgramDigest;
 use super::short_form::{Access, Selector};
 use dsi_engine::condition::CONDITIONAL;
@@ -159,7 +159,7 @@ pub enum RuleBody {
         /// The process's ScID after the transition.
         new: ScId,
         /// The unit, cgroup and user that the transition is limited to.
-        whose: Whose,
+        whose: ProcessFilter,
     },
     /// Only the named nodes may host these zones, that is, send with their ScIDs.
     Hosting {

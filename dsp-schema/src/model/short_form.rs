@@ -3,7 +3,7 @@
 //! form.
 
 use super::members::Zones;
-use super::process::Whose;
+use super::process::ProcessFilter;
 use crate::text::is_unprintable;
 use dsi_engine::instance::MAX_NAME;
 use dsi_engine::unix::MAX_SOCKET_PATH;
@@ -28,7 +28,7 @@ pub const ZONE_SOCKETS: &[&str] = &[
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Selector {
     /// The processes' unit or cgroup, and their user.
-    pub whose: Whose,
+    pub whose: ProcessFilter,
     /// The absolute path of the processes' program; empty for any.
     pub path: String,
 }

@@ -7,7 +7,7 @@ use super::reader::Reader;
 use super::values::{Numeral, numeral};
 use crate::diagnostics::{DiagnosticKind, shown};
 use crate::model::short_form::cgroup_of_slice;
-use crate::model::{Whose, is_of_init};
+use crate::model::{ProcessFilter, is_of_init};
 use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
 use roxmltree::Node;
 
@@ -18,7 +18,7 @@ const KINDS: [&str; 5] = ["service", "scope", "socket", "mount", "swap"];
 
 impl Reader<'_> {
     /// Reads the unit, cgroup and user attributes of a rule.
-    pub(super) fn whose(&mut self, node: Node<'_, '_>) -> Option<Whose> {
+    pub(super) fn whose(&mut self, node: Node<'_, '_>) -> Option<ProcessFilter> {
         let [unit, cgroup, user] =
             ["unit", "cgroup", "user"].map(|name| self.attribute(node, name));
         if let (Some(_), Some(cgroup)) = (&unit, &cgroup) {
@@ -33,7 +33,7 @@ impl Reader<'_> {
             Some(user) => self.user(&user),
             None => Some(ANY_USER),
         };
-        Some(Whose {
+        Some(ProcessFilter {
             name: name?,
             user: user?,
         })

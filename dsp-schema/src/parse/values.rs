@@ -4,7 +4,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, MAX_FAULTS, bad_word, nearest, shown};
+use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, MAX_ERRORS, bad_word, nearest, shown};
 use crate::language::MAX_NAME;
 use crate::model::Permissions;
 use crate::model::members::{Nodes, Zones};
@@ -229,7 +229,7 @@ impl Reader<'_> {
         // or names.
         let names = self.declared.zones_of.len() + self.declared.nodes_of.len();
         let nearest = match id {
-            _ if self.faults.len() > MAX_FAULTS || names > MOST_SUGGESTED => None,
+            _ if self.faults.len() > MAX_ERRORS || names > MOST_SUGGESTED => None,
             Id::ScId => {
                 let predeclared = ["default", "outside"].into_iter();
                 nearest(

@@ -15,7 +15,7 @@ pub const MAX_SIGNATURE: usize = 16 << 10;
 pub const MAX_MESSAGE: usize = MAX_IMAGE + MAX_SOURCE + MAX_SIGNATURE + (64 << 10);
 
 /// Longest gRPC message that carries a policy and its rollback policy.
-pub const MAX_TRIAL: usize = 2 * MAX_MESSAGE;
+pub const MAX_MESSAGE_WITH_ROLLBACK: usize = 2 * MAX_MESSAGE;
 
 /// Longest time to confirm a policy.
 pub const MAX_CONFIRM: Duration = Duration::from_secs(24 * 60 * 60);

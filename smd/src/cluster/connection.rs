@@ -2,7 +2,7 @@
 
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
-use dsi_bundle::policy::MAX_TRIAL;
+use dsi_bundle::policy::MAX_MESSAGE_WITH_ROLLBACK;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
 use tokio::sync::mpsc;
@@ -95,7 +95,8 @@ async fn run(
     {
         return Ok(());
     }
-    let mut client = ManagerClient::new(leader.channel).max_decoding_message_size(MAX_TRIAL);
+    let mut client =
+        ManagerClient::new(leader.channel).max_decoding_message_size(MAX_MESSAGE_WITH_ROLLBACK);
     let described = |status: tonic::Status| format!("{}: {}", status.code(), status.message());
     let mut incoming = client
         .sync(ReceiverStream::new(to_server))

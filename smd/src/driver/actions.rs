@@ -54,13 +54,13 @@ impl<F: FnOnce()> Driver<F> {
             // Written synchronously, so that the rollback policy is on disk before the state machine acts on the
             // result.
             Action::StoreTrial(trial) => {
-                let stored = self.directory.save_trial(&trial);
+                let stored = self.directory.save_rollback(&trial);
                 return Some(Event::TrialStored(
                     stored.map_err(|error| error.to_string()),
                 ));
             }
             Action::ForgetTrial => {
-                if let Err(error) = self.directory.forget_trial() {
+                if let Err(error) = self.directory.remove_rollback() {
                     tracing::warn!(%error, "cannot remove an obsolete rollback policy");
                 }
             }
@@ -132,7 +132,7 @@ impl<F: FnOnce()> Driver<F> {
             tracing::error!(%error, "cannot read the stored node map");
             None
         });
-        let trial = self.directory.trial().unwrap_or_else(|error| {
+        let trial = self.directory.rollback().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read the stored rollback policy; a server will resend it");
             None
         });

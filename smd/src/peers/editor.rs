@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dsi_api::v1;
 
 use super::map::Owners;
-use super::{Keys, NodeMap, Peers, PeersFault, StoredPeers};
+use super::{Keys, NodeMap, Peers, PeersError, StoredPeers};
 
 /// The most nodes in an update that is applied incrementally. For a larger one, reading the whole node map is cheaper.
 const MAX_EDIT: usize = 64;
@@ -32,7 +32,7 @@ impl Editor {
     }
 
     /// Replaces the whole node map and all keys. Nothing changes on an error.
-    pub(crate) fn replace(&mut self, mut stored: StoredPeers, own: u32) -> Result<(), PeersFault> {
+    pub(crate) fn replace(&mut self, mut stored: StoredPeers, own: u32) -> Result<(), PeersError> {
         let mut owners = Owners::default();
         let mut peers = stored.read_into(own, &mut owners)?;
         if let Some(map) = &mut stored.map {

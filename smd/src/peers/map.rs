@@ -8,7 +8,7 @@ use dsi_engine::network::{ENTRY_ADDRESSES, MAX_NETWORKS, MAX_UNLISTED};
 use dsi_netlink::Phase;
 use ipnet::IpNet;
 
-use super::PeersFault;
+use super::PeersError;
 
 /// The largest SnID.
 const MAX_SNID: u32 = 65_535;
@@ -32,7 +32,7 @@ pub struct NodeMap {
     /// The cluster's network settings; none if the server is too old.
     pub network: Option<v1::NetworkSettings>,
     /// The entries that were skipped.
-    pub skipped: Vec<PeersFault>,
+    pub skipped: Vec<PeersError>,
     /// Whether this node has keys and tunnel ends only for its contacts.
     pub on_demand: bool,
     /// Numbers the node maps within one run of the manager; 0 for a map that was only parsed.
@@ -63,7 +63,7 @@ impl Owners {
 
 impl NodeMap {
     /// Reads a server's map for the node `own`. Of two nodes with the same address, the lower SnID keeps it.
-    pub fn read(map: &v1::NodeMap, own: u32) -> Result<Self, PeersFault> {
+    pub fn read(map: &v1::NodeMap, own: u32) -> Result<Self, PeersError> {
         Self::read_into(map, own, &mut Owners::default())
     }
 
@@ -71,9 +71,9 @@ impl NodeMap {
         map: &v1::NodeMap,
         own: u32,
         seen: &mut Owners,
-    ) -> Result<Self, PeersFault> {
+    ) -> Result<Self, PeersError> {
         if map.self_snid != own {
-            return Err(PeersFault::OtherNode {
+            return Err(PeersError::OtherNode {
                 found: map.self_snid,
                 own,
             });
@@ -96,12 +96,12 @@ impl NodeMap {
             if (1..=MAX_SNID).contains(&node.snid) && !nodes.contains_key(&node.snid) {
                 nodes.insert(node.snid, node);
             } else {
-                read.skipped.push(PeersFault::SnId(node.snid));
+                read.skipped.push(PeersError::SnId(node.snid));
             }
         }
         // A server of an earlier release sends no phase.
         if let Some(node) = nodes.get(&own).filter(|node| !node.phase.is_empty()) {
-            let unknown = || PeersFault::Phase(excerpt(&node.phase));
+            let unknown = || PeersError::Phase(excerpt(&node.phase));
             read.phase = Phase::from_name(&node.phase).ok_or_else(unknown)?;
         }
         for node in nodes.values() {
@@ -174,7 +174,7 @@ impl NodeMap {
         let hosts = node.addresses.iter().map(|text| (text, true));
         for (text, is_host) in hosts.chain(node.networks.iter().map(|text| (text, false))) {
             if addresses.len() + networks.len() == MAX_NETWORKS {
-                self.skipped.push(PeersFault::TooMany(node.snid));
+                self.skipped.push(PeersError::TooMany(node.snid));
                 break;
             }
             let prefix = match is_host {
@@ -186,7 +186,7 @@ impl NodeMap {
                     addresses.push(host.addr());
                 }
                 Some(prefix) => networks.push(prefix),
-                None => self.skipped.push(PeersFault::Address(excerpt(text))),
+                None => self.skipped.push(PeersError::Address(excerpt(text))),
             }
         }
         self.nodes.insert(node.snid, addresses);
@@ -201,7 +201,7 @@ impl NodeMap {
     /// Several nodes may report the same unlisted address, so a duplicate is no error.
     fn add_unlisted(&mut self, node: &v1::Node, seen: &mut Owners) {
         if node.unlisted.len() > MAX_UNLISTED {
-            self.skipped.push(PeersFault::TooMany(node.snid));
+            self.skipped.push(PeersError::TooMany(node.snid));
         }
         for text in node.unlisted.iter().take(MAX_UNLISTED) {
             match address(text) {
@@ -212,7 +212,7 @@ impl NodeMap {
                     seen.contested.insert(address.into());
                     seen.depends_on_order |= seen.of.get(&address.into()) > Some(&node.snid);
                 }
-                None => self.skipped.push(PeersFault::Address(excerpt(text))),
+                None => self.skipped.push(PeersError::Address(excerpt(text))),
             }
         }
     }

@@ -7,7 +7,7 @@ use dsi_api::v1::from_manager::Body;
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{self, FromManager, ToManager};
 use dsi_testing::{Cluster, figure, until, within};
-use dsi_transport::tls::callers::{MAX_FROM_STRANGER, MAX_OF_MANAGER, MAX_STRANGERS};
+use dsi_transport::tls::callers::{MAX_OF_MANAGER, MAX_UNAUTHENTICATED, MAX_UNAUTHENTICATED_BYTES};
 use dsi_transport::tls::{self, ClientCredentials};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use smd::store::directory::Directory;
@@ -93,7 +93,7 @@ async fn flood_of_silent_connections_keeps_nobody_out() {
     let cluster = Cluster::start().await;
     let _munster = cluster.node("munster", "192.0.2.1").await;
     let mut flood = Vec::new();
-    for _ in 0..MAX_STRANGERS + 20 {
+    for _ in 0..MAX_UNAUTHENTICATED + 20 {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 0, 66], 0))).unwrap();
         flood.push(socket.connect(cluster.first.address).await.unwrap());
@@ -116,7 +116,7 @@ async fn unauthenticated_peers_and_managers_are_held_to_their_limits() {
 
     let mut client = EnrolmentClient::new(connect(&cluster, &anonymous(&cluster)).await);
     for _ in 0..9 {
-        let csr_der = vec![0; MAX_FROM_STRANGER / 8];
+        let csr_der = vec![0; MAX_UNAUTHENTICATED_BYTES / 8];
         client
             .join(v1::JoinRequest {
                 csr_der,

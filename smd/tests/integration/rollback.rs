@@ -81,7 +81,7 @@ async fn nodes_without_a_server_roll_back_an_unconfirmed_policy() {
         until("it is on the disk, and its way back is not", async || {
             let directory = Directory::new(&node.directory);
             let policy = directory.policy().unwrap().unwrap();
-            (policy.version == 6 && directory.trial().unwrap().is_none()).then_some(())
+            (policy.version == 6 && directory.rollback().unwrap().is_none()).then_some(())
         })
         .await;
     }
@@ -123,9 +123,9 @@ async fn confirmed_policy_stays_and_reaches_nodes_that_were_offline() {
     // The node reboots and rolls back, because it cannot know how long it was down.
     colby.stop().await;
     let directory = Directory::new(&colby.directory);
-    let mut trial = directory.trial().unwrap().unwrap();
+    let mut trial = directory.rollback().unwrap().unwrap();
     trial.boot = "another".into();
-    directory.save_trial(&trial).unwrap();
+    directory.save_rollback(&trial).unwrap();
     colby.kernel = FakeKernel::new();
     colby.start().await;
     until_in_force(&[&colby], 6).await;
@@ -144,7 +144,7 @@ async fn confirmed_policy_stays_and_reaches_nodes_that_were_offline() {
     until_in_force(&[&munster, &colby], 7).await;
     // The kernel has the policy a moment before the rollback policy is deleted from disk.
     until("the way back is forgotten", async || {
-        let trial = Directory::new(&munster.directory).trial();
+        let trial = Directory::new(&munster.directory).rollback();
         trial.ok()?.is_none().then_some(())
     })
     .await;

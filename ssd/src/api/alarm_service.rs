@@ -57,8 +57,8 @@ impl alarms_server::Alarms for AlarmService {
         let (administrator, act) = AdminAction::of(&request)?;
         let request = request.into_inner();
         let act = act
-            .saying("ids", request.ids.join(", "))
-            .saying("comment", &request.comment);
+            .with_argument("ids", request.ids.join(", "))
+            .with_argument("comment", &request.comment);
         if request.ids.is_empty() {
             return Err(invalid("`ids` is empty; name at least one alarm"));
         }

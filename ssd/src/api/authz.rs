@@ -87,8 +87,8 @@ impl AdminAction {
     }
 
     /// Adds a relevant detail of the request to its journal entry. Never pass a secret.
-    pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
-        self.act = self.act.saying(name, value);
+    pub fn with_argument(mut self, name: &str, value: impl ToString) -> Self {
+        self.act = self.act.with_argument(name, value);
         self.journalled.lock().clone_from(&self.act);
         self
     }
@@ -361,7 +361,7 @@ impl Keeper {
         let Some(left_out) = self.room(&act.by) else {
             return;
         };
-        let act = act.saying("refusals_left_out", left_out);
+        let act = act.with_argument("refusals_left_out", left_out);
         let command = act.refused(status.message());
         if let Err(error) = self.context.store.propose(command, None).await {
             tracing::warn!(%error, "failed to record a denied administrator request in the journal");

@@ -96,7 +96,9 @@ impl Identities for IdentityService {
             true => "*".to_owned(),
             false => listed(&names, "`dsictl identity list`"),
         };
-        let action = action.saying("zones", named).saying("now", now);
+        let action = action
+            .with_argument("zones", named)
+            .with_argument("now", now);
         // This check also keeps the rotation command away from older servers that do not know it.
         if zones.is_empty() {
             return Err(Status::failed_precondition(

@@ -44,7 +44,7 @@ pub(super) fn read(
         None => None,
         Some(v1::demands::Machine::Tpm(text)) => {
             let tpm = text.parse().map_err(invalid)?;
-            act = act.saying("tpm", &tpm);
+            act = act.with_argument("tpm", &tpm);
             Some(Machine::Tpm(tpm))
         }
         Some(v1::demands::Machine::Certified(v1::Certified { ca_der, name })) => {
@@ -59,8 +59,8 @@ pub(super) fn read(
                 .map(|ca| dsi_pki::key_sha256(ca).map(hex::encode));
             let keys: Vec<_> = keys.collect::<Result<_, _>>().map_err(invalid)?;
             act = act
-                .saying("machine_ca", keys.join(", "))
-                .saying("machine_name", &name);
+                .with_argument("machine_ca", keys.join(", "))
+                .with_argument("machine_name", &name);
             Some(Machine::Certified(Certified { ca_der, name }))
         }
     };
@@ -71,7 +71,7 @@ pub(super) fn read(
     };
     for (name, list) in [("addresses", asked.addresses), ("calls_from", asked.from)] {
         if !list.is_empty() {
-            act = act.saying(name, list.join(", "));
+            act = act.with_argument(name, list.join(", "));
         }
     }
     Ok((demands, act))

@@ -369,9 +369,9 @@ impl NodeCertificates {
             ..Act::default()
         };
         let act = act
-            .saying("name", name)
-            .saying("held", "yes")
-            .saying("reason", &reason);
+            .with_argument("name", name)
+            .with_argument("held", "yes")
+            .with_argument("reason", &reason);
         let quarantine = Quarantine {
             since_unix_ms: unix_ms,
             by,

@@ -108,8 +108,8 @@ impl Components {
             shutdown: shutdown.clone(),
         });
         let enrolment = EnrolmentServer::new(enrolment).max_decoding_message_size(MAX_JOIN);
-        let admin =
-            AdminServer::new(admin).max_decoding_message_size(dsi_bundle::policy::MAX_TRIAL);
+        let admin = AdminServer::new(admin)
+            .max_decoding_message_size(dsi_bundle::policy::MAX_MESSAGE_WITH_ROLLBACK);
         let manager = ManagerServer::new(manager).max_decoding_message_size(MAX_FROM_MANAGER);
         let manager = PreEncoded(manager);
         let certifier = Certifier {

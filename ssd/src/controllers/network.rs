@@ -182,7 +182,7 @@ async fn store_reports(
                 }
             };
         }
-        reports.retain(|report| report.is_news(&state, now_unix_ms));
+        reports.retain(|report| report.may_change_state(&state, now_unix_ms));
         let outdated = waiting.into_iter().filter_map(|(snid, claims)| {
             let named = rules.naming(claims.into_iter());
             (state.node_networks().get(&snid)?.named != named).then(|| NodeReport {

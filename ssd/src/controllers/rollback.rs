@@ -60,7 +60,9 @@ async fn roll_back(context: &Context, version: u64, reason: Option<String>) {
         does: "TakePolicyBack".to_owned(),
         ..Act::default()
     };
-    let act = act.saying("version", version).saying("comment", &why);
+    let act = act
+        .with_argument("version", version)
+        .with_argument("comment", &why);
     let command = act.command(
         None,
         Command::TakePolicyBack {

@@ -43,12 +43,17 @@ pub struct Act {
 
 impl Act {
     /// Adds an argument of the request. An empty text, 0 and false are left out.
-    pub fn saying(mut self, name: &str, value: impl ToString) -> Self {
+    pub fn with_argument(mut self, name: &str, value: impl ToString) -> Self {
         let value = value.to_string();
         if !matches!(value.as_str(), "" | "0" | "false") {
             self.with.insert(name.to_owned(), shortened(&value));
         }
         self
+    }
+
+    #[doc(hidden)]
+    pub fn saying(self, name: &str, value: impl ToString) -> Self {
+        self.with_argument(name, value)
     }
 
     /// A hash of what stays the same when a request is repeated.
@@ -368,7 +373,7 @@ mod tests {
                 ..Act::default()
             };
             let refused = (number % 3 == 0).then_some("there is none");
-            let line = head.next(&act.saying("name", format!("n{number}")), refused);
+            let line = head.next(&act.with_argument("name", format!("n{number}")), refused);
             head = line.head();
             line.text
         });
@@ -501,7 +506,11 @@ mod tests {
             does: "RemoveNode".into(),
             with: BTreeMap::new(),
         };
-        let line = Head::default().next(&act.saying("name", "munster").saying("none", ""), None);
+        let line = Head::default().next(
+            &act.with_argument("name", "munster")
+                .with_argument("none", ""),
+            None,
+        );
         let expected = format!(
             r#"{{"number":1,"unix_ms":1700000000000,"by":"anna","key":"ab","from":"192.0.2.1","does":"RemoveNode","with":{{"name":"munster"}},"former":"{NOTHING}"}}"#
         );

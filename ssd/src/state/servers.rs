@@ -173,7 +173,7 @@ impl Servers {
     }
 
     /// Replaces all servers with a new one. Returns its id and the new set.
-    pub fn anew(&self, server: Server) -> (ServerId, Self) {
+    pub fn replaced_by(&self, server: Server) -> (ServerId, Self) {
         let last = self.last + 1;
         let replaced = Self {
             members: BTreeMap::from([(last, server)]),
@@ -181,6 +181,11 @@ impl Servers {
             last,
         };
         (last, replaced)
+    }
+
+    #[doc(hidden)]
+    pub fn anew(&self, server: Server) -> (ServerId, Self) {
+        self.replaced_by(server)
     }
 
     /// A copy of the server set without the tokens that this administrator created.

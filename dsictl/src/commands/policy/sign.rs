@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
 use dsi_api::v1;
-use dsi_bundle::{boot::BootPolicy, policy::MAX_TRIAL, signers::add_signature};
+use dsi_bundle::{boot::BootPolicy, policy::MAX_MESSAGE_WITH_ROLLBACK, signers::add_signature};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -149,7 +149,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         path: file.to_owned(),
         detail: detail.to_owned(),
     };
-    let bytes = input::read(file, MAX_TRIAL as u64)?;
+    let bytes = input::read(file, MAX_MESSAGE_WITH_ROLLBACK as u64)?;
     let mut request = v1::ApplyPolicyRequest::decode(bytes.as_slice())
         .map_err(|_| nothing("not a file that `dsictl policy apply` wrote for other signers"))?;
     let session = Session::open(profile)?;

@@ -197,7 +197,7 @@ pub fn generalised(question: &Question, policy: &Compiled) -> Option<&'static st
             _ => Some("the rule applies on every node"),
         };
     }
-    let rule = question.as_a_rule_says_it();
+    let rule = question.widened_to_rule();
     let (Question::Permission { .. }, true) = (question, rule != *question) else {
         return None;
     };

@@ -18,11 +18,17 @@ use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// The maximum number of concurrent unauthenticated connections.
-pub const MAX_STRANGERS: usize = 256;
+pub const MAX_UNAUTHENTICATED: usize = 256;
+
+#[doc(hidden)]
+pub use MAX_UNAUTHENTICATED as MAX_STRANGERS;
 
 /// The maximum number of bytes that an unauthenticated peer may send over one connection. A joining node makes three
 /// requests of at most 64 KiB.
-pub const MAX_FROM_STRANGER: usize = 256 << 10;
+pub const MAX_UNAUTHENTICATED_BYTES: usize = 256 << 10;
+
+#[doc(hidden)]
+pub use MAX_UNAUTHENTICATED_BYTES as MAX_FROM_STRANGER;
 
 /// The maximum number of connections with one manager's key. A manager needs two, and some may be dead.
 pub const MAX_OF_MANAGER: usize = 16;
@@ -108,13 +114,13 @@ impl Callers {
         loop {
             {
                 let mut places = self.places();
-                if places.unauthenticated.len() >= MAX_STRANGERS
+                if places.unauthenticated.len() >= MAX_UNAUTHENTICATED
                     && let Some(number) = places.eviction_for(from)
                 {
                     places.unauthenticated.remove(&number);
                     self.observer.cut("too-many-strangers");
                 }
-                if places.unauthenticated.len() < MAX_STRANGERS {
+                if places.unauthenticated.len() < MAX_UNAUTHENTICATED {
                     let ((hold, held), since) = (oneshot::channel(), Instant::now());
                     places.numbered += 1;
                     let number = places.numbered;
@@ -198,7 +204,7 @@ impl Caller {
         let is_cut = match self.state {
             CallerState::Unbounded => false,
             CallerState::Cut => true,
-            CallerState::Unauthenticated { sent } if sent > MAX_FROM_STRANGER => {
+            CallerState::Unauthenticated { sent } if sent > MAX_UNAUTHENTICATED_BYTES => {
                 self.callers.observer.cut("stranger-sends-too-much");
                 true
             }

@@ -44,8 +44,8 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let request = request.into_inner();
         let act = act
-            .saying("name", &request.name)
-            .saying("roles", request.roles.join(", "));
+            .with_argument("name", &request.name)
+            .with_argument("roles", request.roles.join(", "));
         let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
         let made = self.administrator_token(administrator, act, request, ttl);
         Ok(Response::new(made.await?))
@@ -67,8 +67,8 @@ impl AdminService {
         let (administrator, act) = AdminAction::of(&request)?;
         let request = request.into_inner();
         let act = act
-            .saying("name", &request.name)
-            .saying("roles", request.roles.join(", "));
+            .with_argument("name", &request.name)
+            .with_argument("roles", request.roles.join(", "));
         self.change_roles(administrator, act, request).await?;
         Ok(Response::new(v1::SetRolesResponse {}))
     }
@@ -79,7 +79,7 @@ impl AdminService {
     ) -> Result<Response<v1::RemoveAdministratorResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let name = request.into_inner().name;
-        let act = act.saying("name", &name);
+        let act = act.with_argument("name", &name);
         self.unregister_administrator(administrator, act, name)
             .await?;
         Ok(Response::new(v1::RemoveAdministratorResponse {}))

@@ -77,12 +77,12 @@ impl AdminService {
         } = request.into_inner();
         let (policy, way_back) = RequestPolicy::of(policy, way_back, &deltas)?;
         let act = act
-            .saying("version", policy.version())
-            .saying("comment", &comment)
-            .saying("confirm_within_ms", confirm_within_ms)
-            .saying("confirms", confirms)
-            .saying("canary", canary.join(", "))
-            .saying("forced", force);
+            .with_argument("version", policy.version())
+            .with_argument("comment", &comment)
+            .with_argument("confirm_within_ms", confirm_within_ms)
+            .with_argument("confirms", confirms)
+            .with_argument("canary", canary.join(", "))
+            .with_argument("forced", force);
         check_comment(&comment)?;
         let refused = |cause, status| self.policy_refused(&administrator, cause, status);
         let within = Duration::from_millis(confirm_within_ms);
@@ -104,7 +104,7 @@ impl AdminService {
         let cluster = accepted.cluster();
         let mut files = NewFiles::from(accepted.into_files());
         files.deltas = deltas;
-        let act = act.saying("signers", self.signers_of(&files.policy).await?);
+        let act = act.with_argument("signers", self.signers_of(&files.policy).await?);
         let mut trial = None;
         if let Some(accepted) = way_back {
             let way_back = accepted.record("", &administrator, now_unix_ms);
@@ -117,7 +117,7 @@ impl AdminService {
                 canary,
             }));
         }
-        let act = act.saying("source_sha256", hex::encode(record.source_sha256));
+        let act = act.with_argument("source_sha256", hex::encode(record.source_sha256));
         let command = act.command(Command::AddPolicy {
             record: record.clone(),
             cluster,
@@ -154,7 +154,9 @@ impl AdminService {
             comment,
             wait,
         } = request.into_inner();
-        let act = act.saying("version", version).saying("comment", &comment);
+        let act = act
+            .with_argument("version", version)
+            .with_argument("comment", &comment);
         check_comment(&comment)?;
         let changes = self.context.managers.changes();
         let command = act.command(Command::TakePolicyBack {

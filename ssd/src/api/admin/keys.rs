@@ -38,7 +38,7 @@ impl AdminService {
     ) -> Result<Response<ResponseStream<v1::RotateKeysProgress>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let v1::RotateKeysRequest { force } = request.into_inner();
-        let act = act.saying("forced", force);
+        let act = act.with_argument("forced", force);
         let watch = Watch::new(&self.context);
         let epoch = begin(&self.context, &act, force)
             .await

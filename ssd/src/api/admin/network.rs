@@ -122,18 +122,18 @@ impl AdminService {
             transport.map_err(|_| invalid("this server does not know the transport"))?;
         let transport = transport.map(Transport::from);
         let act = act
-            .saying(
+            .with_argument(
                 "transport",
                 transport.map(|it| it.to_string()).unwrap_or_default(),
             )
-            .saying("label_option", request.label_option())
-            .saying("tunnel_port", request.tunnel_port())
-            .saying("probe_port", request.probe_port())
-            .saying("force", request.force)
-            .saying("accept", request.accept.join(", "))
-            .saying("unaccept", request.unaccept.join(", "))
-            .saying("float", request.add_floating.join(", "))
-            .saying("unfloat", request.remove_floating.join(", "));
+            .with_argument("label_option", request.label_option())
+            .with_argument("tunnel_port", request.tunnel_port())
+            .with_argument("probe_port", request.probe_port())
+            .with_argument("force", request.force)
+            .with_argument("accept", request.accept.join(", "))
+            .with_argument("unaccept", request.unaccept.join(", "))
+            .with_argument("float", request.add_floating.join(", "))
+            .with_argument("unfloat", request.remove_floating.join(", "));
         let edit = NetworkEdit {
             settings: SettingsEdit {
                 transport,
@@ -168,9 +168,9 @@ impl AdminService {
         let (_, act) = AdminAction::of(&request)?;
         let v1::ChangeAddressesRequest { name, add, remove } = request.into_inner();
         let act = act
-            .saying("name", &name)
-            .saying("add", add.join(", "))
-            .saying("remove", remove.join(", "));
+            .with_argument("name", &name)
+            .with_argument("add", add.join(", "))
+            .with_argument("remove", remove.join(", "));
         let snid = member(&self.context.store.state(), &name)?.snid;
         let command = NetworkCommand::EditNode {
             name,

@@ -43,7 +43,7 @@ impl AdminService {
     ) -> Result<Response<v1::ApproveNodeResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let v1::ApproveNodeRequest { name, key } = request.into_inner();
-        let act = act.saying("name", &name).saying("key", &key);
+        let act = act.with_argument("name", &name).with_argument("key", &key);
         let command = act.command(Command::ApproveNode {
             name: name.clone(),
             key,
@@ -66,7 +66,7 @@ impl AdminService {
     ) -> Result<Response<v1::SetNodeIdResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let v1::SetNodeIdRequest { name, snid } = request.into_inner();
-        let act = act.saying("name", &name).saying("snid", snid);
+        let act = act.with_argument("name", &name).with_argument("snid", snid);
         let command = act.command(self.releasing_snids(Command::SetTokenSnId {
             name: name.clone(),
             snid,
@@ -103,7 +103,7 @@ impl AdminService {
         };
         // Subscribe before the removal is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
-        let act = act.saying("name", &name);
+        let act = act.with_argument("name", &name);
         let command = act.command(Command::RemoveNode { name: name.clone() });
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
@@ -137,7 +137,9 @@ impl AdminService {
     ) -> Result<Response<ResponseStream<v1::SetPhaseProgress>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let v1::SetPhaseRequest { phase: name, names } = request.into_inner();
-        let act = act.saying("phase", &name).saying("names", names.join(", "));
+        let act = act
+            .with_argument("phase", &name)
+            .with_argument("names", names.join(", "));
         let wanted = Phase::from_name(&name).ok_or_else(|| {
             let known: Vec<&str> = Phase::ALL.iter().map(|phase| phase.name()).collect();
             let known = known.join(", ");

@@ -79,7 +79,7 @@ impl AdminService {
     ) -> Result<Response<v1::SetRetentionResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let keep = Some(request.get_ref().keep).filter(|keep| *keep > 0);
-        let act = act.saying(
+        let act = act.with_argument(
             "keep",
             keep.map_or("all".to_owned(), |keep| keep.to_string()),
         );

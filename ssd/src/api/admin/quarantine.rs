@@ -29,9 +29,9 @@ impl AdminService {
     ) -> Result<Response<ResponseStream<SetQuarantineProgress>>, Status> {
         let SetQuarantineRequest { name, held, reason } = request;
         let act = act
-            .saying("name", &name)
-            .saying("held", if held { "yes" } else { "no" })
-            .saying("reason", &reason);
+            .with_argument("name", &name)
+            .with_argument("held", if held { "yes" } else { "no" })
+            .with_argument("reason", &reason);
         if reason.len() > MAX_REASON {
             return Err(Status::invalid_argument(format!(
                 "the reason is too long: {} bytes, and the limit is {MAX_REASON}",

@@ -139,7 +139,7 @@ impl AdminService {
         }
         dsi_pki::check_root(root).map_err(invalid)?;
         let id = RootId::of(root).map_err(invalid)?;
-        let act = act.saying("root", id).saying(
+        let act = act.with_argument("root", id).with_argument(
             "root_key",
             hex::encode(dsi_pki::key_sha256(root).map_err(invalid)?),
         );
@@ -168,7 +168,7 @@ impl AdminService {
             return Ok(());
         }
         let v1::RetireRootRequest { id, force } = request;
-        let act = act.saying("root", &id).saying("force", force);
+        let act = act.with_argument("root", &id).with_argument("force", force);
         let (decided, roots) = self.decided_roots();
         let list = self.describe(&roots).await.map_err(invalid)?;
         let Some(at) = list.iter().position(|root| root.id == id) else {

@@ -25,7 +25,7 @@ impl AdminService {
     ) -> Result<Response<v1::CreateServerTokenResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let request = request.into_inner();
-        let act = act.saying("name", &request.name);
+        let act = act.with_argument("name", &request.name);
         let ttl = life_of_token(request.ttl_seconds, MAX_SERVER_TTL)?;
         let made = self.server_token(administrator, act, request, ttl).await?;
         Ok(Response::new(made))
@@ -42,7 +42,7 @@ impl AdminService {
     ) -> Result<Response<v1::RemoveServerResponse>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         let name = request.into_inner().name;
-        let act = act.saying("name", &name);
+        let act = act.with_argument("name", &name);
         self.unregister_server(administrator, act, name).await?;
         Ok(Response::new(v1::RemoveServerResponse {}))
     }

@@ -28,9 +28,9 @@ impl AdminService {
         let change =
             change.ok_or_else(|| Status::invalid_argument("the request contains no signers"))?;
         let strays = strays(&self.context);
-        let act = act.saying("set_sha256", hex::encode(Sha256::digest(&change.set)));
+        let act = act.with_argument("set_sha256", hex::encode(Sha256::digest(&change.set)));
         let signers = self.context.store.state().signers().clone();
-        let act = act.saying(
+        let act = act.with_argument(
             "signers",
             signers
                 .who_signed(&change.set, &change.signature)

@@ -45,18 +45,20 @@ impl AdminService {
             approval,
             demands,
         } = request.into_inner();
-        let (demands, mut act) =
-            join_requirements::read(demands.unwrap_or_default(), act.saying("name", &name))?;
+        let (demands, mut act) = join_requirements::read(
+            demands.unwrap_or_default(),
+            act.with_argument("name", &name),
+        )?;
         if again {
             if !demands.addresses.is_empty() {
                 return Err(Status::invalid_argument(
                     "cannot set addresses when re-enrolling a node: it keeps its current ones",
                 ));
             }
-            act = act.saying("again", again);
+            act = act.with_argument("again", again);
         }
         if approval {
-            act = act.saying("approval", approval);
+            act = act.with_argument("approval", approval);
         }
         dsi_pki::check_name(&name).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let ttl = life_of_token(ttl_seconds, MAX_TTL)?;

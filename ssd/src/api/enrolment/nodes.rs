@@ -142,8 +142,8 @@ impl EnrolmentService {
         };
         let act = self.joining("Join", &name, from, &certificate_der);
         let act = act
-            .saying("snid", snid)
-            .saying("addresses", request.addresses.join(", "));
+            .with_argument("snid", snid)
+            .with_argument("addresses", request.addresses.join(", "));
         let command = act.command(
             None,
             Command::Join {

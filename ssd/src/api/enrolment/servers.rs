@@ -101,7 +101,7 @@ impl EnrolmentService {
             other => Status::internal(other.to_string()),
         })?;
         let act = self.joining("JoinServer", &name, from, &certificate_der);
-        let act = act.saying("address", &address);
+        let act = act.with_argument("address", &address);
         let command = act.command(
             None,
             Command::Servers(ServersCommand::Join {

@@ -66,12 +66,12 @@ impl InspectionService {
         request: v1::CaptureRequest,
     ) -> Result<mpsc::Receiver<Part>, Status> {
         let action = action
-            .saying("scid", request.scid)
-            .saying("nodes", request.nodes.join(","))
-            .saying("duration_ms", request.duration_ms)
-            .saying("max_bytes", request.max_bytes)
-            .saying("snap_length", request.snap_length)
-            .saying("reason", &request.reason);
+            .with_argument("scid", request.scid)
+            .with_argument("nodes", request.nodes.join(","))
+            .with_argument("duration_ms", request.duration_ms)
+            .with_argument("max_bytes", request.max_bytes)
+            .with_argument("snap_length", request.snap_length)
+            .with_argument("reason", &request.reason);
         validate(&request).map_err(invalid)?;
         let inspections = &self.context.inspections;
         let mut nodes = BTreeMap::new();

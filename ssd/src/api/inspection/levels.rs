@@ -36,9 +36,9 @@ impl InspectionService {
         let level = v1::AuditLevel::try_from(level);
         let level = Level::of(level.map_err(|_| invalid("this server does not know the level"))?);
         let action = action
-            .saying("level", level.map_or("unset".into(), |it| it.to_string()))
-            .saying("node", &node)
-            .saying("scid", scid);
+            .with_argument("level", level.map_or("unset".into(), |it| it.to_string()))
+            .with_argument("node", &node)
+            .with_argument("scid", scid);
         if ScId(scid) == ScId::MANAGEMENT {
             return Err(invalid(
                 "management traffic (ScID 1) is never recorded, so it has no audit level",

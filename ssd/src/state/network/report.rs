@@ -137,7 +137,7 @@ impl NodeReport {
 
     /// Whether storing a manager's report may change the state. Unlike the command that stores it, this checks only the
     /// reporting node.
-    pub fn is_news(&self, state: &State, now_unix_ms: i64) -> bool {
+    pub fn may_change_state(&self, state: &State, now_unix_ms: i64) -> bool {
         let Some(node) = state.admitted_node(self.snid) else {
             return false;
         };
@@ -147,6 +147,11 @@ impl NodeReport {
         let has = |net: &IpNet| old.has(&node.addresses, *net);
         new.named.retain(|net, _| !has(net));
         !learned.is_empty() || new != *old
+    }
+
+    #[doc(hidden)]
+    pub fn is_news(&self, state: &State, now_unix_ms: i64) -> bool {
+        self.may_change_state(state, now_unix_ms)
     }
 }
 

@@ -507,9 +507,9 @@ fn report_is_news_until_it_is_stored() {
         let Command::Network(NetworkCommand::Report { reports, .. }) = &command else {
             panic!("another command")
         };
-        assert!(reports[0].is_news(&state, NOW), "{entries}");
+        assert!(reports[0].may_change_state(&state, NOW), "{entries}");
         run(&mut state, command.clone()).unwrap();
-        assert!(!reports[0].is_news(&state, NOW), "{entries}");
+        assert!(!reports[0].may_change_state(&state, NOW), "{entries}");
         assert_eq!(state.decide(&command).unwrap().1, [], "{entries}");
     }
 }

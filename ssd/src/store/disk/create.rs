@@ -91,7 +91,7 @@ impl Disk {
                 InitialState::Restored(received, server) => {
                     received.put(&transaction)?;
                     let state = received.state();
-                    let (id, servers) = state.servers().anew((*server).clone());
+                    let (id, servers) = state.servers().replaced_by((*server).clone());
                     let entry = journalled(state, "Restore", server);
                     let gap = state.skip_snids().map(|snid| Change::UseSnId { snid });
                     for change in [Change::Servers(servers), entry].into_iter().chain(gap) {
@@ -127,7 +127,7 @@ pub(super) fn journalled(state: &State, does: &str, server: &Server) -> Change {
     Change::Journal(
         state
             .journal()
-            .next(&act.saying("address", &server.address), None),
+            .next(&act.with_argument("address", &server.address), None),
     )
 }
 

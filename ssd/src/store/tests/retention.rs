@@ -110,7 +110,7 @@ fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
         digest: "0".repeat(64),
         command: Box::new(
             Act::default()
-                .saying("comment", "x".repeat(250))
+                .with_argument("comment", "x".repeat(250))
                 .command(None, command),
         ),
     };

@@ -10,7 +10,7 @@ use std::time::Instant;
 use dsi_bundle::signature::{self, Signer};
 use dsi_engine::ScId;
 use dsi_netlink::{Mode, Netlink, Status, TxKey};
-use dsp_schema::model::{Ends, Permissions, Rule, RuleBody, Whose};
+use dsp_schema::model::{Ends, Permissions, ProcessFilter, Rule, RuleBody};
 use dsp_schema::{CompileInput, Dsp, Nodes, Zones};
 use rustix::fs::{XattrFlags, setxattr};
 
@@ -311,7 +311,7 @@ fn bystander(index: u32) -> RuleBody {
             parent: source,
             binary: target,
             new: to,
-            whose: Whose::ANY,
+            whose: ProcessFilter::ANY,
         },
     }
 }
