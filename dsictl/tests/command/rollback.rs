@@ -332,7 +332,7 @@ fn a_policy_that_has_to_be_confirmed_waits_and_stays_once_it_is() {
         .ends(0);
     assert!(
         run.stdout.starts_with("policy 4 is signed and stored"),
-        "who names the version is not told it: {run:?}"
+        "a version that was given is not printed: {run:?}"
     );
     assert!(
         run.stdout.contains("policy 4 is active on 1 of 1"),

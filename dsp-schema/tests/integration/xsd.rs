@@ -746,7 +746,7 @@ fn parser_and_schema_agree_on_thousands_of_documents() {
     );
     assert!(
         differences.is_empty(),
-        "{} of {} documents are judged differently:\n{}",
+        "{} of {} documents get different verdicts:\n{}",
         differences.len(),
         documents.len(),
         differences[..differences.len().min(20)].join("\n\n")

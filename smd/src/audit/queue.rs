@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(
             queue.next_batch().unwrap().dropped,
             0,
-            "what was told is not told again"
+            "nothing is reported twice"
         );
     }
 

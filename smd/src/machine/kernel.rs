@@ -240,11 +240,11 @@ impl Machine {
     /// Records the module's newest status. If the module was reloaded or has lost its configuration, it is set up
     /// again.
     fn record_status(&mut self, status: Status, forgot: bool, now: Instant) {
-        let anew = self
+        let reloaded = self
             .status()
             .is_some_and(|former| former.instance != status.instance);
-        if anew || forgot {
-            tracing::warn!(anew, "the kernel module has lost its configuration");
+        if reloaded || forgot {
+            tracing::warn!(reloaded, "the kernel module has lost its configuration");
             self.module = Module::Absent { retry: now };
         } else {
             self.module = Module::Present {

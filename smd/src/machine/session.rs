@@ -69,8 +69,8 @@ impl Machine {
     pub(super) fn disconnected(&mut self, why: &str, now: Instant) {
         let pause = self.pause(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
-        let others_believed_for = self.lease.left(self.now);
-        tracing::warn!(why, ?pause, ?others_believed_for, "no server is connected");
+        let lease_left = self.lease.left(self.now);
+        tracing::warn!(why, ?pause, ?lease_left, "no server is connected");
         self.link = Link::Down { retry: now + pause };
     }
 

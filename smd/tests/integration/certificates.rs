@@ -123,7 +123,7 @@ async fn manager_renews_its_certificate_and_use_of_the_old_key_raises_an_alarm()
     for _ in 0..3 {
         refused().await;
     }
-    let alarm = next("somebody is told", &mut audit).await;
+    let alarm = next("an alarm is raised", &mut audit).await;
     assert_eq!(
         (alarm.node_name.as_str(), alarm.reason.as_str()),
         ("munster", "replaced-certificate")

@@ -234,5 +234,5 @@ async fn node_without_a_server_stops_trusting_its_peers_when_the_key_lease_expir
     .await;
     knows(&colby, "it still believes itself only", &[1]).await;
     cluster.first.start().await;
-    knows(&colby, "a server has told it of the other one", &[1, 2]).await;
+    knows(&colby, "a server has sent it the other node", &[1, 2]).await;
 }

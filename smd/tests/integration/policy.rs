@@ -240,7 +240,7 @@ async fn kernel_that_refuses_is_reported_with_its_error_and_keeps_its_policy() {
     assert!(last.done, "apply ends although one node refuses");
     assert_eq!((last.enforcing, last.expected), (1, 2));
     let reported = cluster
-        .until_node("colby", "the fault is told", |node| {
+        .until_node("colby", "the error is reported", |node| {
             node.last_error.contains("out of memory")
         })
         .await;

@@ -70,7 +70,7 @@ async fn failed_policy_write_is_retried_and_the_policy_survives_a_restart() {
     std::fs::create_dir(&file).unwrap();
     assert!(cluster.apply(cluster.policy(7)).await.unwrap().done);
     cluster
-        .until_node("munster", "the fault is told", |node| {
+        .until_node("munster", "the error is reported", |node| {
             node.policy_version == 7 && node.last_error.contains("the policy could not be stored")
         })
         .await;
@@ -168,7 +168,7 @@ async fn reloaded_module_is_reconfigured_and_gets_the_policy_it_had_refused() {
     node.kernel.refuse_policies(Some("out of memory"));
     assert!(cluster.apply(cluster.policy(3)).await.unwrap().done);
     cluster
-        .until_node("munster", "the refusal is told", |node| {
+        .until_node("munster", "the refusal is reported", |node| {
             node.last_error.contains("out of memory") && node.policy_version == 2
         })
         .await;
@@ -196,7 +196,7 @@ async fn module_is_set_up_each_time_it_is_loaded() {
     assert!(cluster.apply(cluster.policy(2)).await.unwrap().done);
     node.kernel.unload();
     let reported = cluster
-        .until_node("munster", "the absence is told", |node| {
+        .until_node("munster", "the absence is reported", |node| {
             !node.last_error.is_empty()
         })
         .await;

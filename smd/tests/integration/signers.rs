@@ -261,7 +261,7 @@ async fn server_from_an_old_backup_is_detected_and_does_not_report_reused_versio
     let expected_error =
         "policy signers version 1 (this server has 0): this server's data is out of date";
     cluster
-        .until_node("munster", "the server is told", |node| {
+        .until_node("munster", "the server gets the report", |node| {
             node.last_error.contains(expected_error) && node.last_error.contains("add another")
         })
         .await;

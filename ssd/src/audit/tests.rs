@@ -243,7 +243,7 @@ async fn read_returns_both_files_oldest_first_and_skips_a_torn_line() {
             false
         })
         .unwrap();
-    assert_eq!(first, all[..1], "who has seen enough is told no more");
+    assert_eq!(first, all[..1], "a reader gets no more than its limit");
     assert_eq!(audit.recent("3").unwrap().id, "3");
     assert!(audit.recent("2").is_none(), "one is kept in memory");
 }

@@ -401,7 +401,11 @@ mod tests {
         let chain = verify(&lines[2..]).unwrap();
         assert_eq!((chain.before(), chain.len()), (2, 4));
         let known = |end| verify(&lines[..end]).unwrap().head();
-        assert_eq!(chain.check(&known(1)), Ok(false), "it cannot be told");
+        assert_eq!(
+            chain.check(&known(1)),
+            Ok(false),
+            "the head is too old to check"
+        );
         assert_eq!(chain.check(&known(2)), Ok(true));
         let other = Head {
             number: 2,

@@ -101,7 +101,7 @@ proptest! {
                 Ok(_) => {}
             }
             if silent {
-                prop_assert_eq!(for_managers(&state), for_managers(&before), "managers are not told");
+                prop_assert_eq!(for_managers(&state), for_managers(&before), "managers get no update");
             }
             prop_assert!(state.newest_policy() >= before.newest_policy());
             prop_assert!(state.highest_policy() >= before.highest_policy());

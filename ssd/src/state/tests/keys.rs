@@ -31,7 +31,7 @@ fn keys_are_distributed_then_activated_then_retired_by_the_next_rotation() {
     assert_eq!(secrets(&state, 1), [1, 2]);
     assert!(state.nodes[&1].takes(1) && !state.nodes[&1].takes(2));
     // Only node a has the new keys so far.
-    assert_eq!(taken(&mut state, 1, 2, 1), 0, "nobody need be told");
+    assert_eq!(taken(&mut state, 1, 2, 1), 0, "no manager needs an update");
     let names = vec!["b".to_owned()];
     let under_way = Rejection::RotationUnderWay { epoch: 2, names };
     assert_eq!(rotate(&mut state, false), Err(under_way));
@@ -51,7 +51,7 @@ fn keys_are_distributed_then_activated_then_retired_by_the_next_rotation() {
     let names = vec!["b".to_owned()];
     let in_use = Rejection::KeysInUse { epoch: 2, names };
     assert_eq!(rotate(&mut state, false), Err(in_use));
-    assert_eq!(taken(&mut state, 2, 2, 2), 1, "the others are told");
+    assert_eq!(taken(&mut state, 2, 2, 2), 1, "the others get an update");
     // Nodes a and c have not learned yet that b has the new keys.
     let names = vec!["a".to_owned(), "c".to_owned()];
     let in_use = Rejection::KeysInUse { epoch: 2, names };
