@@ -7,8 +7,7 @@
 use crate::engine::Reason;
 use crate::sys::count;
 use crate::text::Text;
-use crate::handover::kind;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 
 /// Something that is counted. What the C side counts comes first, some of it counted here, too.
 #[derive(Clone, Copy)]

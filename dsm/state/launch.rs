@@ -6,8 +6,7 @@
 //! systemd built the sandbox. A parent's pid cannot prove that, because orphans are adopted by PID 1. So children of
 //! PID 1 are marked when they are created.
 
-use crate::handover::{Entry, Table};
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, PtrMap};
 use crate::sys::sync::size::Size;
 use crate::sys::task::{self, TaskRef};

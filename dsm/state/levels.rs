@@ -4,8 +4,7 @@
 
 use crate::engine::records::{Level, MAX_ZONE_LEVELS};
 use crate::engine::ScId;
-use crate::handover::kind;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::sync::lock;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;

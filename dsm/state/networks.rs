@@ -6,8 +6,7 @@ use super::snid_map::SnIdMap;
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
 use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
 use crate::engine::SnId;
-use crate::handover;
-use crate::sys::handover::Sink;
+use crate::sys::handover::{kind, Sink};
 use crate::refusal::Refusal;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{Prepared, RcuMap, Writer};
@@ -152,7 +151,7 @@ impl Networks {
                     }
                 }
             }
-            sink.put(handover::kind::NETWORKS, &[snid.get().into(), listed], &bytes);
+            sink.put(kind::NETWORKS, &[snid.get().into(), listed], &bytes);
         }
         Ok(())
     }

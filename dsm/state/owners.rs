@@ -5,8 +5,7 @@
 //! the name of whoever made them. What has no entry is older than the module, or the default zone's.
 
 use crate::engine::ScId;
-use crate::handover::{kind, Entry, Table};
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};

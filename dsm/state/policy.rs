@@ -5,8 +5,7 @@
 
 use super::{nodes, signers};
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
-use crate::handover::kind;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 use crate::refusal::Refusal;
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};

@@ -3,8 +3,7 @@
 //! The key that signs programs (docs/integrations/programs.md). It is set when the module is loaded, and never changes.
 
 use crate::engine::signers::brings_certificates;
-use crate::handover::kind;
-use crate::sys::handover::Sink;
+use crate::sys::handover::{kind, Sink};
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::{cms, errors};
 use kernel::prelude::*;

@@ -9,8 +9,7 @@
 
 use crate::engine::outside::Address;
 use crate::engine::Prf;
-use crate::handover::kind;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::prf::{self, KernelPrf};
 use core::sync::atomic::{AtomicU64, AtomicU8, Ordering};
 

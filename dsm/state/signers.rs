@@ -6,8 +6,7 @@
 
 use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
-use crate::handover::kind;
-use crate::sys::handover::Sink;
+use crate::sys::handover::{kind, Sink};
 use crate::refusal::{errno, Refusal};
 use crate::sys::cms;
 use crate::sys::sync::lock::{self, Guarded};

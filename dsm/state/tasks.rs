@@ -4,8 +4,7 @@
 //! ScID 0. Entries are made at exec, clone or by a manager's command, and go with their task.
 
 use crate::engine::ScId;
-use crate::handover::{Entry, Table};
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
 use crate::sys::task::{self, Hold, TaskRef};

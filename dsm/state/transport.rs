@@ -6,8 +6,7 @@
 use super::snid_set::SnIdSet;
 use super::{nodes, policy};
 use crate::engine::{Mode, SnId};
-use crate::handover::kind;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::{packet, transit};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::error::Result;

@@ -44,9 +44,60 @@ pub(crate) fn is_retired() -> bool {
     unsafe { bindings::dsm_param_retired }
 }
 
+/// The kinds of records. Each `export` shows their words.
+pub(crate) mod kind {
+    pub(crate) const IDENTITY: u32 = 1;
+    pub(crate) const SECRET: u32 = 2;
+    pub(crate) const NODE: u32 = 3;
+    pub(crate) const NODE_KEY: u32 = 4;
+    pub(crate) const NETWORKS: u32 = 5;
+    pub(crate) const ANCHOR: u32 = 6;
+    pub(crate) const SIGNERS: u32 = 7;
+    pub(crate) const PROGRAM_SIGNER: u32 = 8;
+    pub(crate) const POLICY: u32 = 9;
+    pub(crate) const LEVELS: u32 = 10;
+    pub(crate) const TRANSPORT: u32 = 11;
+    pub(crate) const VERIFIED: u32 = 12;
+    /// How many records of each [`Table`](super::Table) will follow.
+    pub(crate) const ROOM: u32 = 13;
+    // The rest is passed with interrupts off: neither side may sleep or allocate.
+    pub(crate) const TASK: u32 = 32;
+    pub(crate) const LAUNCH: u32 = 33;
+    pub(crate) const FILE: u32 = 34;
+    pub(crate) const CRED: u32 = 35;
+    pub(crate) const SOCKET: u32 = 36;
+    pub(crate) const OTHER_SOCKET: u32 = 37;
+    pub(crate) const LAST_SOCKET: u32 = 38;
+    pub(crate) const LOST_OWNERS: u32 = 39;
+    pub(crate) const REPLY_KEY: u32 = 40;
+    pub(crate) const REPLY: u32 = 41;
+    pub(crate) const AUDIT: u32 = 42;
+    pub(crate) const COUNTER: u32 = 43;
+}
+
+/// State beside kernel objects. A record's first word is the object's address.
+pub(crate) trait Table: Sync {
+    /// The number of entries.
+    fn count(&self) -> u64;
+    /// Keeps memory for exactly so many imports. Sleeps.
+    fn reserve(&self, count: u64) -> Result;
+    /// Passes each entry on.
+    fn export(&self, kind: u32, sink: &mut Sink);
+    /// Adds an entry, from the reserved memory.
+    fn import(&self, record: &Record<'_>) -> Result;
+}
+
+/// An entry of a [`Table`].
+pub(crate) trait Entry: Sync + Send + Sized {
+    /// Passes it on.
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink);
+    /// Reads it.
+    fn import(record: &Record<'_>) -> Self;
+}
+
 /// A piece of state.
 pub(crate) struct Record<'a> {
-    /// One of [`crate::handover::kind`].
+    /// One of [`kind`].
     pub(crate) kind: u32,
     /// Its numbers.
     pub(crate) words: &'a [u64],

@@ -4,11 +4,10 @@
 
 use super::{NodeSet, MAP};
 use crate::engine::SnId;
-use crate::handover::kind;
 use crate::refusal::Refusal;
 use crate::state::keys::Key;
 use crate::state::networks::{Kind, List};
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::secret::Secret;
 use core::net::{IpAddr, Ipv6Addr};
 use kernel::{alloc::KVec, prelude::*};

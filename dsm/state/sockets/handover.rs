@@ -4,8 +4,7 @@
 
 use super::{Other, Socket, Udp, DATAGRAMS, OTHERS, STREAMS};
 use crate::engine::ScId;
-use crate::handover::{kind, Entry, Table};
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
 use core::sync::atomic::Ordering::Relaxed;
 use kernel::prelude::*;

@@ -5,9 +5,8 @@
 //! interrupts off, because objects are freed in any context.
 
 use super::size::Size;
-use crate::handover::{Entry, Table};
 use crate::sys::bindings;
-use crate::sys::handover::{Record, Sink};
+use crate::sys::handover::{Entry, Record, Sink, Table};
 use core::{iter, slice};
 use core::marker::PhantomData;
 use core::mem::{needs_drop, size_of};
