@@ -33,6 +33,12 @@ pub type TopNames<'a> = [&'a [u8]; 4];
 
 /// The magic number of /proc, whose files [`of_proc`] classifies.
 pub const PROC: u64 = 0x9FA0;
+/// The magic number of /dev/pts.
+pub const DEVPTS: u64 = 0x1CD1;
+/// The magic number of the file system of POSIX message queues.
+pub const MQUEUE: u64 = 0x1980_0202;
+/// The magic number of overlayfs.
+pub const OVERLAY: u64 = 0x794C_7630;
 const CGROUP: u64 = 0x27_E0EB;
 const CGROUP2: u64 = 0x6367_7270;
 
@@ -85,6 +91,27 @@ pub fn of_device(major: u32, minor: u32) -> Part {
         (INFINIBAND | PPP, _) | (MISC, VHOST_NET | VHOST_VSOCK) => Part::Network,
         _ => Part::None,
     }
+}
+
+/// Whether a character device is `/dev/null`, `zero`, `full`, a source of random numbers, or a terminal.
+#[inline]
+pub fn is_harmless_device(major: u32, minor: u32) -> bool {
+    const MEMORY: u32 = 1;
+    const TTY: u32 = 4;
+    const TTY_AUXILIARY: u32 = 5;
+    matches!(
+        (major, minor),
+        (MEMORY, 3 | 5 | 7..=9) | (TTY, _) | (TTY_AUXILIARY, 0..=2)
+    )
+}
+
+/// Whether a file system has no storage of its own that outlives its mount.
+#[inline]
+pub fn is_scratch(magic: u64) -> bool {
+    const TMPFS: u64 = 0x0102_1994;
+    const RAMFS: u64 = 0x8584_58F6;
+    const HUGETLBFS: u64 = 0x9584_58F6;
+    matches!(magic, TMPFS | RAMFS | HUGETLBFS | OVERLAY)
 }
 
 /// Whether a module's devices send and receive without sockets, or lend out a whole network card.

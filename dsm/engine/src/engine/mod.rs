@@ -15,6 +15,7 @@ mod bytes;
 pub mod condition;
 pub mod counting;
 pub mod decide;
+pub mod files;
 pub mod header6;
 pub mod identity;
 pub mod ids;

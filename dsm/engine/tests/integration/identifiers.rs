@@ -66,7 +66,11 @@ fn numbers_and_names_are_those_of_the_netlink_specification() {
     );
     assert_eq!(
         entries(yaml, "class"),
-        Class::ALL.iter().map(|c| c.name()).collect::<Vec<_>>()
+        Class::ALL
+            .iter()
+            .map(|c| c.name())
+            .chain([dsi_engine::files::CLASS.1])
+            .collect::<Vec<_>>()
     );
     assert_eq!(
         entries(yaml, "phase"),

@@ -15,8 +15,10 @@ pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
 pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
 /// The same of one that has container selectors.
 pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
+/// The same of one that has file rules.
+pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 9;
+pub const FORMAT: u32 = 10;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.
@@ -28,6 +30,8 @@ pub const SECTIONS: usize = 8;
 pub const NAMES: u32 = 11;
 /// Kind of the last section of version 6, which is no table either: the bytes that each [`Text`](super::Text) points into.
 pub const TEXTS: u32 = 15;
+/// Kind of the section of file rules, which is a list of [`FileEntry`](super::FileEntry).
+pub const FILES: u32 = 18;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {

@@ -2,6 +2,7 @@
 //! The result of validation: the values of the header and the location of each table.
 
 use super::super::outside::Prefixes;
+use super::entries::Text;
 use super::header::flags;
 use super::table::Table;
 
@@ -32,6 +33,8 @@ pub struct PolicyMeta {
     pub(in super::super) texts: u32,
     pub(in super::super) programs: Table,
     pub(in super::super) containers: Table,
+    /// Where the file rules are in the image.
+    pub(in super::super) files: Text,
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
@@ -67,6 +70,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     texts: 0,
     programs: Table::EMPTY,
     containers: Table::EMPTY,
+    files: Text { offset: 0, len: 0 },
     format: 3,
     requests: false,
     zone_denies: false,
@@ -145,6 +149,11 @@ impl PolicyMeta {
     /// Whether the policy has container selectors. They do not count as [workloads](Self::has_workloads).
     pub const fn has_containers(&self) -> bool {
         self.containers.count != 0
+    }
+
+    /// Whether the policy has a file rule, or sets the mode of a zone.
+    pub const fn has_files(&self) -> bool {
+        self.files.len != 0
     }
 
     /// Whether any zone is restricted to signed or pinned programs.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The policy image, versions 3 to 9: its layout and validation. Normative together with `docs/internals/policy-image.md`.
+//! The policy image, versions 3 to 10: its layout and validation. Normative together with `docs/internals/policy-image.md`.
 //!
 //! An image is a header, the section descriptors and the sections, all little-endian. Most sections are hash tables.
 //!
@@ -12,6 +12,7 @@
 //! | 7 | 15 | required encryption, the perimeter |
 //! | 8 | 16 | signed and pinned programs |
 //! | 9 | 17 | container selectors |
+//! | 10 | 18 | file rules |
 //!
 //! Validation accepts only the canonical encoding of a policy: padding is zero, sections are contiguous, entries are
 //! sorted, and the flags match the rules. Look-ups therefore need no further checks. They cannot read beyond the end,

@@ -12,7 +12,7 @@ pub use program::ProgramRule;
 use super::condition::{Condition, Moment, CONDITIONAL};
 use super::ids::{ScId, SnId};
 use super::image::{
-    flags, name_of, port_mask, AccessEntry, ConditionEntry, Entry, HostingEntry, Image,
+    flags, name_of, port_mask, AccessEntry, ConditionEntry, Entry, FileEntry, HostingEntry, Image,
     InstanceEntry, NetworkEntry, OutsideEntry, PolicyMeta, PortEntry, SocketLabelEntry,
     SystemEntry, Table, Text, TransitionEntry, REFUSE_ALL,
 };
@@ -167,6 +167,16 @@ impl<'a> Policy<'a> {
             at = at.wrapping_add(ConditionEntry::LEN);
         }
         next
+    }
+
+    /// The file rules: first the modes, then the paths in their order.
+    pub fn files(&self) -> impl Iterator<Item = FileEntry<'a>> + Clone {
+        let mut rest = self.meta.files.within(self.bytes, 0);
+        core::iter::from_fn(move || {
+            let entry;
+            (entry, rest) = FileEntry::split_first(rest)?;
+            Some(entry)
+        })
     }
 
     /// What validation learned.

@@ -4,6 +4,7 @@
 
 mod check;
 mod consistency;
+mod files;
 mod preamble;
 mod sections;
 
@@ -23,6 +24,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     consistency::check_hostings(bytes, &meta)?;
     consistency::check_programs(bytes, &meta)?;
     consistency::check_containers(bytes, &meta)?;
+    files::check_files(bytes, &meta)?;
     if header.has_conditions() {
         consistency::check_conditions(bytes, &meta)?;
     }

@@ -6,15 +6,15 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
-    body, Kind, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_INSTANCES,
-    MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, SECTIONS, TEXTS,
+    body, Kind, FILES, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES,
+    MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
 /// The checked fields of the header.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    /// Version of the format, 3 to 9.
+    /// Version of the format, 3 to 10.
     pub(super) format: u8,
     pub(super) total_len: u32,
     /// Version of the policy.
@@ -77,6 +77,11 @@ impl Header {
     pub(super) const fn has_containers(&self) -> bool {
         self.format >= 9
     }
+
+    /// Whether the format has the section of file rules.
+    pub(super) const fn has_files(&self) -> bool {
+        self.format >= 10
+    }
 }
 
 fn check_size(bytes: &[u8]) -> Result<(), ImageError> {
@@ -96,10 +101,11 @@ fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
             MAGIC_NETWORK,
             MAGIC_PROGRAMS,
             MAGIC_CONTAINERS,
+            MAGIC_FILES,
         ]
         .contains(&magic),
         header::MAGIC,
-        "the magic of a DSI policy image, version 3 to 9",
+        "the magic of a DSI policy image, version 3 to 10",
         u64_at(bytes, header::MAGIC),
     )?;
     Ok(magic[7])
@@ -162,7 +168,8 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        9.. => (Kind::Container as usize, "17 sections in version 9"),
+        10.. => (FILES as usize, "18 sections in version 10"),
+        9 => (Kind::Container as usize, "17 sections in version 9"),
         8 => (Kind::Program as usize, "16 sections in version 8"),
         6 | 7 => (TEXTS as usize, "15 sections in versions 6 and 7"),
         5 => (SECTIONS.wrapping_add(3), "11 sections in version 5"),

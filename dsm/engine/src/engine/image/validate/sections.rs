@@ -12,7 +12,7 @@ use super::super::entries::{
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::layout::{
-    body, Kind, DESCRIPTOR_LEN, HEADER_LEN, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES, TEXTS,
+    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES, TEXTS,
 };
 use super::super::meta::{PolicyMeta, REFUSE_ALL};
 use super::super::table::{entry_at, Table};
@@ -77,6 +77,16 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         check_container_count(bytes, &meta)?;
         check_container_texts(bytes, &meta)?;
     }
+    if header.has_files() {
+        let (offset, len) = reader.plain(17, FILES)?;
+        meta.files = Text { offset, len };
+        check(
+            meta.has_files(),
+            header::MAGIC,
+            "version 3 to 9 for a policy without file rules",
+            u64_at(bytes, header::MAGIC),
+        )?;
+    }
     reader.finish()?;
     Ok(meta)
 }
@@ -102,7 +112,7 @@ fn check_needs_version_5(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
 fn check_container_count(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
     let (at, count) = descriptor_field(bytes, 16, 2);
     check(
-        meta.has_containers(),
+        meta.has_containers() || meta.format > 9,
         header::MAGIC,
         "version 3 to 8 for a policy without container selectors",
         u64_at(bytes, header::MAGIC),

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The paths that have a meaning in every policy. They are not in the image, so they also apply to images of earlier
+//! releases.
+
+/// What a built-in path holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Area {
+    /// DSI's own keys and configuration, which are closed to every zone.
+    Dsi,
+    /// A secret of the machine, which is closed to confined zones.
+    Secret,
+    /// A container engine's storage. A confined zone reaches only what was mounted into its containers.
+    Engine,
+    /// A directory whose contents belong to the zone that created them.
+    Shared,
+}
+
+/// The built-in paths, sorted. A rule opens one only if it names that path or one below it.
+pub const AREAS: &[(&str, Area)] = &[
+    ("/dev/mqueue", Area::Shared),
+    ("/dev/shm", Area::Shared),
+    ("/etc/dsi", Area::Dsi),
+    ("/etc/gshadow", Area::Secret),
+    ("/etc/gshadow-", Area::Secret),
+    ("/etc/shadow", Area::Secret),
+    ("/etc/shadow-", Area::Secret),
+    ("/etc/ssh/ssh_host_ecdsa_key", Area::Secret),
+    ("/etc/ssh/ssh_host_ed25519_key", Area::Secret),
+    ("/etc/ssh/ssh_host_rsa_key", Area::Secret),
+    ("/run/containerd", Area::Engine),
+    ("/run/containers/storage", Area::Engine),
+    ("/run/docker", Area::Engine),
+    ("/run/dsi", Area::Dsi),
+    ("/run/k3s/containerd", Area::Engine),
+    ("/tmp", Area::Shared),
+    ("/var/lib/containerd", Area::Engine),
+    ("/var/lib/containers/storage", Area::Engine),
+    ("/var/lib/dkms/mok.key", Area::Secret),
+    ("/var/lib/docker", Area::Engine),
+    ("/var/lib/dsi", Area::Dsi),
+    ("/var/lib/kubelet", Area::Engine),
+    ("/var/lib/rancher/k3s/agent/containerd", Area::Engine),
+    ("/var/lib/shim-signed/mok", Area::Secret),
+    ("/var/lib/systemd/credential.secret", Area::Secret),
+    ("/var/tmp", Area::Shared),
+];
+
+/// Directories within [`Area::Dsi`] that an administrator may have replaced with a symbolic link to another disk.
+pub(super) const MOVABLE: &[&str] = &["/etc/dsi/admin", "/var/lib/dsi/node", "/var/lib/dsi/server"];

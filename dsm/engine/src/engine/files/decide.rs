@@ -1,0 +1,346 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Decides whether a zone may read or change a file.
+//!
+//! The listed path that is closest to the file decides. A private or built-in path closes everything below it, unless a
+//! grant of the zone names the same path or one below it.
+
+use super::super::condition::{Moment, CONDITIONAL};
+use super::super::decide::Decision;
+use super::super::ids::ScId;
+use super::super::image::FileRole;
+use super::super::reason::Reason;
+use super::areas::Area;
+use super::path::names;
+use super::tree::{FileMode, Location, Mark, Tree, PRIVATE};
+use super::trie::Memory;
+
+/// What a process does with a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Access {
+    /// It reads or executes a file, or lists a directory.
+    Read,
+    /// It creates, changes, renames or removes a file.
+    Write,
+}
+
+impl Access {
+    /// Its name in the policy language and in the audit.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+        }
+    }
+}
+
+/// A zone's access to a file.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Request {
+    /// The zone of the process.
+    pub zone: ScId,
+    /// What it does.
+    pub access: Access,
+    /// What the conditions of rules are evaluated against.
+    pub moment: Moment,
+    /// Whether only private paths count, as they do for the layers of an overlay that another zone has mounted.
+    pub private_only: bool,
+}
+
+impl Request {
+    /// An access that all rules apply to.
+    #[inline(always)]
+    pub const fn new(zone: ScId, access: Access, moment: Moment) -> Self {
+        Self {
+            zone,
+            access,
+            moment,
+            private_only: false,
+        }
+    }
+}
+
+/// Who has created something in a shared place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Creator {
+    /// It is about to be created, in a directory that is open to all.
+    Nobody,
+    /// This zone.
+    Zone(ScId),
+    /// It is older than the policy.
+    Unknown,
+    /// The caller has not looked. The access is denied, so that the caller asks again.
+    Unchecked,
+}
+
+/// What a decision may need to know about a file, beyond its location.
+pub trait Object {
+    /// Whether every zone may change it: `/dev/null`, a terminal, or a file in a sandbox's own file system.
+    fn is_implied(&self) -> bool;
+    /// Whether an engine has mounted it into a container of this zone.
+    fn is_given_to(&self, zone: ScId) -> bool;
+    /// Its creator.
+    fn creator(&self) -> Creator;
+    /// Makes a zone its creator if it belongs to the user of the running process, who is not root.
+    fn adopt(&self, zone: ScId) -> bool;
+}
+
+/// An ordinary file that a process on the host is about to create.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NewFile;
+
+impl Object for NewFile {
+    fn is_implied(&self) -> bool {
+        false
+    }
+
+    fn is_given_to(&self, _: ScId) -> bool {
+        false
+    }
+
+    fn creator(&self) -> Creator {
+        Creator::Nobody
+    }
+
+    fn adopt(&self, _: ScId) -> bool {
+        false
+    }
+}
+
+/// The decision on a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileDecision {
+    /// The result. A private path gives [`Reason::DeniedByRule`], with rule 0 if it is one of DSI's own.
+    pub decision: Decision,
+    /// The zone that the file is private to or was created by, the management for DSI's own, or else the kernel.
+    pub owner: ScId,
+}
+
+/// The marks that are closest to a file. A rank of 0 stands for none.
+#[derive(Clone, Copy, Default)]
+struct Ruling {
+    /// Rank, whether it allows writing, and rule.
+    grant: (u32, bool, u32),
+    /// Rank, owner and rule.
+    private: (u32, u32, u32),
+    area: (u32, Option<Area>),
+    /// A staged rule that was passed over, or 0.
+    staged: u32,
+}
+
+/// The name `.ssh`. sshd lets in whoever's key is written there.
+const SSH: u64 = u32::from_le_bytes(*b".ssh") as u64;
+
+#[inline(always)]
+fn has_ssh(words: &[u64]) -> bool {
+    words.contains(&SSH) && names(words).any(|name| name == [SSH])
+}
+
+impl<M: Memory> Tree<M> {
+    /// Decides an access. `default` and the management may do anything.
+    #[inline(always)]
+    pub fn decide(
+        &self,
+        request: &Request,
+        at: &impl Location,
+        object: &impl Object,
+    ) -> FileDecision {
+        if request.zone.0 <= ScId::DEFAULT.0 {
+            return allowed(0);
+        }
+        let ruling = self.ruling(request, at, false);
+        let enforced = self.apply(&ruling, request, at.words(), object);
+        match ruling.staged {
+            0 => enforced,
+            rule => self.with_staged(enforced, rule, request, at, object),
+        }
+    }
+
+    /// An access that staged rules alone would decide otherwise goes ahead, and is logged.
+    #[cold]
+    fn with_staged(
+        &self,
+        enforced: FileDecision,
+        rule: u32,
+        request: &Request,
+        at: &impl Location,
+        object: &impl Object,
+    ) -> FileDecision {
+        let staged = self.apply(&self.ruling(request, at, true), request, at.words(), object);
+        let reason = match [enforced, staged].map(|it| it.decision.is_by_right()) {
+            [true, false] => Reason::StagedDeny,
+            [false, true] => Reason::StagedGrant,
+            _ => return enforced,
+        };
+        let decision = Decision {
+            permit: true,
+            audit: true,
+            rule: if staged.decision.rule == 0 {
+                rule
+            } else {
+                staged.decision.rule
+            },
+            reason,
+        };
+        FileDecision { decision, ..staged }
+    }
+
+    #[inline(always)]
+    fn ruling(&self, request: &Request, at: &impl Location, with_staged: bool) -> Ruling {
+        let (mut ruling, mut staged) = (Ruling::default(), 0);
+        let mut holds = |mark: &Mark| {
+            if mark.rule & CONDITIONAL == 0 {
+                return true;
+            }
+            let holds = mark.condition.holds(&request.moment);
+            if holds && mark.condition.staged && !with_staged {
+                staged = mark.rule();
+                return false;
+            }
+            holds
+        };
+        at.each_name(|name| {
+            for (number, node) in self.nodes.upward(name.node) {
+                if !node.is_listed() {
+                    continue;
+                }
+                let rank = name.rank(node);
+                if node.has_grants {
+                    for (_, mark) in self.marks.children(number, request.zone.0.into()) {
+                        let writes = mark.role != FileRole::Read;
+                        if holds(mark) && (rank, writes) > (ruling.grant.0, ruling.grant.1) {
+                            ruling.grant = (rank, writes, mark.rule());
+                            // Nothing at or above this path can take anything away.
+                            if writes {
+                                return;
+                            }
+                        }
+                    }
+                }
+                match name.area(node) {
+                    Some(Area::Dsi) => {
+                        ruling.private = ruling.private.max((rank, ScId::MANAGEMENT.0, 0))
+                    }
+                    Some(area) if rank > ruling.area.0 => ruling.area = (rank, Some(area)),
+                    _ => {}
+                }
+                if node.is_private {
+                    let mut marks = self.marks.children(number, PRIVATE);
+                    if let Some((_, mark)) =
+                        marks.find(|(_, it)| it.zone != request.zone && holds(it))
+                    {
+                        ruling.private = ruling.private.max((rank, mark.zone.0, mark.rule()));
+                        return;
+                    }
+                }
+            }
+        });
+        Ruling { staged, ..ruling }
+    }
+
+    #[inline(always)]
+    fn apply(
+        &self,
+        ruling: &Ruling,
+        request: &Request,
+        words: &[u64],
+        object: &impl Object,
+    ) -> FileDecision {
+        let Request { zone, access, .. } = *request;
+        let (rank, writes, rule) = ruling.grant;
+        let (private, owner, private_rule) = ruling.private;
+        if private != 0 && (rank < private || (access == Access::Write && !writes)) {
+            return self.denied(
+                FileMode::Confined,
+                Reason::DeniedByRule,
+                private_rule,
+                ScId(owner),
+            );
+        }
+        if request.private_only {
+            return allowed(0);
+        }
+        let unless_confined = |is_implied: &dyn Fn() -> bool| match self.mode(zone) {
+            FileMode::Open => allowed(0),
+            _ if is_implied() => allowed(0),
+            mode => self.denied(mode, Reason::NoPermission, 0, ScId::KERNEL),
+        };
+        // A grant counts within a built-in area only if it names that area or something in it.
+        // A grant to read a shared place leaves the zone its own files there.
+        let keeps_own = |area| area == Area::Shared && access == Access::Write && !writes;
+        match ruling
+            .area
+            .1
+            .filter(|area| rank < ruling.area.0 || keeps_own(*area))
+        {
+            Some(Area::Shared) if access == Access::Write && has_ssh(words) => {
+                unless_confined(&|| false)
+            }
+            Some(Area::Shared) => self.shared(zone, access, object),
+            Some(Area::Engine) => unless_confined(&|| object.is_given_to(zone)),
+            Some(_) => unless_confined(&|| false),
+            None if access == Access::Read => allowed(rule),
+            None if writes && !has_ssh(words.get((rank >> 16) as usize..).unwrap_or_default()) => {
+                allowed(rule)
+            }
+            None => unless_confined(&|| object.is_implied() || object.is_given_to(zone)),
+        }
+    }
+
+    /// What a confined zone has created is closed to all other zones, and a confined zone changes nothing else.
+    #[inline(never)]
+    fn shared(&self, zone: ScId, access: Access, object: &impl Object) -> FileDecision {
+        if !self.confines() {
+            return allowed(0);
+        }
+        let (mode, owner) = match object.creator() {
+            Creator::Nobody => return allowed(0),
+            Creator::Zone(creator) if creator == zone => return allowed(0),
+            Creator::Zone(creator) if creator.0 > ScId::DEFAULT.0 => {
+                (self.mode(zone).max(self.mode(creator)), creator)
+            }
+            Creator::Unchecked => (FileMode::Confined, ScId::KERNEL),
+            _ if access == Access::Read => return allowed(0),
+            Creator::Zone(creator) => (self.mode(zone), creator),
+            Creator::Unknown if self.mode(zone) != FileMode::Open && object.adopt(zone) => {
+                return allowed(0)
+            }
+            Creator::Unknown => (self.mode(zone), ScId::KERNEL),
+        };
+        self.denied(mode, Reason::NoPermission, 0, owner)
+    }
+
+    /// The decision on something that no rule allows a zone in this mode.
+    pub fn refuse(&self, mode: FileMode) -> FileDecision {
+        self.denied(mode, Reason::NoPermission, 0, ScId::KERNEL)
+    }
+
+    #[inline]
+    fn denied(&self, mode: FileMode, reason: Reason, rule: u32, owner: ScId) -> FileDecision {
+        if mode == FileMode::Open {
+            return allowed(0);
+        }
+        let decision = Decision {
+            permit: !self.is_enforcing || mode == FileMode::Audit,
+            audit: true,
+            rule,
+            reason,
+        };
+        FileDecision { decision, owner }
+    }
+}
+
+#[inline(always)]
+const fn allowed(rule: u32) -> FileDecision {
+    FileDecision {
+        decision: Decision {
+            rule,
+            ..Decision::PERMIT
+        },
+        owner: ScId::KERNEL,
+    }
+}

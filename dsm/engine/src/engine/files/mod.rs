@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! File rules: which zone may read or change a file (docs/internals/files.md).
+//!
+//! A policy lists paths as PID 1 sees them, and a [`Tree`] holds them. The kernel knows a file by its *position*: its
+//! device, and its names from the root of its file system. No mount, namespace or chroot changes a position. [`Places`]
+//! turns a position into each path that PID 1 has for it, and [`Tree::decide`] combines what the rules say about them.
+
+mod areas;
+mod decide;
+mod links;
+mod mountinfo;
+mod path;
+mod places;
+mod tree;
+mod trie;
+
+pub use areas::{Area, AREAS};
+pub use decide::{Access, Creator, FileDecision, NewFile, Object, Request};
+pub use links::{leads_within, resolve_links, Component};
+pub use mountinfo::{container_mounts, mounts, Mount};
+pub use path::{components, is_canonical, is_within, PathBuf, Words, MAX_LEVELS, MAX_PATH};
+pub use places::{Places, Position};
+pub use tree::{FileMode, Listed, Location, Name, Tree, Writers};
+pub use trie::Memory;
+
+/// The number and name of the audit's class for files. [`Class`](super::Class) is released, and cannot grow.
+pub const CLASS: (u32, &str) = (5, "file");

@@ -1,0 +1,419 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The paths of a policy and the built-in ones, arranged for look-ups. It holds no reference to the image.
+
+use super::super::condition::{Condition, CONDITIONAL};
+use super::super::ids::ScId;
+use super::super::image::{FileEntry, FileRole};
+use super::super::policy::Policy;
+use super::areas::{Area, AREAS, MOVABLE};
+use super::path::{ends_name, Words};
+use super::trie::{with_room, Full, Memory, Trie, ROOT};
+
+/// The value of `files` on a zone, from the most to the least permissive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum FileMode {
+    /// The zone is kept only from private paths.
+    #[default]
+    Open,
+    /// What `Confined` would deny is logged.
+    Audit,
+    /// The zone changes only its listed paths, and what is implied.
+    Confined,
+}
+
+impl FileMode {
+    /// Its name in the policy language.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Audit => "audit",
+            Self::Confined => "confined",
+        }
+    }
+}
+
+/// A set of zones, of which only these cases matter: none, one, or several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Writers(u32);
+
+impl Writers {
+    const NONE: Self = Self(0);
+    const SEVERAL: Self = Self(u32::MAX);
+
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::NONE, one) | (one, Self::NONE) => one,
+            _ if self == other => self,
+            _ => Self::SEVERAL,
+        }
+    }
+
+    /// Whether it has no zone.
+    pub fn is_empty(self) -> bool {
+        self == Self::NONE
+    }
+
+    /// Its zone, if it has exactly one.
+    pub fn only(self) -> Option<ScId> {
+        Some(ScId(self.0)).filter(|zone| zone.is_zone())
+    }
+}
+
+/// A word of a path.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Node {
+    /// The number of words from the root.
+    pub(super) depth: u8,
+    pub(super) area: Option<Area>,
+    pub(super) has_grants: bool,
+    pub(super) is_private: bool,
+    has_children: bool,
+    /// The zones whose private or read-only paths are below it. No other zone may rename it.
+    guard: Writers,
+    /// The confined zones that a rule lets change this very path.
+    writers: Writers,
+}
+
+impl Node {
+    /// Whether a path ends here.
+    #[inline(always)]
+    pub(super) fn is_listed(&self) -> bool {
+        self.has_grants || self.area.is_some()
+    }
+}
+
+/// What a rule says about a node, or a zone's mode.
+#[derive(Clone, Copy)]
+pub(super) struct Mark {
+    pub(super) zone: ScId,
+    pub(super) role: FileRole,
+    /// With the bit [`CONDITIONAL`] if the rule has a condition.
+    pub(super) rule: u32,
+    pub(super) condition: Condition,
+}
+
+/// The key of a node's private marks. Its grants have their zone as the key.
+pub(super) const PRIVATE: u64 = 1 << 32;
+/// With a zone, the key of its mode at the root.
+const MODE: u64 = 2 << 32;
+
+/// How far one path of a file reaches into a [`Tree`].
+#[derive(Clone, Copy)]
+pub struct Name {
+    /// The last node on the path.
+    pub(super) node: u32,
+    /// Whether the path ends at that node.
+    pub(super) is_exact: bool,
+    /// The number of words in the path of the mount point.
+    pub(super) point_depth: u8,
+    /// The number of words in the position of the mount's root.
+    pub(super) root_depth: u8,
+    /// Whether the mount shows files that PID 1 also has elsewhere.
+    pub(super) is_bind: bool,
+}
+
+impl Name {
+    /// Orders the nodes of all names of a file: the one that is closest to the file has the highest rank. The upper half
+    /// counts the words of the position. The lower half orders the nodes above the mount point.
+    #[inline(always)]
+    pub(super) fn rank(&self, node: &Node) -> u32 {
+        let depth =
+            u32::from(self.root_depth) + u32::from(node.depth.saturating_sub(self.point_depth));
+        depth << 16 | u32::from(u8::MAX - self.point_depth.saturating_sub(node.depth))
+    }
+
+    /// The built-in meaning of a node on this path. What is mounted below a shared place is not shared, and a bind mount
+    /// into an engine's storage does not make its source a secret.
+    #[inline(always)]
+    pub(super) fn area(&self, node: &Node) -> Option<Area> {
+        match node.area? {
+            area if node.depth >= self.point_depth => Some(area),
+            Area::Shared => None,
+            Area::Secret | Area::Engine if self.is_bind => None,
+            area => Some(area),
+        }
+    }
+}
+
+/// Where a file is.
+pub trait Location {
+    /// Calls `each` for every path that PID 1 has for the file, except those that no rule can cover.
+    fn each_name(&self, each: impl FnMut(&Name));
+    /// The first words of the file's position.
+    fn words(&self) -> &[u64];
+}
+
+/// A file that has only this path.
+#[derive(Clone, Copy)]
+pub struct Listed {
+    name: Name,
+    words: Words,
+}
+
+impl Location for Listed {
+    fn each_name(&self, mut each: impl FnMut(&Name)) {
+        each(&self.name);
+    }
+
+    fn words(&self) -> &[u64] {
+        self.words.as_slice()
+    }
+}
+
+/// The file rules of one policy.
+pub struct Tree<M: Memory> {
+    pub(super) nodes: Trie<Node, M>,
+    pub(super) marks: Trie<Mark, M>,
+    pub(super) is_enforcing: bool,
+    default_mode: FileMode,
+    strictest_mode: FileMode,
+}
+
+impl<M: Memory> Tree<M> {
+    /// Arranges the file rules of a policy. `None` if memory is short.
+    pub fn new(policy: &Policy<'_>) -> Option<Self> {
+        let no_mark = Mark {
+            zone: ScId::KERNEL,
+            role: FileRole::Read,
+            rule: 0,
+            condition: Condition::NONE,
+        };
+        let mark_bits = (4 * policy.files().count() + 4).next_power_of_two().ilog2();
+        with_room(|bits| {
+            let mut tree = Self {
+                nodes: Trie::new(bits, Node::default())?,
+                marks: Trie::new(mark_bits, no_mark)?,
+                is_enforcing: policy.meta().enforcing(),
+                default_mode: FileMode::Open,
+                strictest_mode: FileMode::Open,
+            };
+            Some(tree.fill(policy).map(|()| tree))
+        })
+    }
+
+    fn fill(&mut self, policy: &Policy<'_>) -> Result<(), Full> {
+        // The modes come first in an image.
+        for entry in policy.files() {
+            let mark = Mark {
+                zone: entry.zone,
+                role: entry.role,
+                rule: entry.rule,
+                condition: policy.condition(entry.rule).unwrap_or_default(),
+            };
+            match entry.role.mode() {
+                Some(mode) => self.add_mode(mode, mark)?,
+                None => self.add_rule(&entry, mark)?,
+            }
+        }
+        for (path, area) in AREAS {
+            let closes = *area == Area::Dsi || self.confines();
+            let guard = if closes {
+                Writers::SEVERAL
+            } else {
+                Writers::NONE
+            };
+            let node = self.add_path(path.as_bytes(), guard)?;
+            self.nodes.update(node, |node| node.area = Some(*area));
+        }
+        for path in MOVABLE {
+            self.add_path(path.as_bytes(), Writers::NONE)?;
+        }
+        Ok(())
+    }
+
+    fn add_mode(&mut self, mode: FileMode, mark: Mark) -> Result<(), Full> {
+        self.strictest_mode = self.strictest_mode.max(mode);
+        if mark.zone == FileEntry::EVERY_ZONE {
+            self.default_mode = mode;
+        }
+        let key = MODE | u64::from(mark.zone.0);
+        self.marks.add(ROOT, key, mark).map(drop)
+    }
+
+    fn add_rule(&mut self, entry: &FileEntry<'_>, mark: Mark) -> Result<(), Full> {
+        let (zone, is_private) = (Writers(entry.zone.0), entry.role == FileRole::Private);
+        let is_confined = self.mode(entry.zone) != FileMode::Open;
+        let (guard, writers) = match entry.role {
+            FileRole::Private => (zone, zone),
+            FileRole::Write => (Writers::NONE, zone),
+            // A rename of a directory above would make the path writable.
+            _ if is_confined && self.is_writable_for(entry) => (Writers::SEVERAL, Writers::NONE),
+            _ => (Writers::NONE, Writers::NONE),
+        };
+        let node = self.add_path(entry.path, guard)?;
+        self.nodes.update(node, |node| {
+            node.has_grants = true;
+            node.is_private |= is_private;
+            if is_confined {
+                node.writers = node.writers.and(writers);
+            }
+        });
+        if is_private {
+            self.marks.add(node, PRIVATE, mark)?;
+        }
+        self.marks.add(node, entry.zone.0.into(), mark).map(drop)
+    }
+
+    /// Whether an earlier entry lets the zone of this one change its path. Entries are sorted by path.
+    fn is_writable_for(&self, entry: &FileEntry<'_>) -> bool {
+        let mut nodes = self.nodes.upward(self.locate(entry.path).name.node);
+        nodes.any(|(node, _)| {
+            let mut grants = self.marks.children(node, entry.zone.0.into());
+            grants.any(|(_, mark)| mark.role != FileRole::Read)
+        })
+    }
+
+    /// Returns the node of a path, and adds `guard` to those above it.
+    fn add_path(&mut self, path: &[u8], guard: Writers) -> Result<u32, Full> {
+        let mut node = ROOT;
+        for (depth, word) in (1..).zip(Words::of(path).as_slice()) {
+            self.nodes.update(node, |node| {
+                node.has_children = true;
+                node.guard = node.guard.and(guard);
+            });
+            let child = Node {
+                depth,
+                ..Node::default()
+            };
+            node = self.nodes.child_or(node, *word, child)?;
+        }
+        Ok(node)
+    }
+
+    /// Follows words from a node. Returns the last node that they reach, and whether they end there.
+    #[inline(always)]
+    pub(super) fn descend(&self, mut node: u32, words: &[u64]) -> (u32, bool) {
+        let mut has_children = true;
+        for word in words {
+            match has_children.then(|| self.nodes.children(node, *word).next()) {
+                Some(Some((child, value))) => (node, has_children) = (child, value.has_children),
+                _ => return (node, false),
+            }
+        }
+        (node, true)
+    }
+
+    /// The location of a file that has only this path.
+    pub fn locate(&self, path: &[u8]) -> Listed {
+        let words = Words::of(path);
+        let (node, is_exact) = self.descend(ROOT, words.as_slice());
+        let name = Name {
+            node,
+            is_exact,
+            point_depth: 0,
+            root_depth: 0,
+            is_bind: false,
+        };
+        Listed { name, words }
+    }
+
+    /// The value of `files` for a zone.
+    #[inline]
+    pub fn mode(&self, zone: ScId) -> FileMode {
+        if zone == ScId::DEFAULT || zone.is_exempt() {
+            return FileMode::Open;
+        }
+        let own = self.marks.children(ROOT, MODE | u64::from(zone.0)).next();
+        own.and_then(|(_, mark)| mark.role.mode())
+            .unwrap_or(self.default_mode)
+    }
+
+    /// Whether any zone is not open.
+    #[inline(always)]
+    pub fn confines(&self) -> bool {
+        self.strictest_mode != FileMode::Open
+    }
+
+    /// The strictest mode that one of these zones may have.
+    pub fn mode_of(&self, zones: Writers) -> FileMode {
+        zones.only().map_or(self.strictest_mode, |it| self.mode(it))
+    }
+
+    /// Calls `each` with every listed node on the paths of a file.
+    fn each_listed(&self, at: &impl Location, mut each: impl FnMut(&Name, u32, &Node)) {
+        at.each_name(|name| {
+            let nodes = self.nodes.upward(name.node);
+            for (number, node) in nodes.filter(|(_, node)| node.is_listed()) {
+                each(name, number, node);
+            }
+        });
+    }
+
+    /// The confined zones that a rule lets change a file, whatever its conditions.
+    pub fn writers(&self, at: &impl Location) -> Writers {
+        let mut writers = Writers::NONE;
+        self.each_listed(at, |_, _, node| writers = writers.and(node.writers));
+        writers
+    }
+
+    /// How many names of a file's position are below the built-in area of this kind that holds it; `usize::MAX` if the
+    /// file's mount point is below that area.
+    pub fn depth_in(&self, at: &impl Location, area: Area) -> Option<usize> {
+        let mut found = None;
+        self.each_listed(at, |name, _, node| {
+            if name.area(node) == Some(area) {
+                let rest = at.words().iter().skip((name.rank(node) >> 16) as usize);
+                found = found.max(Some(match node.depth < name.point_depth {
+                    true => usize::MAX,
+                    false => rest.filter(|word| ends_name(**word)).count(),
+                }));
+            }
+        });
+        found
+    }
+
+    /// Whether a zone may give a file a second name. A hard link must not lead from one listed path into another,
+    /// because the rules of both would apply to the file. An open zone must respect that only for private paths.
+    pub fn may_link(&self, zone: ScId, from: &impl Location, to: &impl Location) -> bool {
+        let (from, to) = (self.innermost(from), self.innermost(to));
+        from.0 == to.0 || (self.mode(zone) == FileMode::Open && !from.1 && !to.1)
+    }
+
+    /// The listed node that is closest to a file, and whether any path that covers the file is private.
+    fn innermost(&self, at: &impl Location) -> (Option<u32>, bool) {
+        let (mut innermost, mut is_private) = (None, false);
+        self.each_listed(at, |name, number, node| {
+            innermost = innermost.max(Some((name.rank(node), number)));
+            is_private |= node.is_private || node.area == Some(Area::Dsi);
+        });
+        (innermost.map(|(_, number)| number), is_private)
+    }
+
+    /// Whether a file is a listed path, or a directory on the way to one.
+    pub fn is_on_a_path(&self, at: &impl Location) -> bool {
+        let mut found = false;
+        at.each_name(|name| found |= name.is_exact);
+        found
+    }
+
+    /// Whether a rename of this directory would take a path below it away from a rule that restricts the zone.
+    pub fn is_guarded(&self, zone: ScId, at: &impl Location) -> bool {
+        let mut found = false;
+        at.each_name(|name| {
+            let node = self.nodes.get(name.node).filter(|_| name.is_exact);
+            found |= node.is_some_and(|it| !it.guard.is_empty() && it.guard != Writers(zone.0));
+        });
+        found
+    }
+
+    /// Whether any rule can cover a file at or below the end of this path, and whether one closes some of those files.
+    pub(super) fn concerns(&self, name: &Name) -> (bool, bool) {
+        let own = self.nodes.get(name.node).filter(|_| name.is_exact);
+        let (mut covers, mut closes) = (own.is_some(), own.is_some_and(|it| !it.guard.is_empty()));
+        for (_, node) in self.nodes.upward(name.node) {
+            let area = name.area(node);
+            covers |= node.has_grants || area.is_some();
+            closes |=
+                node.is_private || area == Some(Area::Dsi) || (area.is_some() && self.confines());
+        }
+        (covers, closes)
+    }
+}
+
+impl Mark {
+    /// The number of its rule.
+    pub(super) const fn rule(&self) -> u32 {
+        self.rule & !CONDITIONAL
+    }
+}

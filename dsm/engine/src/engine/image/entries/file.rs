@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! File rules: a zone's mode, or its access to one path. They are a sorted list of records, because the module arranges
+//! them together with paths that are not in the image.
+
+use super::super::super::bytes::{u32_at, u8_at};
+use super::super::super::condition::CONDITIONAL;
+use super::super::super::files::FileMode;
+use super::super::super::ids::ScId;
+
+/// What a [`FileEntry`] says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum FileRole {
+    /// The zone may read and write the path, and other zones may not.
+    Private = 1,
+    /// The zone may read and write the path.
+    Write = 2,
+    /// The zone may read the path.
+    Read = 3,
+    /// The zone has `files="open"`.
+    Open = 4,
+    /// The zone has `files="audit"`.
+    Audit = 5,
+    /// The zone has `files="confined"`.
+    Confined = 6,
+}
+
+impl FileRole {
+    /// The roles of paths, each with its attribute in `<files>`.
+    pub const OF_PATHS: [(Self, &'static str); 3] = [
+        (Self::Private, "private"),
+        (Self::Write, "write"),
+        (Self::Read, "read"),
+    ];
+
+    /// The role that sets a mode.
+    pub const fn of(mode: FileMode) -> Self {
+        match mode {
+            FileMode::Open => Self::Open,
+            FileMode::Audit => Self::Audit,
+            FileMode::Confined => Self::Confined,
+        }
+    }
+
+    /// The mode that it sets; `None` for the role of a path.
+    #[inline]
+    pub const fn mode(self) -> Option<FileMode> {
+        match self {
+            Self::Private | Self::Write | Self::Read => None,
+            Self::Open => Some(FileMode::Open),
+            Self::Audit => Some(FileMode::Audit),
+            Self::Confined => Some(FileMode::Confined),
+        }
+    }
+}
+
+/// A record of the section of file rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileEntry<'a> {
+    /// The zone, or [`Self::EVERY_ZONE`].
+    pub zone: ScId,
+    /// What it says.
+    pub role: FileRole,
+    /// The path; empty for a mode.
+    pub path: &'a [u8],
+    /// Rule id, with the bit [`CONDITIONAL`] if the rule has a condition; 0 for a mode.
+    pub rule: u32,
+}
+
+impl<'a> FileEntry<'a> {
+    /// The zone of the mode that applies to all zones without one of their own.
+    pub const EVERY_ZONE: ScId = ScId::KERNEL;
+    /// Most records in an image.
+    pub const MAX_COUNT: usize = 65_536;
+    /// Bytes before the path.
+    pub const HEAD_LEN: usize = 10;
+
+    /// A record.
+    pub const fn new(zone: ScId, role: FileRole, path: &'a [u8], rule: u32) -> Self {
+        Self {
+            zone,
+            role,
+            path,
+            rule,
+        }
+    }
+
+    /// The first record of these bytes, and the bytes that follow it.
+    pub(crate) fn split_first(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        use FileRole::{Audit, Confined, Open, Private, Read, Write};
+        let (head, rest) = bytes.split_at_checked(Self::HEAD_LEN)?;
+        let mut roles = [Private, Write, Read, Open, Audit, Confined].into_iter();
+        let role = roles.find(|role| *role as u8 == u8_at(head, 8))?;
+        let (path, rest) = rest.split_at_checked(u8_at(head, 9).into())?;
+        Some((
+            Self::new(ScId(u32_at(head, 0)), role, path, u32_at(head, 4)),
+            rest,
+        ))
+    }
+
+    /// The bytes before the path.
+    pub fn head(&self) -> [u8; 10] {
+        let ([a, b, c, d], [e, f, g, h]) = (self.zone.0.to_le_bytes(), self.rule.to_le_bytes());
+        [
+            a,
+            b,
+            c,
+            d,
+            e,
+            f,
+            g,
+            h,
+            self.role as u8,
+            self.path.len() as u8,
+        ]
+    }
+
+    /// Its place in the section, which rises strictly. A zone has at most one mode.
+    pub fn order(&self) -> (&'a [u8], ScId, Option<FileRole>, u32) {
+        let role = Some(self.role).filter(|role| role.mode().is_none());
+        (self.path, self.zone, role, self.rule & !CONDITIONAL)
+    }
+}
