@@ -37,7 +37,7 @@ pub fn version(profile: &Path, version: Option<u64>) -> Result<NamedPolicy, Fail
 pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
     let bundle = policy.into_bundle();
     let name = format!("policy {}", bundle.version);
-    let document = dsp_schema::parse(&name, &bundle.source)
+    let document = dsp_schema::Document::parse(&name, &bundle.source)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
     NamedPolicy::with_image(name, bundle.source, document, bundle.image).map_err(Failure::from)
 }

@@ -3,11 +3,11 @@
 //! the compiler to the image that the kernel reads, and policy analysis.
 //!
 //! ```text
-//! bytes ──parse──▶ Dsp (model, checked) ──compile──▶ image ──dsi_engine::Image::validate──▶ view
-//!                                                              view ──analysis──▶ answers, differences
+//! bytes ──parse──▶ Document (model, checked) ──compile──▶ image ──dsi_engine::Image::validate──▶ view
+//!                                                                   view ──analysis──▶ answers, differences
 //! ```
 //!
-//! An [`IncrementalParser`] gives the same model of a changed document as [`parse()`] does, and parses only the changes.
+//! An [`IncrementalParser`] gives the same model of a changed document as [`Document::parse`] does, and parses only the changes.
 //!
 //! All functions are pure: nothing here reads a file, a clock or the network, and equal input gives equal bytes.
 
@@ -17,6 +17,7 @@ mod check;
 mod compat;
 pub mod compile;
 pub mod diagnostics;
+mod document;
 pub mod input;
 mod language;
 pub mod model;
@@ -28,6 +29,7 @@ pub use check::warnings;
 pub use compat::*;
 pub use compile::{CompileError, CompileInput, compile, compile_for_boot};
 pub use diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
+pub use document::Document;
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
 pub use model::members::{Nodes, Zones};
 pub use model::names::Names;
@@ -47,5 +49,9 @@ pub const LIMITS: &[(&str, usize)] = &[
         language::MAX_GROUPED,
     ),
     ("container selectors", check::MAX_SELECTORS),
+    (
+        "paths in file rules",
+        dsi_engine::image::FileEntry::MAX_COUNT,
+    ),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

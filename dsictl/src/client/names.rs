@@ -92,14 +92,15 @@ impl NameCache {
             .ok()
             .and_then(|answer| answer.into_inner().policy)
             .map(|policy| policy.source);
-        let Some(document) = source.and_then(|it| dsp_schema::parse("policy", &it).ok()) else {
+        let Some(document) = source.and_then(|it| dsp_schema::Document::parse("policy", &it).ok())
+        else {
             return Names::default();
         };
-        for rule in &document.rules {
+        for rule in &document.dsp.rules {
             if let RuleBody::Container { zone, .. } = rule.body {
                 self.container_zones.insert((version, zone.0));
             }
         }
-        Names::of(&document)
+        document.names()
     }
 }

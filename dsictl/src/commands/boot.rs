@@ -13,7 +13,7 @@ use dsi_bundle::{
     signers::{Signers, add_signature},
 };
 use dsi_engine::signers::signatures;
-use dsp_schema::{Diagnostics, Dsp};
+use dsp_schema::{Diagnostics, Document};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -97,11 +97,13 @@ pub fn run(command: BootCommand, profile: &Path, output: &Output) -> Result<(), 
 }
 
 /// Compiles a boot policy.
-pub(super) fn image(file: &Path, document: &Dsp, cluster: Uuid) -> Result<Vec<u8>, Failure> {
-    dsp_schema::compile_for_boot(document, cluster.into_bytes()).map_err(|source| {
-        let file = file.to_owned();
-        Failure::Compile { file, source }
-    })
+pub(super) fn image(file: &Path, document: &Document, cluster: Uuid) -> Result<Vec<u8>, Failure> {
+    document
+        .compile_for_boot(cluster.into_bytes())
+        .map_err(|source| {
+            let file = file.to_owned();
+            Failure::Compile { file, source }
+        })
 }
 
 /// Writes the boot policy's directory with this administrator's signature, and keeps the signatures that it already
@@ -109,7 +111,7 @@ pub(super) fn image(file: &Path, document: &Dsp, cluster: Uuid) -> Result<Vec<u8
 pub(super) fn sign(
     file: &Path,
     source: Vec<u8>,
-    document: &Dsp,
+    document: &Document,
     directory: &Path,
     profile: &Path,
     output: &Output,
@@ -131,10 +133,10 @@ pub(super) fn sign(
         directory: directory.display().to_string(),
         cluster: cluster.to_string(),
         mode: mode_name(document),
-        rules: document.rules.len(),
+        rules: document.rule_count(),
         signed: signed.into_iter().map(str::to_owned).collect(),
         needed: signers.needed(),
-        open: document.default_allow || mode_name(document) != "enforcing",
+        open: document.dsp.default_allow || mode_name(document) != "enforcing",
         warnings: warn(file, &source, document, output),
     };
     std::fs::create_dir_all(directory).map_err(|source| Failure::System {

@@ -307,7 +307,7 @@ fn ls(arguments: &LabelLs, output: &Output) -> Result<(), Failure> {
     let names = arguments
         .policy
         .as_deref()
-        .map(|file| policy_file::parse_file(file).map(|dsp| Names::of(&dsp)))
+        .map(|file| policy_file::parse_file(file).map(|document| document.names()))
         .transpose()?;
     let directory = &arguments.directory;
     let fail = |source| {

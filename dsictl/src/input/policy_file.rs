@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsi_storage::files;
-use dsp_schema::{CompileInput, Dsp, MAX_SOURCE_LEN, input::files::File};
+use dsp_schema::{CompileInput, Document, MAX_SOURCE_LEN, input::files::File};
 use uuid::Uuid;
 
 use crate::{failure::Failure, input};
@@ -13,7 +13,7 @@ use crate::{failure::Failure, input};
 pub const ALONE: &str = "policy.xml";
 
 /// Reads and checks a policy.
-pub fn parse_file(file: &Path) -> Result<Dsp, Failure> {
+pub fn parse_file(file: &Path) -> Result<Document, Failure> {
     parse(file, &read(file)?)
 }
 
@@ -70,24 +70,29 @@ fn within(main: &Path, path: &Path) -> Result<(), Failure> {
 }
 
 /// Parses a policy's source. Errors name `file`.
-pub fn parse(file: &Path, source: &[u8]) -> Result<Dsp, Failure> {
-    dsp_schema::parse(&input::name(file), source)
+pub fn parse(file: &Path, source: &[u8]) -> Result<Document, Failure> {
+    Document::parse(&input::name(file), source)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))
 }
 
 /// Compiles a policy to the image of a version and a cluster.
-pub fn image(file: &Path, document: &Dsp, version: u64, cluster: Uuid) -> Result<Vec<u8>, Failure> {
+pub fn image(
+    file: &Path,
+    document: &Document,
+    version: u64,
+    cluster: Uuid,
+) -> Result<Vec<u8>, Failure> {
     let input = CompileInput {
         cluster_uuid: cluster.into_bytes(),
         version,
     };
-    dsp_schema::compile(document, &input).map_err(|source| Failure::Compile {
+    document.compile(&input).map_err(|source| Failure::Compile {
         file: file.to_owned(),
         source,
     })
 }
 
 /// The name of a policy's mode.
-pub fn mode_name(document: &Dsp) -> String {
-    document.mode.name().to_owned()
+pub fn mode_name(document: &Document) -> String {
+    document.dsp.mode.name().to_owned()
 }

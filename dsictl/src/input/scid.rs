@@ -52,6 +52,7 @@ impl ScidArgument {
             (Self::Name(name), Some(file)) => {
                 let document = policy_file::parse_file(file)?;
                 document
+                    .dsp
                     .contexts
                     .iter()
                     .find(|context| context.name == *name && context.scid == context.last)
@@ -60,6 +61,7 @@ impl ScidArgument {
                         name: name.clone(),
                         policy: file.to_owned(),
                         known: document
+                            .dsp
                             .contexts
                             .iter()
                             .filter(|context| context.scid == context.last)

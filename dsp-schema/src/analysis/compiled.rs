@@ -2,9 +2,10 @@
 //! A policy together with its image and the indexes that the analysis builds from it.
 
 use super::claims::Claims;
-use crate::compile::{CompileError, CompileInput, compile};
+use crate::Document;
+use crate::compile::{CompileError, CompileInput};
 use crate::model::names::Names;
-use crate::model::{Dsp, ProcessFilter, Rule};
+use crate::model::{Dsp, Files, ProcessFilter, Rule};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
@@ -32,6 +33,7 @@ pub enum AnalysisError {
 #[derive(Debug)]
 pub struct Compiled {
     pub(super) dsp: Dsp,
+    pub(super) files: Files,
     pub(super) names: Names,
     pub(super) image: Vec<u8>,
     pub(super) meta: PolicyMeta,
@@ -42,32 +44,42 @@ pub struct Compiled {
 
 impl Compiled {
     /// Compiles a document.
-    pub fn new(dsp: Dsp) -> Result<Self, AnalysisError> {
+    pub fn new(document: impl Into<Document>) -> Result<Self, AnalysisError> {
+        let document = document.into();
         // Neither the cluster nor the version affects a decision.
         let input = CompileInput {
             cluster_uuid: [0; 16],
             version: 1,
         };
-        let image = compile(&dsp, &input)?;
-        Self::with_image(dsp, image)
+        let image = document.compile(&input)?;
+        Self::with_image(document, image)
     }
 
     /// Pairs a document with the image that was compiled from it, as a server stores them.
-    pub fn with_image(dsp: Dsp, bytes: Vec<u8>) -> Result<Self, AnalysisError> {
+    pub fn with_image(
+        document: impl Into<Document>,
+        bytes: Vec<u8>,
+    ) -> Result<Self, AnalysisError> {
+        let document = document.into();
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
-        if *image.meta().source_sha256() != dsp.source_sha256 {
+        if *image.meta().source_sha256() != document.dsp.source_sha256 {
             return Err(AnalysisError::OtherDocument);
         }
-        Ok(Self::about(dsp, &image, |_| true).holding(bytes))
+        Ok(Self::about(document, &image, |_| true).holding(bytes))
     }
 
     /// Indexes only the image's claims among the zones that satisfy `zones`. The result does not hold the image's bytes
     /// yet.
-    pub(super) fn about(dsp: Dsp, image: &Image<'_>, zones: impl Fn(ScId) -> bool) -> Self {
+    pub(super) fn about(
+        document: Document,
+        image: &Image<'_>,
+        zones: impl Fn(ScId) -> bool,
+    ) -> Self {
         Self {
-            names: Names::of(&dsp),
-            short_form: dsp.uses_short_form(),
-            dsp,
+            names: document.names(),
+            short_form: document.dsp.uses_short_form(),
+            dsp: document.dsp,
+            files: document.files,
             image: Vec::new(),
             meta: image.meta(),
             claims: Claims::of(image, zones),
@@ -79,7 +91,12 @@ impl Compiled {
         Self { image, ..self }
     }
 
-    /// The parsed document.
+    /// The file rules of the document.
+    pub fn files(&self) -> &Files {
+        &self.files
+    }
+
+    /// The parsed document, without its file rules.
     pub fn document(&self) -> &Dsp {
         &self.dsp
     }

@@ -63,7 +63,7 @@ impl Compiled {
         let meta = image.meta();
         let zones: Vec<ScId> = zones(&image.policy(), ports).collect();
         let unread = Dsp::unread(*meta.source_sha256());
-        Ok(Self::about(unread, &image, |zone| zones.contains(&zone)).holding(bytes))
+        Ok(Self::about(unread.into(), &image, |zone| zones.contains(&zone)).holding(bytes))
     }
 
     /// The accesses that a client's connection to a service needs: reaching its socket and its process, and that

@@ -7,7 +7,7 @@ use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Source};
 use crate::input::{encoding, files};
 use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Permissions, Place, Rule, RuleBody, lower};
+use crate::model::{Dsp, Files, Permissions, Place, Rule, RuleBody, lower};
 use crate::text::rfc3339;
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{
@@ -26,7 +26,21 @@ const MOST_STEPS: usize = 100_000_000;
 /// The warnings about a document that was parsed from `bytes` under `name`; `None` if there are none. `now` is in
 /// seconds since 1970.
 pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnostics> {
+    all_warnings(name, bytes, dsp, None, now)
+}
+
+/// The same, with those about files if `file_rules` is given.
+pub(crate) fn all_warnings(
+    name: &str,
+    bytes: &[u8],
+    dsp: &Dsp,
+    file_rules: Option<&Files>,
+    now: u64,
+) -> Option<Diagnostics> {
     let mut found = Collector::default();
+    if let Some(file_rules) = file_rules {
+        super::files::warnings(dsp, file_rules, now, &mut found);
+    }
     ended(dsp, now, &mut found);
     unused(dsp, &mut found);
     idle(dsp, &mut found);

@@ -6,7 +6,8 @@ mod tables;
 
 pub use tables::CompileInput;
 
-use crate::model::Dsp;
+use crate::model::{Dsp, Files};
+use dsi_engine::image::ConditionEntry;
 use image::{NetworkSettings, WriteError};
 use tables::contents;
 
@@ -21,28 +22,49 @@ pub enum CompileError {
     Write(#[from] WriteError),
 }
 
-/// The image of a policy, ready to be signed.
+/// The image of a policy without file rules, ready to be signed.
 pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
+    versioned(dsp, &Files::default(), input)
+}
+
+/// The image of a boot policy without file rules. It has version 0, which only a kernel without a policy accepts.
+pub fn compile_for_boot(dsp: &Dsp, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
+    for_boot(dsp, &Files::default(), cluster_uuid)
+}
+
+pub(crate) fn versioned(
+    dsp: &Dsp,
+    files: &Files,
+    input: &CompileInput,
+) -> Result<Vec<u8>, CompileError> {
     if input.version == 0 {
         return Err(CompileError::VersionZero);
     }
-    write(dsp, input)
+    write(dsp, files, input)
 }
 
-/// The image of a boot policy. It has version 0, which only a kernel without a policy accepts.
-pub fn compile_for_boot(dsp: &Dsp, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
+pub(crate) fn for_boot(
+    dsp: &Dsp,
+    files: &Files,
+    cluster_uuid: [u8; 16],
+) -> Result<Vec<u8>, CompileError> {
     let input = CompileInput {
         cluster_uuid,
         version: 0,
     };
-    write(dsp, &input)
+    write(dsp, files, &input)
 }
 
-fn write(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
-    let (contents, extensions) = contents(dsp, input);
+fn write(dsp: &Dsp, files: &Files, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
+    let (mut contents, extensions) = contents(dsp, input);
+    contents.rules += files.rules.len() as u32;
+    let conditional = files.rules.iter().filter(|it| !it.condition.is_none());
+    contents
+        .conditions
+        .extend(conditional.map(|it| ConditionEntry::of(it.id, &it.condition)));
     let network = NetworkSettings {
         encrypt_all: dsp.encrypt_all,
         perimeter: dsp.perimeter,
     };
-    Ok(contents.write_all(&extensions, network)?)
+    Ok(contents.write_with_files(&extensions, network, &files.entries())?)
 }

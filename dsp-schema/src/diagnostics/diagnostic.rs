@@ -45,16 +45,77 @@ impl Diagnostic {
     }
 }
 
+/// An error or warning in words, with its location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// A short name that never changes, for scripts.
+    pub code: &'static str,
+    /// What is wrong. Unprintable characters of the document are escaped.
+    pub message: String,
+    /// How to fix it.
+    pub help: String,
+    /// Range of the document's bytes.
+    pub span: Range<usize>,
+    /// The other locations that it refers to.
+    pub related: Vec<Related>,
+}
+
+impl Report {
+    pub(crate) fn new(
+        code: &'static str,
+        message: impl AsRef<str>,
+        help: impl AsRef<str>,
+        span: Range<usize>,
+    ) -> Self {
+        Self {
+            code,
+            message: escape_unprintable(message.as_ref()).into_owned(),
+            help: escape_unprintable(help.as_ref()).into_owned(),
+            span,
+            related: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with(mut self, span: Range<usize>, note: &'static str) -> Self {
+        self.related.push(Related { span, note });
+        self
+    }
+}
+
+/// A diagnostic of a released kind, or a later one.
+#[derive(Clone, Debug)]
+enum Finding {
+    Typed(Diagnostic),
+    Worded(Report),
+}
+
+impl Finding {
+    fn span(&self) -> &Range<usize> {
+        match self {
+            Self::Typed(Diagnostic { span, .. }) | Self::Worded(Report { span, .. }) => span,
+        }
+    }
+}
+
 /// Collects diagnostics in any order. It keeps only the first [`MAX_ERRORS`] of the document, so a document that is full
 /// of errors needs no more memory than any other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Collector {
-    faults: Vec<Diagnostic>,
+    faults: Vec<Finding>,
     omitted: usize,
 }
 
 impl Collector {
     pub(crate) fn push(&mut self, fault: Diagnostic) {
+        self.add(Finding::Typed(fault));
+    }
+
+    pub(crate) fn report(&mut self, report: Report) {
+        self.add(Finding::Worded(report));
+    }
+
+    fn add(&mut self, fault: Finding) {
         self.faults.push(fault);
         if self.faults.len() >= 10 * MAX_ERRORS {
             self.settle();
@@ -72,7 +133,7 @@ impl Collector {
 
     fn settle(&mut self) {
         self.faults
-            .sort_by_key(|fault| (fault.span.start, fault.span.end));
+            .sort_by_key(|fault| (fault.span().start, fault.span().end));
         self.omitted += self.faults.len().saturating_sub(MAX_ERRORS);
         self.faults.truncate(MAX_ERRORS);
     }
@@ -86,6 +147,7 @@ impl Extend<Diagnostic> for Collector {
 
 impl From<Vec<Diagnostic>> for Collector {
     fn from(faults: Vec<Diagnostic>) -> Self {
+        let faults = faults.into_iter().map(Finding::Typed).collect();
         Self { faults, omitted: 0 }
     }
 }
@@ -95,7 +157,7 @@ impl From<Vec<Diagnostic>> for Collector {
 #[derive(Clone, Debug)]
 pub struct Diagnostics {
     source: Source,
-    faults: Vec<Diagnostic>,
+    faults: Vec<Finding>,
     omitted: usize,
     warnings: bool,
 }
@@ -130,9 +192,31 @@ impl Diagnostics {
         &self.source
     }
 
-    /// Iterates over the diagnostics; there is at least one.
+    /// Iterates over the diagnostics that have a [`DiagnosticKind`]. Those about file rules have none, and come only from
+    /// a [`Document`](crate::Document).
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
-        self.faults.iter()
+        self.faults.iter().filter_map(|finding| match finding {
+            Finding::Typed(diagnostic) => Some(diagnostic),
+            Finding::Worded(_) => None,
+        })
+    }
+
+    /// Iterates over all diagnostics; there is at least one.
+    pub fn reports(&self) -> impl ExactSizeIterator<Item = Report> {
+        self.faults.iter().map(|finding| match finding {
+            Finding::Worded(report) => report.clone(),
+            Finding::Typed(Diagnostic {
+                kind,
+                span,
+                related,
+            }) => Report {
+                code: kind.code(),
+                message: kind.message(),
+                help: kind.help(),
+                span: span.clone(),
+                related: related.clone(),
+            },
+        })
     }
 
     /// The number of further diagnostics that were only counted.
@@ -143,7 +227,7 @@ impl Diagnostics {
 
 impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (n, fault) in self.faults.iter().enumerate() {
+        for (n, fault) in self.reports().enumerate() {
             let at = self.source.position(fault.span.start);
             if n > 0 {
                 writeln!(f)?;
@@ -154,7 +238,7 @@ impl fmt::Display for Diagnostics {
                 escape_unprintable(self.source.file(fault.span.start)),
                 at.line,
                 at.column,
-                fault.kind.message()
+                fault.message
             )?;
             for related in &fault.related {
                 let at = self.source.position(related.span.start);
@@ -167,7 +251,7 @@ impl fmt::Display for Diagnostics {
                     at.column
                 )?;
             }
-            write!(f, "; {}", fault.kind.help())?;
+            write!(f, "; {}", fault.help)?;
         }
         if self.omitted > 0 {
             write!(

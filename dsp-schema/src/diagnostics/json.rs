@@ -51,11 +51,11 @@ impl Serialize for Diagnostics {
     /// "omitted"}`.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let errors: Vec<DiagnosticReport> = self
-            .iter()
+            .reports()
             .map(|fault| DiagnosticReport {
-                code: fault.kind.code(),
-                message: fault.kind.message(),
-                help: fault.kind.help(),
+                code: fault.code,
+                message: fault.message,
+                help: fault.help,
                 place: Place::of(self.source(), &fault.span),
                 related: fault
                     .related

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Errors and warnings about a document. Each has a stable code for scripts, a message, a location and a suggested fix.
 //!
-//! A new one needs a variant in `kind`, and an arm in each of `code`, `message` and `help`.
+//! [`DiagnosticKind`] is released and cannot grow. A new diagnostic is a [`Report`].
 
 mod code;
 mod container;
@@ -18,7 +18,7 @@ pub use container::ContainerError;
 pub(crate) use diagnostic::Collector;
 #[doc(hidden)]
 pub use diagnostic::MAX_ERRORS as MAX_FAULTS;
-pub use diagnostic::{Diagnostic, Diagnostics, MAX_ERRORS, Related};
+pub use diagnostic::{Diagnostic, Diagnostics, MAX_ERRORS, Related, Report};
 pub(crate) use kind::NAMESPACES;
 pub use kind::{DiagnosticKind, Id};
 pub use source::{Position, Source};

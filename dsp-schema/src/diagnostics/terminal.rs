@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Renders diagnostics for a terminal: file, line and column, the underlined text, related locations, and the hint.
 
-use super::diagnostic::{Diagnostic, Diagnostics};
+use super::diagnostic::{Diagnostics, Report};
 use super::source::{Position, Source};
 use crate::text::{escape_unprintable, is_unprintable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
@@ -15,16 +15,16 @@ pub fn render(faults: &Diagnostics, color: bool) -> String {
         Renderer::plain()
     };
     let mut out = String::new();
-    for fault in faults.iter() {
+    for fault in faults.reports() {
         let level = if faults.are_warnings() {
             Level::WARNING
         } else {
             Level::ERROR
         };
-        out.push_str(&one(&renderer, faults.source(), fault, level));
+        out.push_str(&one(&renderer, faults.source(), &fault, level));
         out.push_str("\n\n");
     }
-    let count = faults.iter().count() + faults.omitted();
+    let count = faults.reports().len() + faults.omitted();
     let noun = match (faults.are_warnings(), count) {
         (false, 1) => "error",
         (false, _) => "errors",
@@ -36,21 +36,20 @@ pub fn render(faults: &Diagnostics, color: bool) -> String {
         escape_unprintable(faults.source().name())
     ));
     if faults.omitted() > 0 {
-        out.push_str(&format!(", the first {} shown", faults.iter().count()));
+        out.push_str(&format!(", the first {} shown", faults.reports().len()));
     }
     out.push('\n');
     out
 }
 
-fn one(renderer: &Renderer, source: &Source, fault: &Diagnostic, level: Level<'_>) -> String {
-    let (message, help) = (fault.kind.message(), fault.kind.help());
-    let title = Group::with_title(level.primary_title(&message).id(fault.kind.code()));
+fn one(renderer: &Renderer, source: &Source, fault: &Report, level: Level<'_>) -> String {
+    let title = Group::with_title(level.primary_title(&fault.message).id(fault.code));
     let mut error = place(title, source, &fault.span, AnnotationKind::Primary, None);
     for related in &fault.related {
         let (kind, note) = (AnnotationKind::Context, Some(related.note));
         error = place(error, source, &related.span, kind, note);
     }
-    let help = Group::with_title(Level::HELP.secondary_title(&help));
+    let help = Group::with_title(Level::HELP.secondary_title(&fault.help));
     renderer.render(&[error, help])
 }
 

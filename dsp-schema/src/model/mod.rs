@@ -4,6 +4,8 @@
 
 mod container;
 pub(crate) mod expand;
+mod files;
+mod hazard;
 pub(crate) mod lower;
 pub mod members;
 pub mod names;
@@ -15,6 +17,7 @@ pub mod short_form;
 mod size;
 
 pub use container::ContainerSelector;
+pub use files::{FilePath, FileRule, Files, ListedPath, PathError};
 pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
 pub use process::ProcessFilter;
 #[doc(hidden)]

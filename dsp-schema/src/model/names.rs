@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The names of a policy's zones, nodes and rules, for the audit and the tools. No decision depends on them.
 
+use super::files::Files;
 use super::policy::Dsp;
 use dsi_engine::ScId;
 use std::collections::BTreeMap;
@@ -64,6 +65,22 @@ impl Names {
                 })
                 .collect(),
         }
+    }
+
+    /// The same, with the rules for files.
+    pub(crate) fn with_files(dsp: &Dsp, files: &Files) -> Self {
+        let mut names = Self::of(dsp);
+        names.rules.extend(files.rules.iter().map(|rule| {
+            let part = rule.part.checked_sub(1).and_then(|at| dsp.parts.get(at));
+            RuleName {
+                kind: "files".to_owned(),
+                file: part.map(|part| part.name.clone()),
+                line: rule.line,
+                id: rule.xml_id.clone(),
+                comment: rule.comment.clone(),
+            }
+        }));
+        names
     }
 
     /// The name of a ScID, of the reserved ones too. A zone of a range has none of its own.

@@ -4,28 +4,56 @@
 
 use super::reader::{Declared, Reader};
 use super::root::Namespaces;
+use crate::Document;
 use crate::check;
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
 use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::Dsp;
+use crate::model::{Dsp, Files};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// Parses and checks a document, or several files that [`files::pack`] has packed. `name` is the document's name in
-/// error messages, usually its file name. Included files are named relative to it.
+/// Which elements and attributes a parser knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Edition {
+    /// Those that a [`Dsp`] can hold.
+    Released,
+    /// All.
+    Current,
+}
+
+impl Edition {
+    /// The known ones of a list of names whose last one a [`Dsp`] cannot hold.
+    pub(super) fn known(self, names: &'static [&'static str]) -> &'static [&'static str] {
+        &names[..names.len() - usize::from(self == Self::Released)]
+    }
+}
+
+/// Parses and checks a document that has no file rules, as [`Document::parse`] does. It refuses any other.
 pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
-    let (mut dsp, _) = checked(name, bytes)?;
-    dsp.source_sha256 = Sha256::digest(bytes).into();
-    Ok(dsp)
+    Ok(document(name, bytes, Edition::Released)?.dsp)
+}
+
+pub(crate) fn document(
+    name: &str,
+    bytes: &[u8],
+    edition: Edition,
+) -> Result<Document, Diagnostics> {
+    let (mut document, _) = checked(name, bytes, edition)?;
+    document.dsp.source_sha256 = Sha256::digest(bytes).into();
+    Ok(document)
 }
 
 /// Parses and checks a document. The model's hash is not set yet.
-pub(super) fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Diagnostics> {
+pub(super) fn checked(
+    name: &str,
+    bytes: &[u8],
+    edition: Edition,
+) -> Result<(Document, Setting), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(
             name,
@@ -37,11 +65,13 @@ pub(super) fn checked(name: &str, bytes: &[u8]) -> Result<(Dsp, Setting), Diagno
     let Ok(files) = files::unpack(name, bytes) else {
         return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
-    let mut draft = draft(name, &files)?;
+    let mut draft = draft(name, &files, edition)?;
     if let Some(dsp) = draft.dsp {
         check::policy(&dsp, &mut draft.faults);
+        check::files::errors(&dsp, &draft.files, &mut draft.faults);
         if draft.faults.is_empty() {
-            return Ok((dsp, draft.setting));
+            let files = draft.files;
+            return Ok((Document { dsp, files }, draft.setting));
         }
     }
     Err(Diagnostics::new(draft.source, draft.faults))
@@ -55,6 +85,7 @@ fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> D
 pub(super) struct Draft {
     pub(super) source: Source,
     pub(super) dsp: Option<Dsp>,
+    pub(super) files: Files,
     pub(super) setting: Setting,
     pub(super) faults: Collector,
 }
@@ -68,7 +99,7 @@ pub(super) struct Setting {
 }
 
 /// Parses the files. `Err` if one of them is not XML.
-pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
+pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draft, Diagnostics> {
     let mut texts = Vec::new();
     for (label, file) in files::labels(name, files).zip(files) {
         let text = encoding::decode(&label, &file.bytes)?;
@@ -107,6 +138,8 @@ pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
         names: HashMap::new(),
         numbers: HashMap::new(),
         meant: Vec::new(),
+        edition,
+        files: Files::default(),
     };
     let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
     let setting = Setting {
@@ -115,6 +148,7 @@ pub(super) fn draft(name: &str, files: &[File]) -> Result<Draft, Diagnostics> {
     };
     Ok(Draft {
         dsp,
+        files: reader.files,
         setting,
         faults: reader.faults,
         source,

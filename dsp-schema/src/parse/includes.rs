@@ -39,7 +39,7 @@ impl Reader<'_> {
             }
             self.attributes(
                 node,
-                &[
+                self.edition.known(&[
                     "href",
                     "contexts",
                     "reach",
@@ -49,7 +49,8 @@ impl Reader<'_> {
                     "users",
                     "containers",
                     "k8s_namespaces",
-                ],
+                    "paths",
+                ]),
             );
             self.children::<0>(node, &[], []);
             let href = self.required_attribute(node, "href");
@@ -70,7 +71,7 @@ impl Reader<'_> {
                 let element = "include".to_owned();
                 self.fault(DiagnosticKind::Empty { element }, empty.span.clone());
             }
-            let workloads = self.delegated(node);
+            let (workloads, paths) = (self.delegated(node), self.delegated_paths(node));
             let (Some(href), Some(contexts)) = (href, contexts) else {
                 continue;
             };
@@ -88,6 +89,7 @@ impl Reader<'_> {
                 continue;
             }
             seen.insert(href.text.clone(), href.span.clone());
+            self.files.delegated.push(paths);
             includes.push(Include {
                 href,
                 contexts,

@@ -13,10 +13,11 @@
 //! are applied again.
 //!
 //! Only children of `<rules>` in UTF-8 are cut. The short form is interleaved with declarations and is always parsed
-//! again.
+//! again. A document with `<files>` is parsed whole.
 
-use super::document::{Draft, Setting, checked, draft};
+use super::document::{Draft, Edition, Setting, checked, draft};
 use super::reader::Declared;
+use crate::Document;
 use crate::bloom::BloomFilter;
 use crate::check;
 use crate::diagnostics::{Collector, Diagnostics, Id, Position};
@@ -24,7 +25,7 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::Tally;
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::{Dsp, Rule, RuleBody};
+use crate::model::{Dsp, Files, Rule, RuleBody};
 use dsi_engine::{Condition, ScId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -52,7 +53,8 @@ const VACANT: Rule = Rule {
 /// A document's model, with the state needed to parse its next version incrementally.
 #[derive(Debug)]
 pub struct IncrementalParser {
-    dsp: Dsp,
+    document: Document,
+    edition: Edition,
     setting: Setting,
     /// The counts toward the XML limits, for each file.
     tallies: Vec<Tally>,
@@ -64,14 +66,28 @@ pub struct IncrementalParser {
 impl IncrementalParser {
     /// Reads and checks a document, as [`parse`](crate::parse()) does.
     pub fn new(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
-        let mut reading = Self::whole(name, bytes)?;
-        reading.dsp.source_sha256 = Sha256::digest(bytes).into();
+        Self::first(name, bytes, Edition::Released)
+    }
+
+    /// Reads and checks a document, as [`Document::parse`] does. The later ones may have file rules too.
+    pub fn of_document(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
+        Self::first(name, bytes, Edition::Current)
+    }
+
+    fn first(name: &str, bytes: &[u8], edition: Edition) -> Result<Self, Diagnostics> {
+        let mut reading = Self::whole(name, bytes, edition)?;
+        reading.document.dsp.source_sha256 = Sha256::digest(bytes).into();
         Ok(reading)
     }
 
-    /// The model of the current document.
+    /// The model of the current document, without its file rules.
     pub const fn dsp(&self) -> &Dsp {
-        &self.dsp
+        &self.document.dsp
+    }
+
+    /// The model of the current document.
+    pub const fn document(&self) -> &Document {
+        &self.document
     }
 
     /// Parses the next document, `bytes`, and returns the same model or errors as [`parse`](crate::parse()).
@@ -87,11 +103,12 @@ impl IncrementalParser {
         edits: &[[u32; 3]],
         sha256: [u8; 32],
     ) -> Result<Self, Diagnostics> {
+        let edition = self.edition;
         let mut reading = match self.partly(name, former, bytes, edits) {
             Some(reading) => reading,
-            None => Self::whole(name, bytes)?,
+            None => Self::whole(name, bytes, edition)?,
         };
-        reading.dsp.source_sha256 = sha256;
+        reading.document.dsp.source_sha256 = sha256;
         Ok(reading)
     }
 
@@ -100,12 +117,13 @@ impl IncrementalParser {
         self.partial
     }
 
-    fn whole(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
-        let (dsp, setting) = checked(name, bytes)?;
+    fn whole(name: &str, bytes: &[u8], edition: Edition) -> Result<Self, Diagnostics> {
+        let (document, setting) = checked(name, bytes, edition)?;
         // Locating the packed files cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {
-            dsp,
+            document,
+            edition,
             setting,
             tallies: files.map(|(_, place)| Tally::of(&bytes[place])).collect(),
             len: bytes.len(),
@@ -119,17 +137,18 @@ impl IncrementalParser {
             return None;
         }
         let (old, new) = (Packed::of(name, former)?, Packed::of(name, bytes)?);
-        let mut cuts = cuts(&self.dsp.rules, &old, &new, edits)?;
-        let mut rest = Rest::read(name, &new, &cuts)?;
+        let mut cuts = cuts(&self.document.dsp.rules, &old, &new, edits)?;
+        let mut rest = Rest::read(name, &new, &cuts, self.edition)?;
         if rest.anchors.contains(&None) {
             // No rule starts where some cuts were, as when their rules are now commented out. Parses again with the
             // text of those cuts included.
             let mut anchors = rest.anchors.iter();
             cuts.retain(|_| anchors.next().is_some_and(Option::is_some));
-            rest = Rest::read(name, &new, &cuts)?;
+            rest = Rest::read(name, &new, &cuts, self.edition)?;
         }
         let Rest {
             mut dsp,
+            files,
             mut setting,
             mut tallies,
             anchors,
@@ -150,16 +169,18 @@ impl IncrementalParser {
         }
 
         let mut read = std::mem::take(&mut dsp.rules);
-        let moves = place(&self.dsp.rules, &mut read, &cuts, &anchors);
+        let moves = place(&self.document.dsp.rules, &mut read, &cuts, &anchors);
         take_uses(self.setting.declared, &mut setting.declared, &read, &moves)?;
         setting.declared.mark_used(&mut dsp);
         place_declarations(&mut dsp, &cuts);
-        dsp.rules = self.dsp.rules;
+        dsp.rules = self.document.dsp.rules;
         let suspects = splice(&mut dsp.rules, read, &moves)?;
         let mut faults = Collector::default();
         check::expanded(&dsp, suspects.iter().map(|n| &dsp.rules[*n]), &mut faults);
+        check::files::errors(&dsp, &files, &mut faults);
         faults.is_empty().then_some(Self {
-            dsp,
+            document: Document { dsp, files },
+            edition: self.edition,
             setting,
             tallies,
             len: bytes.len(),
@@ -285,6 +306,7 @@ fn seams(cuts: &[Cut]) -> impl Iterator<Item = usize> {
 /// The result of parsing a document without its cuts.
 struct Rest {
     dsp: Dsp,
+    files: Files,
     setting: Setting,
     tallies: Vec<Tally>,
     /// For each cut, the index of the rule that starts where the cut was.
@@ -292,8 +314,8 @@ struct Rest {
 }
 
 impl Rest {
-    /// Parses the document without its cuts. `None` if that has an error, or nothing was cut.
-    fn read(name: &str, new: &Packed<'_>, cuts: &[Cut]) -> Option<Self> {
+    /// Parses the document without its cuts. `None` if that has an error or a `<files>`, or nothing was cut.
+    fn read(name: &str, new: &Packed<'_>, cuts: &[Cut], edition: Edition) -> Option<Self> {
         if cuts.is_empty() {
             return None;
         }
@@ -308,11 +330,12 @@ impl Rest {
         let files: Vec<File> = files.collect();
         let Draft {
             dsp,
+            files: file_rules,
             setting,
             faults,
             ..
-        } = draft(name, &files).ok()?;
-        let dsp = dsp.filter(|_| faults.is_empty())?;
+        } = draft(name, &files, edition).ok()?;
+        let dsp = dsp.filter(|_| faults.is_empty() && file_rules.rules.is_empty())?;
         let anchors = seams(cuts).map(|seam| {
             let found = dsp
                 .rules
@@ -323,6 +346,7 @@ impl Rest {
             anchors: anchors.collect(),
             tallies: files.iter().map(|file| Tally::of(&file.bytes)).collect(),
             dsp,
+            files: file_rules,
             setting,
         })
     }

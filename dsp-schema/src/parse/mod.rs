@@ -9,6 +9,7 @@ mod containers;
 mod declarations;
 mod document;
 mod elements;
+mod files;
 mod groups;
 mod includes;
 mod incremental;
@@ -20,6 +21,7 @@ mod short_form;
 mod values;
 
 pub use document::parse;
+pub(crate) use document::{Edition, document};
 pub(crate) use elements::Value;
 pub use incremental::IncrementalParser;
 pub(crate) use reader::Reader;

@@ -2,9 +2,10 @@
 //! The state that is shared while elements are read: the current file, the declared names, and the errors so far. The
 //! other files of this folder add the methods of [`Reader`].
 
+use super::document::Edition;
 use crate::diagnostics::{Collector, Id, Source};
-use crate::model::Dsp;
 use crate::model::members::{Nodes, Zones};
+use crate::model::{Dsp, Files};
 use dsi_engine::ScId;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -105,6 +106,9 @@ pub(crate) struct Reader<'s> {
     pub(super) numbers: HashMap<String, Range<usize>>,
     /// Known elements that unknown ones were probably meant to be; they are not also reported as missing.
     pub(super) meant: Vec<&'static str>,
+    pub(super) edition: Edition,
+    /// What has been read about files.
+    pub(super) files: Files,
 }
 
 impl<'s> Reader<'s> {
@@ -119,6 +123,8 @@ impl<'s> Reader<'s> {
             names: HashMap::new(),
             numbers: HashMap::new(),
             meant: Vec::new(),
+            edition: Edition::Current,
+            files: Files::default(),
         }
     }
 

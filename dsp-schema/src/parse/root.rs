@@ -83,6 +83,9 @@ impl Reader<'_> {
             self.rules(&children, section, &mut rules);
         }
         self.turn_to(0, 0);
+        for (id, rule) in (self.declared.user + 1..).zip(&mut self.files.rules) {
+            rule.id = id;
+        }
         let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
         let mut dsp = Dsp {
             contexts,
@@ -122,7 +125,7 @@ impl Reader<'_> {
     fn settings(&mut self, root: Node<'_, '_>) -> Dsp {
         self.attributes(
             root,
-            &[
+            self.edition.known(&[
                 "version_label",
                 "mode",
                 "default",
@@ -133,8 +136,11 @@ impl Reader<'_> {
                 "kernel_sockets",
                 "encryption",
                 "perimeter",
-            ],
+                "files",
+            ]),
         );
+        self.files.root = self.tag(root);
+        self.files.mode = self.file_mode(root);
         let version_label = root.attribute("version_label").map(str::to_owned);
         let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
             Some("enforcing") => Some(Mode::Enforcing),

@@ -28,7 +28,9 @@ const RULE_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase"];
 const TRANSITION_ATTRIBUTES: &[&str] = &[
     "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
-const ZONE_ATTRIBUTES: &[&str] = &["name", "ScID", "nodes", "programs", "id", "comment"];
+const ZONE_ATTRIBUTES: &[&str] = &[
+    "name", "ScID", "nodes", "programs", "id", "comment", "files",
+];
 const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "unit",
@@ -82,7 +84,9 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                "zone" => self.elements(child, &["workload", "program"]),
+                "zone" => {
+                    self.elements(child, self.edition.known(&["workload", "program", "files"]))
+                }
                 "allow" | "deny" => Vec::new(),
                 _ => continue,
             };
@@ -95,8 +99,15 @@ impl Reader<'_> {
                 _ => None,
             };
             rules.extend(rule);
+            if child.tag_name().name() == "zone" {
+                self.zone_file_mode(child, zone);
+            }
             let mut pinned = HashMap::new();
             for node in inner {
+                if node.tag_name().name() == "files" {
+                    self.file_rule(node, &mut ids, zone);
+                    continue;
+                }
                 let rule = self.rule(node, &mut ids, zone);
                 if let Some(Rule {
                     body: RuleBody::Program { sha256, .. },
@@ -121,7 +132,7 @@ impl Reader<'_> {
             node,
             match element {
                 "transition" => TRANSITION_ATTRIBUTES,
-                "zone" => ZONE_ATTRIBUTES,
+                "zone" => self.edition.known(ZONE_ATTRIBUTES),
                 "workload" => WORKLOAD_ATTRIBUTES,
                 "program" => PROGRAM_ATTRIBUTES,
                 "allow" | "deny" => ACCESS_ATTRIBUTES,
@@ -129,12 +140,7 @@ impl Reader<'_> {
                 _ => RULE_ATTRIBUTES,
             },
         );
-        let xml_id = self
-            .attribute(node, "id")
-            .and_then(|value| self.name(value));
-        if let Some(value) = &xml_id {
-            self.once(ids, value.text.clone(), "id", value.span.clone());
-        }
+        let xml_id = self.rule_id(node, ids);
         let condition = self.condition(node);
         let body = match element {
             "socket_label" => self.socket_label(node),
@@ -157,7 +163,7 @@ impl Reader<'_> {
         Some(Rule {
             id: self.declared.user,
             part: self.part,
-            xml_id: xml_id.map(|v| v.text),
+            xml_id,
             comment: node.attribute("comment").map(str::to_owned),
             line,
             column,
@@ -166,6 +172,14 @@ impl Reader<'_> {
             encrypted,
             body: body?,
         })
+    }
+
+    /// Reads the attribute `id`, which must be unique in its file.
+    pub(super) fn rule_id(&mut self, node: Node<'_, '_>, ids: &mut Ids) -> Option<String> {
+        let value = self.attribute(node, "id")?;
+        let value = self.name(value)?;
+        self.once(ids, value.text.clone(), "id", value.span);
+        Some(value.text)
     }
 
     /// Whether an element has `encryption="required"`.
@@ -197,13 +211,13 @@ impl Reader<'_> {
     }
 
     /// Reads when a rule applies, and whether it is enforced.
-    fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
+    pub(super) fn condition(&mut self, node: Node<'_, '_>) -> Option<Condition> {
         let element = node.tag_name().name();
         // `<zone>`, `<workload>` and `<program>` have no condition attributes.
         if ["zone", "workload", "program"].contains(&element) {
             return Some(Condition::NONE);
         }
-        if !element.ends_with("_permission") && !["allow", "deny"].contains(&element) {
+        if !element.ends_with("_permission") && !["allow", "deny", "files"].contains(&element) {
             for attribute in CONDITIONS.iter().copied() {
                 if let Some(value) = node.attribute_node(attribute) {
                     let kind = DiagnosticKind::ConditionNotAllowed {

@@ -2,7 +2,7 @@
 //! A compiled policy with the name and source that reports refer to.
 
 use dsp_schema::{
-    Dsp,
+    Document,
     analysis::{self, Compiled},
 };
 use serde::Serialize;
@@ -32,14 +32,18 @@ impl NamedPolicy {
     pub fn with_image(
         name: String,
         source: Vec<u8>,
-        document: Dsp,
+        document: impl Into<Document>,
         image: Vec<u8>,
     ) -> Result<Self, AnalysisError> {
         Self::made(name, source, Compiled::with_image(document, image))
     }
 
     /// Compiles a document that is not signed yet.
-    pub fn unsigned(name: &str, source: Vec<u8>, document: Dsp) -> Result<Self, AnalysisError> {
+    pub fn unsigned(
+        name: &str,
+        source: Vec<u8>,
+        document: impl Into<Document>,
+    ) -> Result<Self, AnalysisError> {
         Self::made(name.to_owned(), source, Compiled::new(document))
     }
 

@@ -13,7 +13,7 @@ use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
 use dsp_schema::analysis::{AnalysisError, Compiled, CutOff, cut_off};
-use dsp_schema::{CompileError, CompileInput, Diagnostics, Dsp, IncrementalParser};
+use dsp_schema::{CompileError, CompileInput, Diagnostics, Document, Dsp, IncrementalParser};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -213,7 +213,8 @@ impl PolicyChecker {
                 let verified = policy::verify(bundle, signers, cluster)?;
                 // Drop the cached document first, so that only one is in memory.
                 drop(self.0.lock().take());
-                let reading = IncrementalParser::new(SOURCE_NAME, &verified.bundle().source);
+                let reading =
+                    IncrementalParser::of_document(SOURCE_NAME, &verified.bundle().source);
                 (verified, reading)
             }
             SubmittedPolicy::Delta(delta, base) => {
@@ -232,7 +233,7 @@ impl PolicyChecker {
             cluster_uuid: *cluster.as_bytes(),
             version: verified.version(),
         };
-        let compiled = dsp_schema::compile(reading.dsp(), &input)?;
+        let compiled = reading.document().compile(&input)?;
         let image = &verified.bundle().image;
         if compiled != *image {
             let same = compiled
@@ -260,7 +261,7 @@ impl PolicyChecker {
         {
             return Some(look(last.dsp()));
         }
-        Some(look(&dsp_schema::parse(SOURCE_NAME, &files.source).ok()?))
+        Some(look(&Document::parse(SOURCE_NAME, &files.source).ok()?.dsp))
     }
 
     /// Parses a source that results from applying `edits` to a stored policy's source, incrementally if that is cached.
@@ -279,7 +280,7 @@ impl PolicyChecker {
         let last = self.0.lock().take();
         match last.filter(|last| Some(&last.dsp().source_sha256) == of_base) {
             Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
-            None => IncrementalParser::new(SOURCE_NAME, source),
+            None => IncrementalParser::of_document(SOURCE_NAME, source),
         }
     }
 }
@@ -321,14 +322,14 @@ pub fn hold_open(
     if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
         return Ok(());
     }
-    let document = dsp_schema::parse(SOURCE_NAME, &accepted.verified.bundle().source);
+    let document = Document::parse(SOURCE_NAME, &accepted.verified.bundle().source);
     let document = document.map_err(|faults| invalid(&faults))?;
     let policy = Compiled::with_image(document, image.clone());
     let policy = policy.map_err(unreadable)?;
     // Without an active policy, or with one that no longer parses, all fail-safe ports must stay open.
     let before = in_force.and_then(|(version, files)| {
         let name = format!("policy {version}");
-        let document = dsp_schema::parse(&name, &files.source).ok()?;
+        let document = Document::parse(&name, &files.source).ok()?;
         Some((
             Compiled::with_image(document, files.image.clone()).ok()?,
             name,

@@ -87,8 +87,8 @@ impl NameCache {
         }
         let files = store.policy_files(version).await.ok()??;
         let parse = move || {
-            let document = dsp_schema::parse("policy.xml", &files.source);
-            document.map(|it| Names::of(&it)).unwrap_or_default()
+            let document = dsp_schema::Document::parse("policy.xml", &files.source);
+            document.map(|it| it.names()).unwrap_or_default()
         };
         let names = Arc::new(tokio::task::spawn_blocking(parse).await.ok()?);
         if cache.len() == CACHED_POLICIES {

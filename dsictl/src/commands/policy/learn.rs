@@ -75,7 +75,7 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     let mut base = load_policy::open(arguments.policy.as_deref(), profile)?;
     if !arguments.replace.is_empty() {
         let source = rule_text::without(&base, &arguments.replace)?;
-        let document = dsp_schema::parse(&base.name, &source)
+        let document = dsp_schema::Document::parse(&base.name, &source)
             .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
         base = NamedPolicy::unsigned(&base.name, source, document)?;
     }

@@ -129,7 +129,11 @@ async fn document(
     version: u64,
 ) -> Result<Option<Dsp>, Failure> {
     match fetch_former(session, client, Some(version)).await {
-        Ok((_, policy)) => Ok(dsp_schema::parse("policy", &policy.into_bundle().source).ok()),
+        Ok((_, policy)) => Ok(
+            dsp_schema::Document::parse("policy", &policy.into_bundle().source)
+                .ok()
+                .map(|it| it.dsp),
+        ),
         Err(Failure::Server { action, status }) if status.code() != Code::NotFound => {
             Err(Failure::Server { action, status })
         }

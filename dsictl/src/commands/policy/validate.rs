@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{text::replace_unprintable, time};
-use dsp_schema::{Diagnostics, Dsp};
+use dsp_schema::{Diagnostics, Document};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -70,15 +70,15 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
         file: input::name(&arguments.file),
         valid: true,
         mode: mode_name(&document),
-        default: if document.default_allow {
+        default: if document.dsp.default_allow {
             "allow"
         } else {
             "deny"
         },
-        version_label: document.version_label.clone(),
-        contexts: document.contexts.len(),
-        nodes: document.nodes.len(),
-        rules: document.rules.len(),
+        version_label: document.dsp.version_label.clone(),
+        contexts: document.dsp.contexts.len(),
+        nodes: document.dsp.nodes.len(),
+        rules: document.rule_count(),
         warnings,
     })
 }
@@ -87,11 +87,11 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
 pub fn warn(
     file: &Path,
     source: &[u8],
-    document: &Dsp,
+    document: &Document,
     output: &Output,
 ) -> Option<Box<Diagnostics>> {
     let name = input::name(file);
-    let found = dsp_schema::warnings(&name, source, document, time::now())?;
+    let found = document.warnings(&name, source, time::now())?;
     output.warnings(&found);
     Some(Box::new(found))
 }

@@ -63,7 +63,7 @@ pub fn zone_number(names: &Names, zone: &ScidArgument) -> Result<u32, Failure> {
 /// The zone names in a policy file, or else in the policy that is stored on this node.
 pub fn local_names(policy: Option<&Path>) -> Result<Names, Failure> {
     Ok(match policy {
-        Some(file) => Names::of(&policy_file::parse_file(file)?),
+        Some(file) => policy_file::parse_file(file)?.names(),
         None => stored_names(Path::new(STORED_POLICY)).unwrap_or_default(),
     })
 }
@@ -80,9 +80,11 @@ pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Resu
 fn stored_names(file: &Path) -> Option<Names> {
     let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
     let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
-    Some(Names::of(
-        &dsp_schema::parse("policy", &bundle.source).ok()?,
-    ))
+    Some(
+        dsp_schema::Document::parse("policy", &bundle.source)
+            .ok()?
+            .names(),
+    )
 }
 
 /// A process's program, unit, user and container. A field is null if it is not known. Control characters are not

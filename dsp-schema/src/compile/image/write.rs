@@ -5,9 +5,10 @@ use super::contents::{Contents, Extensions, Named, NetworkSettings};
 use super::encode::{Place, Write};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    ContainerEntry, DESCRIPTOR_LEN, Entry, HEADER_LEN, Kind, MAGIC, MAGIC_CONDITIONS,
-    MAGIC_CONTAINERS, MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS,
-    MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS, TEXTS, Text, body, flags, header,
+    ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, FileEntry, HEADER_LEN, Kind, MAGIC,
+    MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
+    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS,
+    TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, REQUEST};
 use dsi_engine::table::{self, bucket_of};
@@ -143,17 +144,30 @@ impl Contents {
         extensions: &Extensions,
         network: NetworkSettings,
     ) -> Result<Vec<u8>, WriteError> {
-        let texts = Texts::of(extensions);
+        self.write_with_files(extensions, network, &[])
+    }
+
+    /// Like [`Self::write_all`], with the sorted file rules of image format version 10.
+    pub(crate) fn write_with_files(
+        &self,
+        extensions: &Extensions,
+        network: NetworkSettings,
+        files: &[FileEntry<'_>],
+    ) -> Result<Vec<u8>, WriteError> {
+        let (texts, has_files) = (Texts::of(extensions), !files.is_empty());
         let flags = self.flags(extensions, network);
         let needs_version_7 = flags & flags::VERSION_7 != 0;
-        let extended =
-            needs_version_7 || self.needs_version_6() || *extensions != Extensions::default();
+        let extended = has_files
+            || needs_version_7
+            || self.needs_version_6()
+            || *extensions != Extensions::default();
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
         let seed = self.seed(&instances, extensions, &texts)?;
         let has_programs = !extensions.programs.is_empty();
         let has_containers = !extensions.containers.is_empty();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if has_files => (MAGIC_FILES, FILES as usize),
             _ if has_containers => (MAGIC_CONTAINERS, Kind::Container as usize),
             _ if has_programs => (MAGIC_PROGRAMS, Kind::Program as usize),
             _ if needs_version_7 => (MAGIC_NETWORK, TEXTS as usize),
@@ -187,11 +201,17 @@ impl Contents {
             out.add(&texts.unix);
             out.add_plain(TEXTS, texts.bytes);
         }
-        if has_programs || has_containers {
+        if sections >= Kind::Program as usize {
             out.add(&extensions.programs);
         }
-        if has_containers {
+        if sections >= Kind::Container as usize {
             out.add(&texts.containers);
+        }
+        if has_files {
+            let records = files
+                .iter()
+                .flat_map(|it| it.head().into_iter().chain(it.path.iter().copied()));
+            out.add_plain(FILES, records.collect());
         }
 
         let len = out.image.len();

@@ -10,7 +10,7 @@ use dsi_bundle::{
     signature::{self, Signer},
 };
 use dsi_engine::Image;
-use dsp_schema::Dsp;
+use dsp_schema::Document;
 use uuid::Uuid;
 
 use super::step::Step;
@@ -30,7 +30,7 @@ pub struct Content {
     /// The policy's XML source.
     pub source: Vec<u8>,
     /// The parsed policy.
-    pub document: Dsp,
+    pub document: Document,
 }
 
 impl Content {
@@ -80,9 +80,11 @@ impl Content {
         Step::Stored {
             version: bundle.version,
             mode: mode_name(&self.document),
-            rules: self.document.rules.len(),
+            rules: self.document.rule_count(),
             image_bytes: bundle.image.len(),
-            warnings: dsp_schema::warnings(&self.name, &self.source, &self.document, now())
+            warnings: self
+                .document
+                .warnings(&self.name, &self.source, now())
                 .map(Box::new),
         }
     }

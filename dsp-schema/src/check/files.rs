@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks of file rules against each other and against what is delegated, and the warnings about them.
+
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Report};
+use crate::model::names::Names;
+use crate::model::{Dsp, FilePath, FileRule, Files, ListedPath};
+use crate::text::rfc3339;
+use dsi_engine::ScId;
+use dsi_engine::files::{AREAS, Area, is_within};
+use dsi_engine::image::{FileEntry, FileRole};
+use std::collections::HashMap;
+
+/// Paths that every program needs to read.
+const SYSTEM: &[&str] = &[
+    "/dev/null",
+    "/etc/passwd",
+    "/run/systemd",
+    "/usr/lib",
+    "/usr/bin",
+    "/var/lib/dpkg",
+    "/var/log/journal",
+];
+
+/// Reports the errors of a policy's file rules.
+pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
+    let room = FileEntry::MAX_COUNT.saturating_sub(files.zone_modes.len() + 1);
+    if files.paths().count() > room || files.zone_modes.len() >= FileEntry::MAX_COUNT {
+        let (what, most) = ("paths and modes of files", FileEntry::MAX_COUNT);
+        return faults.push(Diagnostic::new(
+            DiagnosticKind::TooMany { what, most },
+            files.root.clone(),
+        ));
+    }
+    let mut private: HashMap<&FilePath, (&FileRule, &ListedPath)> = HashMap::new();
+    for (rule, listed) in files.paths().filter(|(_, it)| it.role == FileRole::Private) {
+        let (first, other) = *private.entry(&listed.path).or_insert((rule, listed));
+        let (path, span) = (&listed.path, listed.span.clone());
+        if first.zone != rule.zone {
+            let help = "keep it private in one zone, and list it under write or read in the other";
+            let report = Report::new(
+                "private-twice",
+                format!("{path} is private to two zones"),
+                help,
+                span,
+            );
+            faults.report(report.with(other.span.clone(), "the other zone's"));
+        } else if let Some(needed) = SYSTEM
+            .iter()
+            .find(|it| is_within(it.as_bytes(), path.as_bytes()))
+        {
+            let message = format!(
+                "{path} cannot be private, because it holds {needed}, which is not one service's"
+            );
+            faults.report(Report::new(
+                "private-system",
+                message,
+                "name the service's own directory in it",
+                span,
+            ));
+        }
+    }
+    delegation(dsp, files, &private, faults);
+}
+
+/// A part may list a path if the closest claim at or above it is its own delegation. The main document's private paths
+/// and the built-in ones are claims too, and DSI's own are never delegated.
+fn delegation(
+    dsp: &Dsp,
+    files: &Files,
+    private: &HashMap<&FilePath, (&FileRule, &ListedPath)>,
+    faults: &mut Collector,
+) {
+    let mut owners: HashMap<&FilePath, usize> = HashMap::new();
+    for (part, paths) in (1..).zip(&files.delegated) {
+        for path in paths {
+            owners.entry(path).or_insert(part);
+        }
+    }
+    for (number, (part, paths)) in (1..).zip(dsp.parts.iter().zip(&files.delegated)) {
+        for path in paths {
+            let mut above = path.ancestors().filter_map(|it| owners.get(&it));
+            if let Some(other) = above.find(|owner| **owner != number) {
+                let fault = Diagnostic::new(
+                    DiagnosticKind::DelegatedTwice {
+                        found: path.to_string(),
+                    },
+                    part.span.clone(),
+                );
+                faults.push(fault.with(dsp.parts[other - 1].span.clone(), "the other part"));
+            }
+        }
+    }
+    let claim = |path: FilePath| {
+        let is_mains = private.get(&path).is_some_and(|(rule, _)| rule.part == 0);
+        let is_built_in = || {
+            AREAS
+                .iter()
+                .any(|(area, kind)| *kind != Area::Shared && area.as_bytes() == path.as_bytes())
+        };
+        match owners.get(&path) {
+            Some(part) if !is_mains => Some(*part),
+            _ => (is_mains || is_built_in()).then_some(0),
+        }
+    };
+    for (rule, ListedPath { path, span, .. }) in files.paths().filter(|(rule, _)| rule.part != 0) {
+        let is_dsi = AREAS
+            .iter()
+            .any(|(area, kind)| *kind == Area::Dsi && path.is_within(area));
+        let (Some(part), true) = (
+            dsp.parts.get(rule.part - 1),
+            is_dsi || path.ancestors().find_map(claim) != Some(rule.part),
+        ) else {
+            continue;
+        };
+        let help = match is_dsi {
+            true => "only a rule of the main document can open DSI's own files".to_owned(),
+            false => format!(
+                "have the main document add it to the part's delegation: <include paths=\"{path}\" ...>"
+            ),
+        };
+        let report = Report::new(
+            "not-delegated",
+            format!("{path} is not delegated to {}", part.name),
+            help,
+            span.clone(),
+        );
+        faults.report(report.with(part.span.clone(), "the part's delegation"));
+    }
+}
+
+/// Warns of expired rules, of paths that lead out of a zone, and once of the zones that nobody has confined.
+pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector) {
+    for rule in files.rules.iter().filter(|it| it.condition.until <= now) {
+        let until = rfc3339(rule.condition.until.into());
+        found.push(Diagnostic::new(
+            DiagnosticKind::Ended { until },
+            rule.span.clone(),
+        ));
+    }
+    let names = Names::of(dsp);
+    for (rule, ListedPath { role, path, span }) in files.paths() {
+        if let Some(reason) = path.hazard(*role) {
+            let verb = if *role == FileRole::Read {
+                "read"
+            } else {
+                "write"
+            };
+            let message = format!(
+                "{} may {verb} {path}, which is a way out: {reason}",
+                names.spell_context(rule.zone.0)
+            );
+            let help =
+                "list only the files that the service needs, or trust this zone as you trust root";
+            found.report(Report::new("way-out", message, help, span.clone()));
+        }
+    }
+    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !files.zone_modes.contains_key(&zone);
+    let mut open = dsp
+        .contexts
+        .iter()
+        .filter(|it| it.scid != it.last || is_undecided(it.scid));
+    if let Some(first) = open.next().filter(|_| files.mode.is_none()) {
+        let zones = match open.count() {
+            0 => format!("the zone {}", first.name),
+            more => format!(
+                "{} and {more} other zone{}",
+                first.name,
+                if more == 1 { "" } else { "s" }
+            ),
+        };
+        let message = format!("{zones} can be left through files, for example by a cron job");
+        let help = "add files=\"audit\" to <DSP>, run `dsictl policy learn`, and then change it to \"confined\" \
+                    (docs/policy/files.md); files=\"open\" accepts the risk";
+        found.report(Report::new("files-open", message, help, files.root.clone()));
+    }
+}

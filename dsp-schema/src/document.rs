@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A whole policy. [`Dsp`] is released and cannot grow, so what the language has gained since is kept beside it.
+
+use crate::compile::{self, CompileError, CompileInput};
+use crate::diagnostics::Diagnostics;
+use crate::model::names::Names;
+use crate::model::{Dsp, Files};
+use crate::parse::{self, Edition};
+
+/// A checked policy with all that the language can express. The functions that take or return a [`Dsp`] refuse a
+/// document that has more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Document {
+    /// The settings, the declarations, and all rules except those for files.
+    pub dsp: Dsp,
+    /// The file rules. Their numbers follow those of [`Dsp::rules`].
+    pub files: Files,
+}
+
+impl From<Dsp> for Document {
+    fn from(dsp: Dsp) -> Self {
+        let files = Files::default();
+        Self { dsp, files }
+    }
+}
+
+impl Document {
+    /// Parses and checks a document, or several files that [`pack`](crate::input::files::pack) has packed. `name` is the
+    /// document's name in error messages, usually its file name. Included files are named relative to it.
+    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
+        parse::document(name, bytes, Edition::Current)
+    }
+
+    /// The image of the policy, ready to be signed.
+    pub fn compile(&self, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
+        compile::versioned(&self.dsp, &self.files, input)
+    }
+
+    /// The image of a boot policy. It has version 0, which only a kernel without a policy accepts.
+    pub fn compile_for_boot(&self, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
+        compile::for_boot(&self.dsp, &self.files, cluster_uuid)
+    }
+
+    /// The warnings about the document, which was parsed from `bytes` under `name`; `None` if there are none. `now` is in
+    /// seconds since 1970.
+    pub fn warnings(&self, name: &str, bytes: &[u8], now: u64) -> Option<Diagnostics> {
+        crate::check::all_warnings(name, bytes, &self.dsp, Some(&self.files), now)
+    }
+
+    /// The names of its zones, nodes and rules.
+    pub fn names(&self) -> Names {
+        Names::with_files(&self.dsp, &self.files)
+    }
+
+    /// The number of its rules.
+    pub fn rule_count(&self) -> usize {
+        self.dsp.rules.len() + self.files.rules.len()
+    }
+}

@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The model of `files="..."` and `<files>`.
+
+use crate::text::{is_separator, is_unprintable};
+use dsi_engine::condition::CONDITIONAL;
+use dsi_engine::files::{FileMode, MAX_LEVELS, MAX_PATH, components, is_within};
+use dsi_engine::image::{FileEntry, FileRole};
+use dsi_engine::{Condition, ScId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+/// What a policy says about files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Files {
+    /// The attribute `files` of `<DSP>`.
+    pub mode: Option<FileMode>,
+    /// The attribute `files` of each `<zone>` that has it.
+    pub zone_modes: BTreeMap<ScId, FileMode>,
+    /// The `<files>` elements, in document order.
+    pub rules: Vec<FileRule>,
+    /// The attribute `paths` of each `<include>`, in the order of [`Dsp::parts`](super::Dsp::parts).
+    pub delegated: Vec<Vec<FilePath>>,
+    /// The location of the name in the start tag of `<DSP>`, as a range of the document's bytes.
+    pub(crate) root: Range<usize>,
+}
+
+impl Files {
+    /// The mode that applies to a zone other than `default`.
+    pub fn mode_of(&self, zone: ScId) -> FileMode {
+        let own = self.zone_modes.get(&zone).copied();
+        own.or(self.mode).unwrap_or_default()
+    }
+
+    /// The rule with this number.
+    pub fn rule(&self, id: u32) -> Option<&FileRule> {
+        let at = id.checked_sub(self.rules.first()?.id)?;
+        self.rules.get(usize::try_from(at).ok()?)
+    }
+
+    /// Every path of every rule.
+    pub fn paths(&self) -> impl Iterator<Item = (&FileRule, &ListedPath)> {
+        let rules = self.rules.iter();
+        rules.flat_map(|rule| rule.paths.iter().map(move |path| (rule, path)))
+    }
+
+    /// The entries of the image, in its order. A policy whose zones are all open and have no rules has none.
+    pub(crate) fn entries(&self) -> Vec<FileEntry<'_>> {
+        let general = self.mode.unwrap_or_default();
+        let every = (general != FileMode::Open).then_some((&FileEntry::EVERY_ZONE, &general));
+        let own = self.zone_modes.iter().filter(|(_, mode)| **mode != general);
+        let modes = (every.into_iter().chain(own))
+            .map(|(zone, mode)| FileEntry::new(*zone, FileRole::of(*mode), b"", 0));
+        let paths = self.paths().map(|(rule, listed)| {
+            let conditional = if rule.condition.is_none() {
+                0
+            } else {
+                CONDITIONAL
+            };
+            FileEntry::new(
+                rule.zone,
+                listed.role,
+                listed.path.as_bytes(),
+                rule.id | conditional,
+            )
+        });
+        let mut entries: Vec<_> = modes.chain(paths).collect();
+        entries.sort_by_key(FileEntry::order);
+        entries.dedup();
+        entries
+    }
+}
+
+/// A `<files>` element.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileRule {
+    /// The rule's number, by which decisions and the audit refer to it.
+    pub id: u32,
+    /// The file that contains the rule: 0 is the main document, and 1 the first part.
+    pub part: usize,
+    /// The zone that contains the rule.
+    pub zone: ScId,
+    /// The rule's `id` attribute.
+    pub xml_id: Option<String>,
+    /// The rule's `comment` attribute.
+    pub comment: Option<String>,
+    /// The line of the rule's start tag.
+    pub line: usize,
+    /// The location of the name in the rule's start tag, as a range of the document's bytes.
+    pub span: Range<usize>,
+    /// When the rule applies, and whether it is enforced.
+    pub condition: Condition,
+    /// The items of `private`, `write` and `read`.
+    pub paths: Vec<ListedPath>,
+}
+
+/// An item of `private`, `write` or `read`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedPath {
+    /// Which attribute lists it.
+    pub role: FileRole,
+    /// The path.
+    pub path: FilePath,
+    /// Its location, as a range of the document's bytes.
+    pub span: Range<usize>,
+}
+
+/// Why a text is not a path that a rule can name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PathError {
+    /// It does not begin with a slash.
+    #[error("it is not absolute")]
+    Relative,
+    /// It has `*`, `?` or `[`.
+    #[error("it has a wildcard")]
+    Wildcard,
+    /// It has `.` or `..` as a component.
+    #[error("it has . or .. in it")]
+    Dots,
+    /// It has an invisible character, or a backslash that does not begin `\xNN`.
+    #[error("it has a character that must be escaped")]
+    Character,
+    /// It exceeds a limit.
+    #[error("it has more than {MAX_PATH} bytes or {MAX_LEVELS} components")]
+    TooLong,
+    /// It is in `/proc`.
+    #[error("file rules do not apply in /proc")]
+    Proc,
+}
+
+impl PathError {
+    /// How to fix it.
+    pub const fn help(self) -> &'static str {
+        match self {
+            Self::Relative => {
+                "begin it with /; if the path has a space or a comma, write \\x20 or \\x2c"
+            }
+            Self::Wildcard => {
+                "name the directory, which covers everything below it; write \\x2a for a literal *"
+            }
+            Self::Dots => "write the path as realpath prints it",
+            Self::Character => {
+                "write each byte of the character as \\xNN, and a backslash as \\x5c"
+            }
+            Self::TooLong => "name a directory above it",
+            Self::Proc => "remove it; process and system permissions control /proc",
+        }
+    }
+}
+
+/// An absolute path in its one canonical spelling. It is displayed as a policy writes it, with `\xNN` for a byte that
+/// cannot stand in a list or an attribute. Audit events escape paths in the same way.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FilePath(Vec<u8>);
+
+impl FilePath {
+    /// Reads an item of a policy's list.
+    pub fn parse(text: &str) -> Result<Self, PathError> {
+        if text.starts_with('/') && text.contains(['*', '?', '[']) {
+            return Err(PathError::Wildcard);
+        }
+        Self::from_escaped(text)
+    }
+
+    /// Reads the path of an audit event, in which `*` is an ordinary character.
+    pub fn from_escaped(text: &str) -> Result<Self, PathError> {
+        let mut pieces = text.split('\\');
+        let mut bytes = Vec::from(pieces.next().unwrap_or_default());
+        for piece in pieces {
+            let (digits, rest) = (piece.strip_prefix('x'))
+                .and_then(|piece| piece.split_at_checked(2))
+                .filter(|(digits, _)| digits.bytes().all(|it| it.is_ascii_hexdigit()))
+                .ok_or(PathError::Character)?;
+            bytes.extend(u8::from_str_radix(digits, 16));
+            bytes.extend(rest.bytes());
+        }
+        match text.contains(is_unprintable) {
+            true => Err(PathError::Character),
+            false => Self::new(&bytes),
+        }
+    }
+
+    /// A path of the file system. Repeated and trailing slashes are dropped, and `/var/run` and `/var/lock` become the
+    /// directories that they link to.
+    pub fn new(bytes: &[u8]) -> Result<Self, PathError> {
+        let names: Vec<&[u8]> = components(bytes).collect();
+        let names = match names[..] {
+            _ if !bytes.starts_with(b"/") => return Err(PathError::Relative),
+            _ if bytes.contains(&0) => return Err(PathError::Character),
+            _ if names.iter().any(|name| matches!(*name, b"." | b"..")) => {
+                return Err(PathError::Dots);
+            }
+            [b"proc", ..] => return Err(PathError::Proc),
+            [b"var", b"run", ..] => names[1..].to_vec(),
+            [b"var", b"lock", ..] => [&[&b"run"[..]], &names[1..]].concat(),
+            _ => names,
+        };
+        let path = [b"/".to_vec(), names.join(&b'/')].concat();
+        match path.len() > MAX_PATH || names.len() > MAX_LEVELS {
+            true => Err(PathError::TooLong),
+            false => Ok(Self(path)),
+        }
+    }
+
+    /// Its bytes.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Its directory; `None` for the root.
+    pub fn parent(&self) -> Option<Self> {
+        let slash = self.0.iter().rposition(|byte| *byte == b'/');
+        let end = slash.filter(|_| self.0.len() > 1)?;
+        Some(Self(self.0[..end.max(1)].to_vec()))
+    }
+
+    /// The path itself, and then each directory above it.
+    pub fn ancestors(&self) -> impl Iterator<Item = Self> + use<> {
+        std::iter::successors(Some(self.clone()), Self::parent)
+    }
+
+    /// Whether it is at or below a directory.
+    pub fn is_within(&self, directory: impl AsRef<[u8]>) -> bool {
+        is_within(&self.0, directory.as_ref())
+    }
+}
+
+impl AsRef<[u8]> for FilePath {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl fmt::Display for FilePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let escape = |f: &mut fmt::Formatter<'_>, bytes: &[u8]| {
+            bytes.iter().try_for_each(|byte| write!(f, "\\x{byte:02x}"))
+        };
+        for chunk in self.0.utf8_chunks() {
+            for c in chunk.valid().chars() {
+                match is_separator(c) || is_unprintable(c) || "\\*?[\"&<>".contains(c) {
+                    true => escape(f, c.encode_utf8(&mut [0; 4]).as_bytes())?,
+                    false => write!(f, "{c}")?,
+                }
+            }
+            escape(f, chunk.invalid())?;
+        }
+        Ok(())
+    }
+}
+
+impl serde::Serialize for FilePath {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads `files="..."`, `<files>`, and the `paths` of an `<include>`.
+
+use super::elements::Value;
+use super::reader::Reader;
+use crate::diagnostics::{Report, shown};
+use crate::model::{FilePath, FileRule, ListedPath};
+use dsi_engine::ScId;
+use dsi_engine::files::FileMode;
+use dsi_engine::image::FileRole;
+use roxmltree::Node;
+use std::collections::HashMap;
+use std::ops::Range;
+
+const ATTRIBUTES: &[&str] = &[
+    "private", "read", "write", "id", "comment", "stage", "until", "phase",
+];
+
+impl Reader<'_> {
+    /// The attribute `files` of `<DSP>` or of a `<zone>`.
+    pub(super) fn file_mode(&mut self, node: Node<'_, '_>) -> Option<FileMode> {
+        let modes = [FileMode::Confined, FileMode::Audit, FileMode::Open];
+        let word = self.keyword_attribute(node, "files", &modes.map(FileMode::name))?;
+        modes.into_iter().find(|mode| mode.name() == word)
+    }
+
+    /// Reads the attribute `files` of a `<zone>`. A part cannot free its zones from the main document's mode.
+    pub(super) fn zone_file_mode(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<()> {
+        let (mode, general) = (self.file_mode(node)?, self.files.mode.unwrap_or_default());
+        if self.part != 0 && mode < general {
+            let span = self.attribute(node, "files")?.span;
+            let message = format!(
+                "an included file cannot loosen files=\"{}\"",
+                general.name()
+            );
+            let help = "remove the attribute, and list the zone's paths in <files>";
+            let report = Report::new("not-delegated", message, help, span);
+            self.faults
+                .report(report.with(self.files.root.clone(), "the main document's setting"));
+        }
+        self.files.zone_modes.insert(zone?, mode).map(drop)
+    }
+
+    /// Reads a `<files>`. `zone` is `None` if the zone's declaration was invalid. The rule gets its number later.
+    pub(super) fn file_rule(
+        &mut self,
+        node: Node<'_, '_>,
+        ids: &mut HashMap<String, Range<usize>>,
+        zone: Option<ScId>,
+    ) -> Option<()> {
+        self.attributes(node, ATTRIBUTES);
+        self.children::<0>(node, &[], []);
+        let (xml_id, condition, span) = (
+            self.rule_id(node, ids),
+            self.condition(node),
+            self.tag(node),
+        );
+        let lists =
+            FileRole::OF_PATHS.map(|(role, name)| Some((role, name, self.attribute(node, name)?)));
+        if lists.iter().all(Option::is_none) {
+            let help = "add private, write or read, such as private=\"/var/lib/shop\"";
+            self.faults.report(Report::new(
+                "empty",
+                "<files> lists no path",
+                help,
+                span.clone(),
+            ));
+        }
+        let mut paths = Vec::new();
+        for (role, name, list) in lists.into_iter().flatten() {
+            let items = self.items(name, &list, |reader, item| {
+                let (path, span) = (reader.file_path(item)?, item.span.clone());
+                Some(ListedPath { role, path, span })
+            });
+            paths.extend(items.into_iter().flatten());
+        }
+        self.files.rules.push(FileRule {
+            id: 0,
+            part: self.part,
+            zone: zone?,
+            xml_id,
+            comment: node.attribute("comment").map(str::to_owned),
+            line: self.source.position(span.start).line,
+            span,
+            condition: condition?,
+            paths,
+        });
+        Some(())
+    }
+
+    /// The paths that an `<include>` delegates.
+    pub(super) fn delegated_paths(&mut self, node: Node<'_, '_>) -> Vec<FilePath> {
+        let list = self.attribute(node, "paths");
+        list.and_then(|list| self.items("paths", &list, Self::file_path))
+            .unwrap_or_default()
+    }
+
+    /// Reads one path, and reports what is wrong with it.
+    pub(crate) fn file_path(&mut self, value: &Value) -> Option<FilePath> {
+        let path = FilePath::parse(&value.text);
+        if let Err(error) = path {
+            let message = format!("invalid path '{}': {error}", shown(&value.text));
+            self.faults.report(Report::new(
+                "bad-path",
+                message,
+                error.help(),
+                value.span.clone(),
+            ));
+        }
+        path.ok()
+    }
+}
