@@ -7,7 +7,7 @@
 
 use crate::counters::{self, Event};
 use crate::engine::unix::MAX_SOCKET_PATH;
-use crate::engine::{Peer, Phase, Reason, ScId};
+use crate::engine::{files, instance, Peer, Phase, Reason, ScId};
 use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
@@ -18,8 +18,8 @@ use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// Bytes of the longest name of an AF_UNIX socket, escaped.
-const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;
+/// Bytes of the longest path in an event, escaped. That of any AF_UNIX socket fits.
+pub(crate) const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;
 
 /// Serial number of the last event.
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
@@ -139,7 +139,7 @@ fn origin(source: Peer) -> Origin {
 
 /// Denials that differ in this have limits of their own.
 fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
-    let mut kind = denial.reason.number() << 8 | denial.class.number();
+    let mut kind = denial.reason.number() << 8 | denial.class.0;
     for part in [
         source.scid.0,
         source.snid.get(),
@@ -148,10 +148,26 @@ fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
         u32::from(denial.protocol),
         denial.permission.len() as u32,
         denial.call,
+        directory(denial),
     ] {
         kind = (kind ^ part).wrapping_mul(0x0100_0193).rotate_left(13);
     }
     kind
+}
+
+/// A hash of the directory of a denied file, so that one busy directory does not hide the others.
+fn directory(denial: &Denial<'_>) -> u32 {
+    let slash = denial.path.iter().rposition(|byte| *byte == b'/').filter(|_| denial.class == files::CLASS);
+    slash.and_then(|end| denial.path.get(..end)).map_or(0, |path| instance::Name::whole(path).hash() as u32)
+}
+
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_graphic() && byte != b'\\' && byte != b'"'
+}
+
+/// The length of a path in an event.
+pub(crate) fn escaped_len(path: &[u8]) -> usize {
+    path.iter().map(|byte| if is_plain(*byte) { 1 } else { 4 }).sum()
 }
 
 /// A ScID as the log shows it.
@@ -173,7 +189,7 @@ struct Name<'a>(&'a [u8]);
 impl fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for byte in self.0 {
-            if byte.is_ascii_graphic() && *byte != b'\\' && *byte != b'"' {
+            if is_plain(*byte) {
                 write!(f, "{}", char::from(*byte))?;
             } else {
                 write!(f, "\\x{byte:02x}")?;
@@ -246,7 +262,7 @@ fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
             Name(comm),
             denial.rule,
             by.version,
-            denial.class.name(),
+            denial.class.1,
             if denial.path.is_empty() { "" } else { " path=" },
             Name(denial.path),
             Id(id),

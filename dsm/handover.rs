@@ -7,18 +7,19 @@
 #![forbid(unsafe_code)]
 
 use crate::netlink::transfer;
-use crate::state::{launch, levels, nodes, owners, policy, program_signer, replies, signers, sockets, tasks, transport};
+use crate::state::{launch, levels, nodes, objects, owners, policy, program_signer, replies, signers, sockets, tasks, transport};
 use crate::sys::handover::{kind, Record, Sink, Table};
 use crate::{audit, counters};
 use kernel::prelude::*;
 
-static TABLES: [(u32, &dyn Table); 6] = [
+static TABLES: [(u32, &dyn Table); 7] = [
     (kind::TASK, tasks::TABLE),
     (kind::LAUNCH, launch::TABLE),
     (kind::FILE, owners::FILE_TABLE),
     (kind::CRED, owners::CRED_TABLE),
     (kind::SOCKET, sockets::handover::TABLE),
     (kind::OTHER_SOCKET, sockets::handover::OTHER_TABLE),
+    (kind::OBJECT, objects::TABLE),
 ];
 
 /// Passes on what commands have set; none is running. `EAGAIN`, before any record: a policy is on its way in.

@@ -44,8 +44,9 @@ struct Hooks {
     _tables: Tables,
 }
 
-/// The tables of tasks and sockets.
+/// The tables of tasks, sockets and files.
 struct Tables {
+    _mounts: sys::mounts::Mounts,
     _memory: sys::lsm::Memory,
 }
 
@@ -54,13 +55,18 @@ impl Tables {
         let memory = sys::lsm::Memory::new()?;
         state::replies::init();
         state::records::init();
-        Ok(Self { _memory: memory })
+        Ok(Self {
+            _mounts: sys::mounts::Mounts::new()?,
+            _memory: memory,
+        })
     }
 }
 
 impl Drop for Tables {
     fn drop(&mut self) {
+        state::files::exit();
         state::launch::exit();
+        state::objects::exit();
         state::owners::exit();
         state::sockets::exit();
         state::tasks::exit();

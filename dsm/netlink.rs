@@ -10,7 +10,7 @@ pub(crate) mod transfer;
 
 use crate::audit;
 use crate::engine::{network, Mode, Phase, ScId, SnId};
-use crate::hooks::{containers, identity, revoke, workload};
+use crate::hooks::{containers, files::shared, identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
     self, fetching,
@@ -425,6 +425,9 @@ pub(crate) fn peer_get(sock: net::SockRef<'_>) -> Option<ScId> {
 pub(crate) fn task_set(task: TaskRef<'_>, scid: ScId, adopt: bool) -> Result {
     if adopt && (task_get(task) != ScId::DEFAULT || workload::holds_mptcp(task)) {
         return Err(EBUSY);
+    }
+    if adopt {
+        shared::adopting(task, scid)?;
     }
     tasks::set_process(task, scid)?;
     launch::forget(task);

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Hooks for files and devices, and for the extended attribute that labels a program.
+//! Hooks for open files and devices.
 
 use super::define::entries;
 use super::errno::errno;
+use super::inode::on_change;
+use crate::engine::files::Access;
 use crate::engine::machine::Part;
-use crate::hooks::{machine, option, process, socket};
+use crate::hooks::{files, machine, process, socket};
+use crate::sys::files::Dentry;
 use crate::sys::sync::ptrmap;
 use crate::sys::system;
 use crate::sys::bindings;
-use kernel::ffi::{c_char, c_int, c_void};
+use kernel::ffi::{c_int, c_void};
 use kernel::prelude::*;
-use kernel::str::CStrExt;
 
 /// A file is used otherwise than to read or write it.
 ///
@@ -27,47 +29,23 @@ unsafe fn on_device(file: *const bindings::file, hook: &'static str) -> c_int {
     }
 }
 
-/// An attribute's name.
-///
 /// # Safety
 ///
-/// `name` is a NUL-terminated string.
-unsafe fn on_attribute(name: *const c_char) -> c_int {
+/// `file` is an open file.
+unsafe fn on_ioctl(file: *const bindings::file, command: u32, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    let name = unsafe { CStr::from_char_ptr(name) };
-    errno(option::attribute(name), EPERM)
+    match unsafe { bindings::dsm_change_of_ioctl(file, command) } {
+        // SAFETY: as above.
+        bindings::DSM_CHANGE_NONE => unsafe { on_device(file, hook) },
+        // SAFETY: as above.
+        change => on_change(unsafe { Dentry::of_file(file) }, change, hook),
+    }
 }
 
 entries! {
-    fn dsm_hook_inode_setxattr(
-        _idmap: *mut bindings::mnt_idmap,
-        _dentry: *mut bindings::dentry,
-        name: *const c_char,
-        _value: *const c_void,
-        _size: usize,
-        _flags: c_int,
-    ) -> c_int {
-        // SAFETY: an attribute's name is a string.
-        unsafe { on_attribute(name) }
-    }
-
-    fn dsm_hook_inode_removexattr(
-        _idmap: *mut bindings::mnt_idmap,
-        _dentry: *mut bindings::dentry,
-        name: *const c_char,
-    ) -> c_int {
-        // SAFETY: an attribute's name is a string.
-        unsafe { on_attribute(name) }
-    }
-
-    fn dsm_hook_inode_xattr_skipcap(name: *const c_char) -> c_int {
-        // SAFETY: an attribute's name is a string.
-        option::is_label(unsafe { CStr::from_char_ptr(name) }).into()
-    }
-
-    fn dsm_hook_file_open(file: *mut bindings::file) -> c_int {
+    fn dsm_on_open(file: *const bindings::file, access: u32) -> c_int {
         // SAFETY: the hook's argument.
-        match unsafe { system::of_file(file) } {
+        let refusal = match unsafe { system::of_file(file) } {
             Part::None => 0,
             Part::Network => errno(socket::unmediated("file_open"), EACCES),
             // SAFETY: the hook's argument.
@@ -76,25 +54,32 @@ entries! {
                 None => 0,
             }),
             Part::Machine(part) => errno(machine::access(part, "file_open"), EACCES),
-        }
+        };
+        let access = match access {
+            bindings::DSM_OPEN_READ if refusal == 0 => Access::Read,
+            bindings::DSM_OPEN_WRITE if refusal == 0 => Access::Write,
+            _ => return refusal,
+        };
+        // SAFETY: the hook's argument.
+        errno(files::open(unsafe { Dentry::of_file(file) }, access), EACCES)
     }
 
     fn dsm_hook_file_ioctl(
         file: *mut bindings::file,
-        _command: u32,
+        command: u32,
         _argument: c_ulong,
     ) -> c_int {
         // SAFETY: the hook's argument.
-        unsafe { on_device(file, "file_ioctl") }
+        unsafe { on_ioctl(file, command, "file_ioctl") }
     }
 
     fn dsm_hook_file_ioctl_compat(
         file: *mut bindings::file,
-        _command: u32,
+        command: u32,
         _argument: c_ulong,
     ) -> c_int {
         // SAFETY: the hook's argument.
-        unsafe { on_device(file, "file_ioctl_compat") }
+        unsafe { on_ioctl(file, command, "file_ioctl_compat") }
     }
 
     fn dsm_hook_mmap_file(
@@ -108,18 +93,6 @@ entries! {
         }
         // SAFETY: the hook's argument.
         unsafe { on_device(file, "mmap_file") }
-    }
-
-    fn dsm_hook_inode_setattr(
-        _idmap: *mut bindings::mnt_idmap,
-        dentry: *mut bindings::dentry,
-        attributes: *mut bindings::iattr,
-    ) -> c_int {
-        // SAFETY: the hook's arguments.
-        match unsafe { system::of_chown(dentry, attributes) } {
-            Some(part) => errno(machine::access(part, "inode_setattr"), EACCES),
-            None => 0,
-        }
     }
 
     fn dsm_hook_tun_dev_create() -> c_int {

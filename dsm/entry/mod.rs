@@ -9,6 +9,8 @@ mod define;
 mod errno;
 mod file;
 mod handover;
+mod inode;
+mod ipc;
 mod machine;
 mod netlink;
 mod notifier;

@@ -10,7 +10,7 @@ use crate::hooks::exec;
 use crate::state::{owners, tasks};
 use crate::sys::sync::ptrmap::{self, Context};
 use crate::sys::system;
-use crate::sys::task::{Image, Program, Replacement, TaskRef};
+use crate::sys::task::{Image, Program, TaskRef};
 use crate::sys::bindings;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
@@ -41,19 +41,6 @@ entries! {
     fn dsm_hook_bprm_committed_creds(bprm: *const bindings::linux_binprm) {
         // SAFETY: the hook's argument.
         exec::executed(&unsafe { Image::from_raw(bprm) });
-    }
-
-    fn dsm_hook_inode_rename(
-        _from: *mut bindings::inode,
-        source: *mut bindings::dentry,
-        _to: *mut bindings::inode,
-        target: *mut bindings::dentry,
-    ) -> c_int {
-        // SAFETY: the hook's arguments.
-        match unsafe { Replacement::of(source, target) } {
-            Some(replacement) => status(exec::replaced(&replacement)),
-            None => 0,
-        }
     }
 
     fn dsm_on_thread(thread: *const bindings::task_struct, scid: u32) -> c_int {

@@ -8,7 +8,7 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{carry_out, containers, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
+use super::{carry_out, containers, files, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{
     xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
@@ -86,6 +86,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
+    }
+    if changes && parent == ScId::DEFAULT {
+        files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
     owners::CREDS
         .try_set(program.credentials().key(), transition.scid, Context::Process)

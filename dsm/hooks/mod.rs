@@ -11,6 +11,7 @@ mod contexts;
 pub(crate) mod cred;
 pub(crate) mod departure;
 pub(crate) mod exec;
+pub(crate) mod files;
 pub(crate) mod flows;
 mod hold;
 pub(crate) mod identity;
@@ -74,6 +75,8 @@ enum Object<'a> {
     Flow(&'a Flow),
     /// The name of an AF_UNIX socket.
     Path(&'a [u8]),
+    /// The path of a file. The audit has a class of its own for it.
+    File(&'a [u8]),
 }
 
 /// Carries a decision out: counts and tells of a refusal, and says whether it goes ahead.
@@ -141,12 +144,15 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     let (flow, path) = match question.object {
         Object::None => (none, &[][..]),
         Object::Flow(flow) => (*flow, &[][..]),
-        Object::Path(path) => (none, path),
+        Object::Path(path) | Object::File(path) => (none, path),
     };
     audit::denial(&Denial {
         enforced: !decision.permit,
         reason: decision.reason,
-        class: question.class,
+        class: match question.object {
+            Object::File(_) => crate::engine::files::CLASS,
+            _ => (question.class.number(), question.class.name()),
+        },
         permission: question.permission,
         source: question.source,
         target: question.target,

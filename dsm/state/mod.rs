@@ -5,11 +5,13 @@
 #![forbid(unsafe_code)]
 
 pub(crate) mod fetching;
+pub(crate) mod files;
 pub(crate) mod keys;
 pub(crate) mod launch;
 pub(crate) mod levels;
 pub(crate) mod networks;
 pub(crate) mod nodes;
+pub(crate) mod objects;
 pub(crate) mod owners;
 pub(crate) mod policy;
 pub(crate) mod program_signer;

@@ -3,7 +3,7 @@
 //! The policy in force. Readers ask it under RCU, without lock or allocation; a new one takes its
 //! place as a whole, after everything about it has been verified, or not at all.
 
-use super::{nodes, signers};
+use super::{files, nodes, signers};
 use crate::engine::{Image, Mode, Moment, Phase, Policy, PolicyMeta};
 use crate::sys::handover::{kind, Record, Sink};
 use crate::refusal::Refusal;
@@ -78,7 +78,7 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
 
 /// What the conditions of rules are held against.
 #[inline]
-fn moment() -> Moment {
+pub(crate) fn moment() -> Moment {
     Moment {
         phase: phase(),
         time: TIME.load(Ordering::Relaxed),
@@ -247,6 +247,8 @@ fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<St
     }
     // INVARIANT: `meta` is of this very image, which nobody can change any more.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
+    // The last step that can fail.
+    files::activate(&Policy::from_validated(&next.image, &next.meta)).map_err(|_| Refusal::NoMemory)?;
     let now = clock::now();
     TIME.store(now, Ordering::Relaxed);
     IN_FORCE.replace(Some(next));

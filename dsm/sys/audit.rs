@@ -4,7 +4,7 @@
 //! group. Any context but NMI.
 
 use super::bindings::{self, dsm_nl_address, dsm_nl_blob, dsm_nl_event};
-use crate::engine::{Class, Peer, Phase, Reason, ScId, SnId};
+use crate::engine::{Peer, Phase, Reason, ScId, SnId};
 use core::net::IpAddr;
 
 /// Something that was, or in permissive mode would have been, refused.
@@ -13,8 +13,8 @@ pub(crate) struct Denial<'a> {
     pub(crate) enforced: bool,
     /// Why.
     pub(crate) reason: Reason,
-    /// What kind of question it was.
-    pub(crate) class: Class,
+    /// The number and name of its class.
+    pub(crate) class: (u32, &'a str),
     /// Name of the permission that was asked for.
     pub(crate) permission: &'a str,
     /// Who acts: the process, or the sender of the packet.
@@ -39,7 +39,7 @@ pub(crate) struct Denial<'a> {
     pub(crate) rule: u32,
     /// Hook that asked.
     pub(crate) hook: &'a str,
-    /// Name of the AF_UNIX socket; empty if it is about none.
+    /// Name of the AF_UNIX socket or the file; empty if it is about none.
     pub(crate) path: &'a [u8],
     /// Number of the system call that needed a part of the machine; 0 if none did.
     pub(crate) call: u32,
@@ -160,7 +160,7 @@ pub(crate) fn send_denial(id: u64, denial: &Denial<'_>, path: &str, by: By, supp
         phase: by.phase.number(),
         suppressed,
         reason: denial.reason.number(),
-        class: denial.class.number(),
+        class: denial.class.0,
         sscid: denial.source.scid.0,
         ssnid: denial.source.snid.get(),
         tscid: denial.target.scid.0,

@@ -36,6 +36,16 @@ pub(crate) fn connection_aborted() -> Error {
     of(bindings::ECONNABORTED)
 }
 
+/// `EXDEV`: the two names are not on one file system.
+pub(crate) fn cross_device() -> Error {
+    of(bindings::EXDEV)
+}
+
+/// `ECHILD`: to a look-up under RCU, that it must be repeated with references.
+pub(crate) fn needs_references() -> Error {
+    of(bindings::ECHILD)
+}
+
 /// The kernel's number, which is small and positive.
 fn of(number: u32) -> Error {
     Error::from_errno(-(number as i32))

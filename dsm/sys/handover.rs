@@ -73,6 +73,7 @@ pub(crate) mod kind {
     pub(crate) const REPLY: u32 = 41;
     pub(crate) const AUDIT: u32 = 42;
     pub(crate) const COUNTER: u32 = 43;
+    pub(crate) const OBJECT: u32 = 44;
 }
 
 /// State beside kernel objects. A record's first word is the object's address.

@@ -48,6 +48,12 @@ impl TaskRef<'_> {
         path.get(..len).unwrap_or_default()
     }
 
+    /// Its effective uid.
+    pub(crate) fn user(self) -> u32 {
+        // SAFETY: the task is not freed meanwhile, by the type's promise.
+        unsafe { bindings::dsm_task_user(self.0) }
+    }
+
     /// Its credentials.
     pub(crate) fn credentials<'a>(self, _held: &'a Held<'_>) -> CredRef<'a> {
         // SAFETY: the task is not freed meanwhile, by the type's promise; its credentials are not
@@ -107,8 +113,7 @@ pub(crate) fn sandbox() -> u64 {
 
 /// Whether the running process has another root directory than PID 1. Sleeps.
 pub(crate) fn is_chrooted() -> bool {
-    // SAFETY: called in process context, by a process that executes a program and so has a root directory.
-    unsafe { bindings::dsm_is_chrooted() }
+    current().is_some_and(super::mounts::has_other_root)
 }
 
 /// Whether the running task may change labels.

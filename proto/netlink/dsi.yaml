@@ -54,7 +54,7 @@ definitions:
   -
     type: enum
     name: class
-    entries: [socket, network, transition, process, system]
+    entries: [socket, network, transition, process, system, file]
 
 attribute-sets:
   -
@@ -186,7 +186,7 @@ attribute-sets:
       - {name: mode, type: u32, enum: mode}
       - {name: instance, type: u64, doc: "The instance of the status reply; serial numbers restart at 1 with each load"}
       - {name: phase, type: u32, enum: phase, doc: "The node's lifecycle phase at the time of the decision"}
-      - {name: path, type: string, doc: 'Name of the AF_UNIX socket of a unix_connect or unix_send denial; a backslash and bytes outside "!" to "~" are escaped as \xNN'}
+      - {name: path, type: string, doc: 'Name of the AF_UNIX socket of a unix_connect or unix_send denial, or path of a file (docs/internals/files.md); a backslash and bytes outside "!" to "~" are escaped as \xNN'}
 
 operations:
   enum-model: unified

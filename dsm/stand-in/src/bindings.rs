@@ -7,6 +7,8 @@
 
 use crate::ffi::{c_int, c_void};
 
+pub const ECHILD: u32 = 10;
+pub const EXDEV: u32 = 18;
 pub const ENODATA: u32 = 61;
 pub const EBADMSG: u32 = 74;
 pub const ENOPROTOOPT: u32 = 92;

@@ -56,3 +56,8 @@ u32 dsm_real_user(void)
 {
 	return __kuid_val(current_uid());
 }
+
+u32 dsm_task_user(const struct task_struct *task)
+{
+	return __kuid_val(task_euid(task));
+}

@@ -14,7 +14,7 @@
 #include "shim.h"
 
 /* Rises with any change to the structures below or to the records. A module takes over from every earlier version. */
-#define VERSION 2
+#define VERSION 3
 /* How long the old module may stay busy. */
 #define PATIENCE (10 * HZ)
 

@@ -2,7 +2,7 @@
 /*
  * The LSM hooks that the module claims, in the order in which they go live: state keepers first,
  * then what a process does, then what arrives. One line here, one `extern "C"` function of the
- * same name in dsm/entry/, or one in known.c; all are checked against the kernel's own prototype.
+ * same name in dsm/entry/, or one in known.c or files.c; all are checked against the kernel's own prototype.
  */
 #ifndef DSM_SYS_HOOKS_H
 #define DSM_SYS_HOOKS_H
@@ -11,13 +11,16 @@ struct cred;
 union bpf_attr;
 struct dentry;
 struct file;
+struct file_kattr;
 struct fown_struct;
 struct iattr;
 struct inode;
+struct kern_ipc_perm;
 struct kernel_siginfo;
 struct linux_binprm;
 struct mnt_idmap;
 struct msghdr;
+struct posix_acl;
 struct request_sock;
 struct rlimit;
 struct sk_buff;
@@ -34,10 +37,33 @@ struct user_namespace;
 	H(cred_free)						\
 	H(cred_prepare)						\
 	H(cred_transfer)					\
+	H(inode_free_security)					\
+	H(d_instantiate)					\
+	H(msg_queue_free_security)				\
+	H(sem_free_security)					\
+	H(shm_free_security)					\
+	H(msg_queue_alloc_security)				\
+	H(sem_alloc_security)					\
+	H(shm_alloc_security)					\
 	H(bprm_creds_from_file)					\
 	H(bprm_committed_creds)					\
 	H(capable)						\
 	H(uring_override_creds)					\
+	H(ipc_permission)					\
+	H(msg_queue_msgctl)					\
+	H(sem_semctl)						\
+	H(shm_shmctl)						\
+	H(inode_create)						\
+	H(inode_mkdir)						\
+	H(inode_mknod)						\
+	H(inode_symlink)					\
+	H(inode_link)						\
+	H(inode_unlink)						\
+	H(inode_rmdir)						\
+	H(inode_follow_link)					\
+	H(inode_set_acl)					\
+	H(inode_remove_acl)					\
+	DSM_NEWER_HOOKS(H)					\
 	H(inode_setattr)					\
 	H(inode_rename)						\
 	H(inode_setxattr)					\
@@ -89,8 +115,31 @@ void dsm_hook_sk_free_security(struct sock *sk);
 void dsm_hook_cred_free(struct cred *cred);
 int dsm_hook_cred_prepare(struct cred *new, const struct cred *old, gfp_t gfp);
 void dsm_hook_cred_transfer(struct cred *new, const struct cred *old);
+void dsm_hook_inode_free_security(struct inode *inode);
+void dsm_hook_d_instantiate(struct dentry *dentry, struct inode *inode);
+void dsm_hook_msg_queue_free_security(struct kern_ipc_perm *object);
+void dsm_hook_sem_free_security(struct kern_ipc_perm *object);
+void dsm_hook_shm_free_security(struct kern_ipc_perm *object);
+int dsm_hook_msg_queue_alloc_security(struct kern_ipc_perm *object);
+int dsm_hook_sem_alloc_security(struct kern_ipc_perm *object);
+int dsm_hook_shm_alloc_security(struct kern_ipc_perm *object);
 int dsm_hook_bprm_creds_from_file(struct linux_binprm *bprm, const struct file *file);
 void dsm_hook_bprm_committed_creds(const struct linux_binprm *bprm);
+int dsm_hook_ipc_permission(struct kern_ipc_perm *object, short flags);
+int dsm_hook_msg_queue_msgctl(struct kern_ipc_perm *object, int command);
+int dsm_hook_sem_semctl(struct kern_ipc_perm *object, int command);
+int dsm_hook_shm_shmctl(struct kern_ipc_perm *object, int command);
+int dsm_hook_inode_create(struct inode *dir, struct dentry *dentry, umode_t mode);
+int dsm_hook_inode_mkdir(struct inode *dir, struct dentry *dentry, umode_t mode);
+int dsm_hook_inode_mknod(struct inode *dir, struct dentry *dentry, umode_t mode, dev_t device);
+int dsm_hook_inode_symlink(struct inode *dir, struct dentry *dentry, const char *target);
+int dsm_hook_inode_link(struct dentry *old_dentry, struct inode *dir, struct dentry *new_dentry);
+int dsm_hook_inode_unlink(struct inode *dir, struct dentry *dentry);
+int dsm_hook_inode_rmdir(struct inode *dir, struct dentry *dentry);
+int dsm_hook_inode_follow_link(struct dentry *dentry, struct inode *inode, bool rcu);
+int dsm_hook_inode_set_acl(struct mnt_idmap *idmap, struct dentry *dentry, const char *name, struct posix_acl *acl);
+int dsm_hook_inode_remove_acl(struct mnt_idmap *idmap, struct dentry *dentry, const char *name);
+int dsm_hook_inode_file_setattr(struct dentry *dentry, struct file_kattr *attributes);
 int dsm_hook_inode_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *attr);
 int dsm_hook_inode_rename(struct inode *old_dir, struct dentry *old_dentry, struct inode *new_dir,
 			  struct dentry *new_dentry);

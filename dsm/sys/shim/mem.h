@@ -14,7 +14,9 @@ struct file;
 struct fown_struct;
 struct iattr;
 struct linux_binprm;
+struct path;
 struct sock;
+struct super_block;
 struct task_struct;
 struct user_namespace;
 
@@ -45,6 +47,7 @@ enum dsm_size {
 	DSM_SIZE_CREDS,
 	DSM_SIZE_SOCKETS,
 	DSM_SIZE_OTHER_SOCKETS,
+	DSM_SIZE_OBJECTS,
 	DSM_SIZES,
 };
 
@@ -82,6 +85,7 @@ void dsm_sleepers_wait(void);	/* sleeps */
 const struct task_struct *dsm_current(void);
 bool dsm_in_task(void);
 int dsm_threads(const struct task_struct *task, u32 scid);
+bool dsm_is_trusted(const struct super_block *sb);
 int dsm_file_label(const struct file *file, bool on_nosuid, u8 *value, size_t size);
 bool dsm_replaces_program(const struct dentry *new, const struct dentry *old);
 int dsm_carry_label(struct dentry *new, struct dentry *old);	/* sleeps */
@@ -112,8 +116,8 @@ bool dsm_receives_many(void);
 const struct task_struct *dsm_init_task(void);
 const struct task_struct *dsm_get_init_task(void);
 void dsm_put_task(const struct task_struct *task);
+bool dsm_get_root(const struct task_struct *task, struct path *root);
 bool dsm_is_init_root(const struct dentry *directory);	/* sleeps */
-bool dsm_is_chrooted(void);	/* sleeps */
 bool dsm_is_sandboxed(void);
 u64 dsm_sandbox(void);
 const char *dsm_bprm_filename(const struct linux_binprm *bprm);
@@ -126,6 +130,7 @@ int dsm_bprm_is(const struct linux_binprm *bprm, const char *path);	/* sleeps */
 size_t dsm_sock_cgroup(const struct sock *sk, u8 *path, size_t size, u32 levels);
 size_t dsm_cgroup_path(const struct task_struct *task, u8 *path, size_t size, u32 levels);
 u32 dsm_real_user(void);
+u32 dsm_task_user(const struct task_struct *task);
 
 /* How a process wants to look into another one. */
 enum dsm_look {

@@ -19,3 +19,8 @@ typeof(__udp4_lib_lookup(NULL, 0, 0, 0, 0, 0, 0, (struct udp_table *)NULL, NULL)
 #include <net/udp.h>
 static_assert(sizeof_field(struct udp_skb_cb, cscov));
 #endif
+
+#ifdef PROBE_FILE_SETATTR
+#include <linux/lsm_hooks.h>
+static_assert(sizeof_field(union security_list_options, inode_file_setattr));
+#endif

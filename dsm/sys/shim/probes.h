@@ -19,4 +19,11 @@
 #define DSM_UDP_TABLE(net, skb) skb
 #endif
 
+/* The hooks that only some kernels have, for DSM_HOOKS. */
+#ifdef DSM_HAVE_FILE_SETATTR
+#define DSM_NEWER_HOOKS(H) H(inode_file_setattr)
+#else
+#define DSM_NEWER_HOOKS(H)
+#endif
+
 #endif

@@ -39,21 +39,23 @@ void dsm_put_task(const struct task_struct *task)
 	put_task_struct((struct task_struct *)task);
 }
 
-/* The root directory of PID 1, with a reference. */
-static bool get_init_root(struct path *root)
+/* The root directory of a task, with a reference; false if the task is exiting. */
+bool dsm_get_root(const struct task_struct *task, struct path *root)
 {
-	struct task_struct *init;
 	bool found;
 
-	rcu_read_lock();
-	init = (struct task_struct *)dsm_init_task();
-	task_lock(init);
-	found = init->fs;
+	task_lock((struct task_struct *)task);
+	found = task->fs;
 	if (found)
-		get_fs_root(init->fs, root);
-	task_unlock(init);
-	rcu_read_unlock();
+		get_fs_root(task->fs, root);
+	task_unlock((struct task_struct *)task);
 	return found;
+}
+
+static bool get_init_root(struct path *root)
+{
+	guard(rcu)();
+	return dsm_get_root(dsm_init_task(), root);
 }
 
 /* Whether a directory is the root of PID 1, in whichever mount. Sleeps. */
@@ -67,18 +69,6 @@ bool dsm_is_init_root(const struct dentry *directory)
 	same = directory == init.dentry;
 	path_put(&init);
 	return same;
-}
-
-/* Whether the running process has another root directory than PID 1. Sleeps. */
-bool dsm_is_chrooted(void)
-{
-	struct path own;
-	bool same;
-
-	get_fs_root(current->fs, &own);
-	same = dsm_is_init_root(own.dentry);
-	path_put(&own);
-	return !same;
 }
 
 /* Whether it runs under no_new_privs, which lets it add seccomp filters, or in a user namespace. */

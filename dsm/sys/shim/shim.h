@@ -10,6 +10,7 @@
 #include <linux/types.h>
 
 #include "clock.h"
+#include "files.h"
 #include "genl.h"
 #include "handover.h"
 #include "hold.h"

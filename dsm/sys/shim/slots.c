@@ -13,6 +13,7 @@
 #include <linux/static_call.h>
 
 #include "gate.h"
+#include "probes.h"
 #include "shim.h"
 
 struct dsm_slot {

@@ -96,7 +96,7 @@ static bool remote(const struct super_block *sb)
 }
 
 /* Whether this machine's administrators say what the file system's attributes are. */
-static bool is_trusted(const struct super_block *sb)
+bool dsm_is_trusted(const struct super_block *sb)
 {
 	return sb->s_user_ns == &init_user_ns && !remote(sb) &&
 	       !(sb->s_iflags & SB_I_UNTRUSTED_MOUNTER);
@@ -112,7 +112,7 @@ static int label_of(struct dentry *dentry, u8 *value, size_t size)
 {
 	struct inode *inode = d_backing_inode(dentry);
 
-	if (!is_trusted(inode->i_sb) || !is_trusted(d_real(dentry, D_REAL_METADATA)->d_sb))
+	if (!dsm_is_trusted(inode->i_sb) || !dsm_is_trusted(d_real(dentry, D_REAL_METADATA)->d_sb))
 		return -ENODATA;
 	return __vfs_getxattr(dentry, inode, LABEL, value, size);
 }

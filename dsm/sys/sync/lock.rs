@@ -2,7 +2,8 @@
 
 //! The locks that commands take: what each guards, and in which order. The packet path takes none.
 //!
-//! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`TRANSFERS`], [`SWEEP`], [`RECORDS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
+//! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`INSTALL`] before [`LINKS`] before the locks of files before [`FILES`];
+//! [`TRANSFERS`], [`SWEEP`], [`RECORDS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
 //! [`NODES`] is taken, so it must never be taken under one of these.
 //!
 //! The data lives with its owner, in a [`Guarded`] that names its lock.
@@ -57,6 +58,18 @@ kernel::sync::global_lock! {
     pub(crate) unsafe(uninit) static PROGRAMS: Mutex<()> = ();
 }
 
+kernel::sync::global_lock! {
+    /// Held while the links in listed paths are resolved.
+    // SAFETY: as for `NODES`.
+    pub(crate) unsafe(uninit) static LINKS: Mutex<()> = ();
+}
+
+kernel::sync::global_lock! {
+    /// Held while the mounts are read. A hook takes it if they have changed.
+    // SAFETY: as for `NODES`.
+    pub(crate) unsafe(uninit) static FILES: Mutex<()> = ();
+}
+
 /// Makes the locks usable. Only the first call does anything.
 pub(crate) fn init() {
     static DONE: AtomicBool = AtomicBool::new(false);
@@ -72,6 +85,8 @@ pub(crate) fn init() {
         SWEEP.init();
         RECORDS.init();
         PROGRAMS.init();
+        LINKS.init();
+        FILES.init();
     }
 }
 

@@ -10,7 +10,7 @@ use core::{
     sync::atomic::{AtomicBool, AtomicPtr, Ordering},
 };
 use kernel::{
-    alloc::{AllocError, KVVec},
+    alloc::{AllocError, KVVec, KVec},
     bindings,
     prelude::*,
 };
@@ -61,16 +61,48 @@ impl<T> RcuCell<T> {
 
     /// Puts another value in its place. Sleeps until nobody sees the old one, then drops it.
     pub(crate) fn replace(&self, new: Option<KBox<T>>) {
+        drop(self.swap(new));
+    }
+
+    /// Puts another value in its place, and returns the old one, which readers may still see.
+    pub(crate) fn swap(&self, new: Option<KBox<T>>) -> Option<Retired<T>> {
         let new = new.map_or(null_mut(), KBox::into_raw);
-        // INVARIANT: null or from `KBox::into_raw`.
-        let old = self.value.swap(new, Ordering::AcqRel);
-        if old.is_null() {
-            return;
+        // INVARIANT: null or from `KBox::into_raw`. The swap gives the old value to this caller alone.
+        NonNull::new(self.value.swap(new, Ordering::AcqRel)).map(|value| Retired { value, is_unseen: false })
+    }
+}
+
+/// A former value of an [`RcuCell`]. Dropping it sleeps until nobody sees it.
+///
+/// # Invariants
+///
+/// `value` comes from `KBox::into_raw`, and is in no cell. If `is_unseen`, a grace period has passed since it was.
+pub(crate) struct Retired<T> {
+    value: NonNull<T>,
+    is_unseen: bool,
+}
+
+// SAFETY: it only drops the value.
+unsafe impl<T: Send> Send for Retired<T> {}
+
+impl<T> Retired<T> {
+    /// Drops several after one grace period.
+    pub(crate) fn free_all(mut values: KVec<Self>) {
+        if !values.is_empty() {
+            synchronize();
         }
-        synchronize();
-        // SAFETY: from `KBox::into_raw`; the swap gave it to this caller alone, and the grace
-        // period has passed.
-        drop(unsafe { KBox::from_raw(old) });
+        // INVARIANT: the grace period has passed.
+        values.iter_mut().for_each(|value| value.is_unseen = true);
+    }
+}
+
+impl<T> Drop for Retired<T> {
+    fn drop(&mut self) {
+        if !self.is_unseen {
+            synchronize();
+        }
+        // SAFETY: by the invariant it is from `KBox::into_raw`, and nobody sees it any more.
+        drop(unsafe { KBox::from_raw(self.value.as_ptr()) });
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) enum Size {
     Sockets = bindings::DSM_SIZE_SOCKETS,
     /// Other sockets.
     OtherSockets = bindings::DSM_SIZE_OTHER_SOCKETS,
+    /// Files and System V objects that belong to a zone.
+    Objects = bindings::DSM_SIZE_OBJECTS,
 }
 
 impl Size {

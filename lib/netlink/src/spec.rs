@@ -21,9 +21,10 @@ pub const GROUP_CONTAINERS: &str = "containers";
 /// Multicast group on which the module requests keys.
 pub const GROUP_KEYS: &str = "keys";
 
-/// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are.
+/// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are. A released
+/// enumeration cannot get variants, so later values are constants.
 macro_rules! enumeration {
-    ($(#[$meta:meta])* $type:ident { $($(#[$doc:meta])* $variant:ident = $number:literal $name:literal,)+ }) => {
+    ($(#[$meta:meta])* $type:ident { $($(#[$doc:meta])* $variant:ident = $number:literal $name:literal,)+ } $($(#[$later_doc:meta])* const $later:ident = $later_number:literal $later_name:literal;)*) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum $type {
@@ -33,8 +34,10 @@ macro_rules! enumeration {
         }
 
         impl $type {
+            $($(#[$later_doc])* pub const $later: Self = Self::Other($later_number);)*
+
             #[cfg(test)]
-            pub(crate) const TABLE: &'static [(&'static str, u64)] = &[$(($name, $number)),+];
+            pub(crate) const TABLE: &'static [(&'static str, u64)] = &[$(($name, $number),)+ $(($later_name, $later_number),)*];
 
             /// The value with this number.
             pub fn from_number(number: u32) -> Self {
@@ -49,6 +52,7 @@ macro_rules! enumeration {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
                     $(Self::$variant => f.write_str($name),)+
+                    $(Self::Other($later_number) => f.write_str($later_name),)*
                     Self::Other(number) => write!(f, "unknown-{number}"),
                 }
             }
@@ -135,6 +139,8 @@ enumeration! {
         /// System permissions.
         System = 4 "system",
     }
+    /// File rules.
+    const FILE = 5 "file";
 }
 
 /// The operation's name, for messages.

@@ -14,5 +14,7 @@ typedef int s32;
 typedef long long s64;
 typedef long ssize_t;
 typedef unsigned int gfp_t;
+typedef unsigned short umode_t;
+typedef u32 dev_t;
 
 #endif

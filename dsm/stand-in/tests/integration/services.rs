@@ -49,7 +49,7 @@ fn error_numbers_are_those_of_linux() {
     }
     compare!(
         EPERM ENOENT ESRCH EAGAIN ENOMEM EACCES EBUSY EEXIST EINVAL EFBIG ENOSPC;
-        ENODATA EBADMSG ENOPROTOOPT EOPNOTSUPP ECONNABORTED ECONNREFUSED
+        ECHILD EXDEV ENODATA EBADMSG ENOPROTOOPT EOPNOTSUPP ECONNABORTED ECONNREFUSED
     );
     assert_eq!([0, 1, -1].map(to_result), [Ok(()), Ok(()), Err(EPERM)]);
     assert_eq!(Error::from_errno(-4095).to_errno(), -4095);

@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Hooks for operations that change a file or a directory, for symbolic links, and for PID 1's mounts.
+
+use super::define::entries;
+use super::errno::{errno, status};
+use crate::engine::files::Access;
+use crate::engine::ScId;
+use crate::hooks::files::{self, links, shared, Change, Creation, Obstacle};
+use crate::hooks::{exec, machine, option};
+use crate::state::{self, objects, tasks};
+use crate::sys::files::{self as sys, Dentry, Link};
+use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::task::{Replacement, TaskRef};
+use crate::sys::{bindings, errors, system};
+use kernel::ffi::{c_char, c_int, c_void};
+use kernel::prelude::*;
+use kernel::str::CStrExt;
+
+/// Checks what the shim says that an operation does to a file.
+#[inline(always)]
+pub(super) fn on_change(file: Dentry<'_>, change: u32, hook: &'static str) -> c_int {
+    let change = match change {
+        bindings::DSM_CHANGE_NONE => return 0,
+        bindings::DSM_CHANGE_CONTENT => Change::Content,
+        bindings::DSM_CHANGE_SET_ID => Change::SetId,
+        bindings::DSM_CHANGE_SNAPSHOT => Change::Snapshot,
+        _ => Change::Attributes,
+    };
+    errno(files::change(file, change, hook), EACCES)
+}
+
+/// # Safety
+///
+/// `file` is a hook's argument.
+unsafe fn on_attributes(file: *const bindings::dentry, hook: &'static str) -> c_int {
+    // SAFETY: by the caller's promise.
+    on_change(unsafe { Dentry::from_raw(file) }, bindings::DSM_CHANGE_ATTRIBUTES, hook)
+}
+
+/// # Safety
+///
+/// `name` is a hook's argument.
+unsafe fn on_creation(name: *const bindings::dentry, creation: Creation, hook: &'static str) -> c_int {
+    // SAFETY: by the caller's promise.
+    errno(files::create(unsafe { Dentry::from_raw(name) }, creation, hook), EACCES)
+}
+
+/// # Safety
+///
+/// `file` and `name` are the arguments of a hook for extended attributes.
+unsafe fn on_extended(file: *const bindings::dentry, name: *const c_char, sets: bool, hook: &'static str) -> c_int {
+    // SAFETY: by the caller's promise; an attribute's name is a string.
+    let (file, name) = unsafe { (Dentry::from_raw(file), CStr::from_char_ptr(name)) };
+    match errno(option::attribute(name), EPERM) {
+        0 if sets && name.to_bytes() == b"security.capability" => on_change(file, bindings::DSM_CHANGE_SET_ID, hook),
+        0 => on_change(file, bindings::DSM_CHANGE_ATTRIBUTES, hook),
+        refusal => refusal,
+    }
+}
+
+fn of_obstacle(obstacle: Obstacle) -> Error {
+    match obstacle {
+        Obstacle::Denied => EACCES,
+        Obstacle::Crossing => errors::cross_device(),
+    }
+}
+
+entries! {
+    fn dsm_zone_for_files(task: *const bindings::task_struct) -> u32 {
+        // SAFETY: the running task, under rcu_read_lock_sched.
+        let zone = unsafe { tasks::scid(TaskRef::from_raw(task), &Held::assume()) };
+        if zone.0 > ScId::DEFAULT.0 { zone.0 } else { 0 }
+    }
+
+    fn dsm_known_open(zone: u32, at: *const bindings::dsm_position, writes: bool) -> bool {
+        // SAFETY: the shim has traced the position, and holds rcu_read_lock_sched.
+        let (at, held) = unsafe { (sys::position(at), Held::assume()) };
+        match writes {
+            true => files::is_known_open(ScId(zone), at, Access::Write, &held),
+            false => files::is_known_open(ScId(zone), at, Access::Read, &held),
+        }
+    }
+
+    fn dsm_hook_inode_create(_directory: *mut bindings::inode, name: *mut bindings::dentry, mode: u16) -> c_int {
+        let creation = if sys::is_set_id(mode.into()) { Creation::SetId } else { Creation::Ordinary };
+        // SAFETY: the hook's argument.
+        unsafe { on_creation(name, creation, "inode_create") }
+    }
+
+    fn dsm_hook_inode_mkdir(_directory: *mut bindings::inode, name: *mut bindings::dentry, _mode: u16) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_creation(name, Creation::Ordinary, "inode_mkdir") }
+    }
+
+    fn dsm_hook_inode_mknod(_directory: *mut bindings::inode, name: *mut bindings::dentry, mode: u16, device: u32) -> c_int {
+        // An overlay marks a removed file with device 0.
+        let creation = match (mode & 0o17_0000, device) {
+            (0o02_0000, 1..) | (0o06_0000, _) => Creation::Device,
+            (0 | 0o10_0000, _) if sys::is_set_id(mode.into()) => Creation::SetId,
+            _ => Creation::Ordinary,
+        };
+        // SAFETY: the hook's argument.
+        unsafe { on_creation(name, creation, "inode_mknod") }
+    }
+
+    fn dsm_hook_inode_symlink(_directory: *mut bindings::inode, name: *mut bindings::dentry, _target: *const c_char) -> c_int {
+        // SAFETY: the hook's argument.
+        let name = unsafe { Dentry::from_raw(name) };
+        errno(files::create(name, Creation::Link, "inode_symlink").inspect(|()| links::making(name)), EACCES)
+    }
+
+    fn dsm_hook_inode_link(file: *mut bindings::dentry, _directory: *mut bindings::inode, name: *mut bindings::dentry) -> c_int {
+        // SAFETY: the hook's arguments.
+        let (file, name) = unsafe { (Dentry::from_raw(file), Dentry::from_raw(name)) };
+        status(files::link(file, name).map_err(of_obstacle))
+    }
+
+    fn dsm_hook_inode_unlink(_directory: *mut bindings::inode, file: *mut bindings::dentry) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_attributes(file, "inode_unlink") }
+    }
+
+    fn dsm_hook_inode_rmdir(_directory: *mut bindings::inode, file: *mut bindings::dentry) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_attributes(file, "inode_rmdir") }
+    }
+
+    fn dsm_hook_inode_rename(
+        _from: *mut bindings::inode,
+        source: *mut bindings::dentry,
+        _to: *mut bindings::inode,
+        target: *mut bindings::dentry,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        let (file, name, replacement) = unsafe { (Dentry::from_raw(source), Dentry::from_raw(target), Replacement::of(source, target)) };
+        status(files::rename(file, name).map_err(of_obstacle).and_then(|()| {
+            if ptrmap::read(|held| file.inode(held)).is_some_and(|inode| inode.is_link()) {
+                links::making(name);
+            }
+            replacement.as_ref().map_or(Ok(()), exec::replaced)
+        }))
+    }
+
+    fn dsm_hook_inode_setattr(
+        _idmap: *mut bindings::mnt_idmap,
+        file: *mut bindings::dentry,
+        attributes: *mut bindings::iattr,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        let (part, change, file) = unsafe {
+            (system::of_chown(file, attributes), bindings::dsm_change_of_attributes(file, attributes), Dentry::from_raw(file))
+        };
+        match part {
+            Some(part) => errno(machine::access(part, "inode_setattr"), EACCES),
+            None => on_change(file, change, "inode_setattr"),
+        }
+    }
+
+    fn dsm_hook_inode_setxattr(
+        _idmap: *mut bindings::mnt_idmap,
+        file: *mut bindings::dentry,
+        name: *const c_char,
+        _value: *const c_void,
+        _size: usize,
+        _flags: c_int,
+    ) -> c_int {
+        // SAFETY: the hook's arguments.
+        unsafe { on_extended(file, name, true, "inode_setxattr") }
+    }
+
+    fn dsm_hook_inode_removexattr(_idmap: *mut bindings::mnt_idmap, file: *mut bindings::dentry, name: *const c_char) -> c_int {
+        // SAFETY: the hook's arguments.
+        unsafe { on_extended(file, name, false, "inode_removexattr") }
+    }
+
+    fn dsm_hook_inode_xattr_skipcap(name: *const c_char) -> c_int {
+        // SAFETY: an attribute's name is a string.
+        option::is_label(unsafe { CStr::from_char_ptr(name) }).into()
+    }
+
+    fn dsm_hook_inode_set_acl(
+        _idmap: *mut bindings::mnt_idmap,
+        file: *mut bindings::dentry,
+        _name: *const c_char,
+        _acl: *mut bindings::posix_acl,
+    ) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_attributes(file, "inode_set_acl") }
+    }
+
+    fn dsm_hook_inode_remove_acl(_idmap: *mut bindings::mnt_idmap, file: *mut bindings::dentry, _name: *const c_char) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_attributes(file, "inode_remove_acl") }
+    }
+
+    fn dsm_on_file_setattr(file: *const bindings::dentry) -> c_int {
+        // SAFETY: the hook's argument.
+        unsafe { on_attributes(file, "inode_file_setattr") }
+    }
+
+    fn dsm_hook_inode_follow_link(link: *mut bindings::dentry, _inode: *mut bindings::inode, under_rcu: bool) -> c_int {
+        // SAFETY: the look-up has a reference, or holds the RCU read lock.
+        let link = unsafe { Dentry::from_raw(link) };
+        match links::is_suspect(link) {
+            false => 0,
+            // The kernel repeats the look-up with references.
+            true if under_rcu => errors::needs_references().to_errno(),
+            // SAFETY: the look-up has a reference on the link.
+            true => errno(links::follow(link, unsafe { Link::new(link) }), EACCES),
+        }
+    }
+
+    fn dsm_on_created(file: *const bindings::dentry, id: u64, user: u32) {
+        // SAFETY: the hook's argument.
+        shared::created(unsafe { Dentry::from_raw(file) }, id, user);
+    }
+
+    fn dsm_on_gone(id: u64) {
+        objects::forget(id);
+    }
+
+    fn dsm_on_mounts_changed() {
+        state::files::mounts_changed();
+    }
+
+    fn dsm_on_mounts_update() {
+        state::files::update();
+    }
+}

@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! What all checks of files share: who acts, the current view, and how a decision is carried out.
+
+use super::object::{File, Use};
+use crate::audit::{self, ESCAPED_PATH};
+use crate::engine::files::{Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH};
+use crate::engine::instance::Name;
+use crate::engine::{machine, Class, Decision, Peer, Reason, ScId, Told};
+use crate::hooks::{carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict};
+use crate::state::files::{self, View};
+use crate::state::{nodes, policy, records, tasks};
+use crate::sys::files::{acting, Acting, Dentry, Heap, Room};
+use crate::sys::net::Sleeper;
+use crate::sys::sync::ptrmap::{self, Held};
+use core::sync::atomic::{AtomicU64, Ordering};
+
+/// One zone's part in an operation.
+pub(super) struct Check<'a> {
+    pub(super) view: &'a View,
+    pub(super) held: &'a Held<'a>,
+    pub(super) zone: ScId,
+    /// Whether the zone acts with the credentials of another, so that only private paths count.
+    pub(super) private_only: bool,
+    pub(super) hook: &'static str,
+}
+
+/// Whether file rules apply to a zone.
+#[inline(always)]
+pub(super) fn is_checked(zone: ScId) -> bool {
+    zone.0 > ScId::DEFAULT.0
+}
+
+/// Runs `ask` if a zone acts on a file, with a view that has the file's mount. An overlay works on its layers with the
+/// credentials of its mounter; `ask` then runs for that zone too.
+#[inline(always)]
+pub(super) fn in_zone<E: From<Refused>>(
+    file: Dentry<'_>,
+    hook: &'static str,
+    ask: impl Fn(&Check<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    match ptrmap::read(|held| is_checked(tasks::current(held))) && !file.is_internal() {
+        true => ask_zones(hook, &ask),
+        false => Ok(()),
+    }
+}
+
+#[inline(never)]
+fn ask_zones<E: From<Refused>>(hook: &'static str, ask: &dyn Fn(&Check<'_>) -> Result<(), E>) -> Result<(), E> {
+    let stale = ptrmap::read(|held| {
+        let is_stale = files::view(held).is_some_and(|view| !view.is_current());
+        (is_stale && !matches!(acting(held), Acting::Kernel)).then(Sleeper::enter)
+    });
+    let renewed = stale.as_ref().map_or(Ok(()), files::renew);
+    ptrmap::read(|held| {
+        let zone = tasks::current(held);
+        let (view, lender) = match (files::view(held), acting(held)) {
+            (None, _) | (_, Acting::Kernel) => return Ok(()),
+            (Some(view), Acting::Itself) => (view, zone),
+            (Some(view), Acting::Lent(cred)) => (view, cred::actor(cred, held)),
+        };
+        let check = |zone, private_only| Check { view, held, zone, private_only, hook };
+        if renewed.is_err() {
+            let decision = policy::with(|policy, _| refuse(policy, Reason::NoMemory));
+            check(zone, false).report(decision, ScId::KERNEL, "read", b"")?;
+        }
+        if lender != zone && is_checked(lender) {
+            ask(&check(lender, false))?;
+        }
+        ask(&check(zone, lender != zone))
+    })
+}
+
+/// Records that a rule has decided something, unless that was done in this period.
+#[inline(always)]
+pub(super) fn record(view: &View, rule: u32) {
+    static RECORDED: [AtomicU64; 256] = [const { AtomicU64::new(0) }; 256];
+    if rule == 0 {
+        return;
+    }
+    let mark = view.rules.version << 48 | u64::from(records::period()) << 32 | u64::from(rule);
+    let last = &RECORDED[usize::from(rule as u8)];
+    if last.load(Ordering::Relaxed) != mark {
+        last.store(mark, Ordering::Relaxed);
+        records::add_rule(view.rules.version, rule);
+    }
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn tree(&self) -> &'a Tree<Heap> {
+        &self.view.rules.tree
+    }
+
+    /// The mode that applies to this part of the operation.
+    pub(super) fn mode(&self) -> FileMode {
+        match self.private_only {
+            true => FileMode::Open,
+            false => self.tree().mode(self.zone),
+        }
+    }
+
+    /// The same, but `mode` for an open zone.
+    pub(super) fn mode_or(&self, mode: FileMode) -> FileMode {
+        Some(self.mode()).filter(|own| *own != FileMode::Open).unwrap_or(mode)
+    }
+
+    /// Where a file is; `None` if the kernel does not know its directory.
+    pub(super) fn locate<'r>(&self, file: Dentry<'_>, room: &'r mut Room) -> Option<Position<'r, Heap>>
+    where
+        'a: 'r,
+    {
+        let (device, words) = file.position(room, self.held)?;
+        Some(self.view.places.at(self.tree(), device, words))
+    }
+
+    /// The zone's request, now.
+    pub(super) fn request(&self, access: Access) -> Request {
+        Request {
+            private_only: self.private_only,
+            ..Request::new(self.zone, access, policy::moment())
+        }
+    }
+
+    /// Checks an access to a file, or the creation of one.
+    pub(super) fn access(&self, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
+        self.conclude(self.decide(file, access, usage), file, access.name())
+    }
+
+    #[inline(never)] // The position takes room on the stack.
+    fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
+        let (tree, request, mut room) = (self.tree(), self.request(access), Room::new());
+        let at = self.locate(file, &mut room);
+        let object = File::new(file, usage, at.as_ref().is_none_or(Position::is_mounted), self.held);
+        match at {
+            _ if object.inode.magic == machine::MQUEUE => tree.decide(&request, &tree.locate(b"/dev/mqueue"), &object),
+            Some(at) => tree.decide(&request, &at, &object),
+            // It may be any file of its file system.
+            None if self.view.places.at(tree, object.inode.device, &[]).has_closed_files() => tree.refuse(FileMode::Confined),
+            None => tree.refuse(self.mode()),
+        }
+    }
+
+    /// Checks an operation that no rule allows a confined zone.
+    pub(super) fn never(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        self.conclude(self.tree().refuse(self.mode()), file, permission)
+    }
+
+    /// Carries out a decision on a file.
+    pub(super) fn conclude(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        record(self.view, result.decision.rule);
+        match result.decision.audit {
+            true => self.report_file(result, file, permission),
+            false => Ok(()),
+        }
+    }
+
+    /// A file that PID 1 cannot reach is named by `?` and its position.
+    #[cold]
+    #[inline(never)] // The path takes room on the stack.
+    fn report_file(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        let (mut path, is_mounted) = self.path_of(file);
+        // No policy names a longer path, so its directory serves as well.
+        while path.as_bytes().len() > MAX_PATH || audit::escaped_len(path.as_bytes()) >= ESCAPED_PATH {
+            path.pop();
+        }
+        let mut text = [b'?'; MAX_PATH + 1];
+        text.iter_mut().skip(1).zip(path.as_bytes()).for_each(|(to, from)| *to = *from);
+        let text = text.get(usize::from(is_mounted)..=path.as_bytes().len());
+        self.report(result.decision, result.owner, permission, text.unwrap_or_default())
+    }
+
+    #[inline(never)] // The position takes room on the stack.
+    fn path_of(&self, file: Dentry<'_>) -> (PathBuf, bool) {
+        self.locate(file, &mut Room::new()).map_or((PathBuf::of(b"/"), false), |at| at.path())
+    }
+
+    /// Logs a decision and carries it out. An access that goes ahead is logged once in a while, so that a busy file
+    /// cannot use up the rate limit while `learn` is waiting for the others.
+    pub(super) fn report(&self, mut decision: Decision, owner: ScId, permission: &'static str, path: &[u8]) -> Verdict {
+        static LOGGED: Told<1024> = Told::new();
+        if decision.permit {
+            let what = Name::whole(path).hash() ^ Name::whole(permission.as_bytes()).hash();
+            decision = unless_told(decision, &LOGGED, (self.zone, (what >> 32) as u32 ^ what as u32));
+        }
+        let peer = |scid| Peer { scid, snid: nodes::own() };
+        let question = Question {
+            class: Class::System,
+            permission,
+            hook: self.hook,
+            source: peer(self.zone),
+            target: peer(owner),
+            object: Object::File(path),
+        };
+        carry_out(decision, &question).map(drop)
+    }
+}

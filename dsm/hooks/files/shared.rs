@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Objects that belong to a zone without a rule: what it creates in a shared place or in System V IPC, and what an engine
+//! mounts into its containers.
+
+use super::check::{is_checked, record, Check};
+use super::object::Ipc;
+use crate::engine::files::{container_mounts, Access, Area, Creator, Mount};
+use crate::engine::{machine, ScId};
+use crate::hooks::Verdict;
+use crate::state::{files, objects, tasks};
+use crate::sys::files::{acting, acting_user, Acting, Dentry, Room};
+use crate::sys::mounts::{self, Found, Lookup, Table};
+use crate::sys::net::Sleeper;
+use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::task::TaskRef;
+use kernel::prelude::*;
+
+/// A grant on this path also covers System V IPC.
+const IPC_PATH: &[u8] = b"/dev/shm";
+
+/// The check of the running process, if what it creates is to be recorded. A zone's objects always are, so that a later
+/// policy can confine it while it runs. Those of `default` matter only to confined zones.
+fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
+    let (zone, view) = (tasks::current(held).max(ScId::DEFAULT), files::view(held)?);
+    (is_checked(zone) || view.rules.tree.confines()).then_some(Check { view, held, zone, private_only: false, hook: "" })
+}
+
+/// The running process has created a file. It may hold any lock of the file system, so this does not sleep.
+pub(crate) fn created(file: Dentry<'_>, id: u64, user: u32) {
+    ptrmap::read(|held| {
+        let Some(check) = creator(held).filter(|_| matches!(acting(held), Acting::Itself)) else {
+            return;
+        };
+        let is_queue = file.root(held).and_then(|it| it.inode(held)).is_some_and(|it| it.magic == machine::MQUEUE);
+        if is_queue || check.locate(file, &mut Room::new()).is_some_and(|at| check.tree().depth_in(&at, Area::Shared).is_some()) {
+            objects::set_creator(id, check.zone, user);
+        }
+    });
+}
+
+/// The running process creates a System V object.
+pub(crate) fn created_ipc(id: u64) {
+    ptrmap::read(|held| creator(held).map(|check| objects::set_creator(id, check.zone, acting_user())));
+}
+
+/// May the process use a System V object? Even reading takes messages away, so every use counts as a change. Any context.
+pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
+    ptrmap::read(|held| {
+        let zone = tasks::current(held);
+        let Some(view) = files::view(held).filter(|view| is_checked(zone) && view.rules.tree.confines()) else {
+            return Ok(());
+        };
+        if objects::creator(id, held) == Creator::Zone(zone) {
+            return Ok(());
+        }
+        let check = Check { view, held, zone, private_only: false, hook };
+        let at = check.tree().locate(IPC_PATH);
+        let result = check.tree().decide(&check.request(Access::Write), &at, &Ipc { id, user, held });
+        record(view, result.decision.rule);
+        check.report(result.decision, result.owner, "ipc", b"")
+    })
+}
+
+/// A process leaves `default` for a zone. If it is a container's, the zone gets the container's root, and the mounts from
+/// the engine's storage: volumes, `resolv.conf` and the like. The caller holds no lock of a file. Sleeps.
+pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Result {
+    if !is_checked(zone) || ptrmap::read(|held| files::view(held).is_none()) {
+        return Ok(());
+    }
+    files::settle_links(inside);
+    if mounts::has_other_root(task) {
+        files::renew(inside)?;
+        container_mounts(&Table::open(task, false)?.read()?, |mount| take_mount(task, mount, zone).unwrap_or(false));
+    }
+    Ok(())
+}
+
+/// The same for a running process, which may also have created objects while it was in `default`. Sleeps.
+pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
+    entering(task, zone, &ptrmap::read(|_| Sleeper::enter()))?;
+    objects::release_defaults(task.user());
+    Ok(())
+}
+
+/// Gives a mount to a zone if an engine has made it for the container. Returns whether it is the container's own.
+#[inline(never)] // The paths take room on the stack.
+fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
+    let point = mount.point();
+    let found = Found::at(task, point.as_c_str(), Lookup::Full)?;
+    ptrmap::read(|held| {
+        let (view, mut room) = (files::view(held)?, Room::new());
+        let (inode, (device, words)) = (found.dentry().inode(held)?, found.dentry().position(&mut room, held)?);
+        let at = view.places.at(&view.rules.tree, device, words);
+        // An engine whose storage is elsewhere still has an overlay for each container.
+        let is_root = point.as_bytes() == b"/" && inode.magic == machine::OVERLAY && words.is_empty();
+        // Directories near the top, such as /var/lib/docker/containers, hold the data of all containers.
+        let is_given = is_root || view.rules.tree.depth_in(&at, Area::Engine) >= Some(2);
+        if is_given && device == mount.device {
+            objects::give(inode.id, zone);
+        }
+        Some(is_given || !at.is_mounted())
+    })
+}

@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Files: their positions and inodes, and what the running task does with them.
+
+use super::bindings;
+use super::net::Sleeper;
+use super::sync::ptrmap::Held;
+use super::task::CredRef;
+use crate::engine::files::Memory;
+use core::marker::PhantomData;
+use core::mem::MaybeUninit;
+use kernel::alloc::KVVec;
+use kernel::prelude::*;
+
+/// What the kernel knows of a file.
+pub(crate) type Inode = bindings::dsm_inode;
+
+/// The kernel's heap, for the engine's tables. Allocating sleeps.
+pub(crate) struct Heap;
+
+impl Memory for Heap {
+    type Slice<T: Copy + Send + Sync> = KVVec<T>;
+
+    fn filled<T: Copy + Send + Sync>(len: usize, value: T) -> Option<KVVec<T>> {
+        let mut slice = KVVec::with_capacity(len, GFP_KERNEL).ok()?;
+        slice.resize(len, value, GFP_KERNEL).ok()?;
+        Some(slice)
+    }
+}
+
+/// A name in a directory. It has no file yet if one is about to be created.
+#[derive(Clone, Copy)]
+pub(crate) struct Dentry<'a>(*const bindings::dentry, PhantomData<&'a ()>);
+
+/// Room for the position of a file.
+pub(crate) struct Room(MaybeUninit<bindings::dsm_position>);
+
+impl Room {
+    #[inline(always)]
+    pub(crate) const fn new() -> Self {
+        Self(MaybeUninit::uninit())
+    }
+}
+
+/// The device and the words of a position.
+///
+/// # Safety
+///
+/// The shim has traced a position there, which does not change during `'a`.
+#[inline(always)]
+pub(crate) unsafe fn position<'a>(at: *const bindings::dsm_position) -> (u32, &'a [u64]) {
+    // SAFETY: the shim has written these two fields and all words from `first` on, which is at most their number.
+    unsafe {
+        let first = (*at).first as usize;
+        let words = (&raw const (*at).words).cast::<u64>().add(first);
+        ((*at).device, core::slice::from_raw_parts(words, bindings::DSM_POSITION_WORDS as usize - first))
+    }
+}
+
+impl<'a> Dentry<'a> {
+    /// # Safety
+    ///
+    /// A reference, or the RCU read lock, keeps the dentry during `'a`.
+    pub(crate) unsafe fn from_raw(dentry: *const bindings::dentry) -> Self {
+        Self(dentry, PhantomData)
+    }
+
+    /// # Safety
+    ///
+    /// The file is open, or being opened, during `'a`.
+    pub(crate) unsafe fn of_file(file: *const bindings::file) -> Self {
+        // SAFETY: by the caller's promise; a file holds its dentry.
+        unsafe { Self::from_raw(bindings::dsm_file_dentry(file)) }
+    }
+
+    /// Whether file rules never apply to it.
+    pub(crate) fn is_internal(self) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_is_internal(self.0) }
+    }
+
+    /// Its device and words; `None` if the kernel does not know its directory.
+    pub(crate) fn position<'r>(self, room: &'r mut Room, _held: &Held<'_>) -> Option<(u32, &'r [u64])> {
+        let at = room.0.as_mut_ptr();
+        // SAFETY: the RCU read lock keeps its ancestors and their names. On success the shim has traced the position.
+        unsafe { bindings::dsm_position(self.0, at).then(|| position(at)) }
+    }
+
+    /// Its directory; `None` for the root of a file system.
+    pub(crate) fn parent<'h>(self, _held: &'h Held<'_>) -> Option<Dentry<'h>> {
+        // SAFETY: the dentry is kept, by the type's promise.
+        let parent = unsafe { bindings::dsm_parent(self.0) };
+        // SAFETY: the RCU read lock keeps a dentry that was a parent under it.
+        (!parent.is_null()).then(|| unsafe { Dentry::from_raw(parent) })
+    }
+
+    /// The root of its file system.
+    pub(crate) fn root<'h>(self, _held: &'h Held<'_>) -> Option<Dentry<'h>> {
+        // SAFETY: the dentry is kept, by the type's promise.
+        let root = unsafe { bindings::dsm_file_system_root(self.0) };
+        // SAFETY: as in `parent`.
+        (!root.is_null()).then(|| unsafe { Dentry::from_raw(root) })
+    }
+
+    /// Its file.
+    pub(crate) fn inode(self, _held: &Held<'_>) -> Option<Inode> {
+        let mut inode = Inode::default();
+        // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its inode.
+        unsafe { bindings::dsm_inode(self.0, &mut inode) }.then_some(inode)
+    }
+}
+
+/// A symbolic link that a reference keeps, so that reading it may sleep.
+#[derive(Clone, Copy)]
+pub(crate) struct Link<'a>(Dentry<'a>);
+
+impl<'a> Link<'a> {
+    /// # Safety
+    ///
+    /// A reference keeps the dentry, which has a file, during `'a`.
+    pub(crate) unsafe fn new(dentry: Dentry<'a>) -> Self {
+        Self(dentry)
+    }
+
+    /// Copies its target, and returns the length; `None` if it is no link, or does not fit. Sleeps.
+    pub(crate) fn read(self, target: &mut [u8], _inside: &Sleeper) -> Option<usize> {
+        // SAFETY: by the promise of `new`; the buffer has as much room as is said.
+        usize::try_from(unsafe { bindings::dsm_read_link(self.0 .0, target.as_mut_ptr(), target.len()) }).ok()
+    }
+}
+
+impl Inode {
+    const TYPE: u32 = 0o17_0000;
+
+    /// Whether it is a directory.
+    pub(crate) fn is_directory(&self) -> bool {
+        self.mode & Self::TYPE == 0o04_0000
+    }
+
+    /// Whether it is a symbolic link.
+    pub(crate) fn is_link(&self) -> bool {
+        self.mode & Self::TYPE == 0o12_0000
+    }
+
+    /// Whether it is a directory in which every user may create files, and remove only their own.
+    pub(crate) fn is_public(&self) -> bool {
+        self.is_directory() && self.mode & 0o1002 == 0o1002
+    }
+
+    /// Whether it is a program that runs as its owner or its group.
+    pub(crate) fn is_set_id(&self) -> bool {
+        self.mode & Self::TYPE == 0o10_0000 && is_set_id(self.mode)
+    }
+}
+
+/// Whether a regular file of this mode runs as its owner or its group.
+pub(crate) fn is_set_id(mode: u32) -> bool {
+    mode & 0o4000 != 0 || mode & 0o2010 == 0o2010
+}
+
+/// With whose credentials the running task acts.
+pub(crate) enum Acting<'a> {
+    /// Its own.
+    Itself,
+    /// The kernel's, which reads a file for its own use.
+    Kernel,
+    /// Those of whoever has mounted an overlay, for example.
+    Lent(CredRef<'a>),
+}
+
+/// With whose credentials the running task acts. Process context.
+pub(crate) fn acting<'a>(_held: &'a Held<'_>) -> Acting<'a> {
+    let mut is_kernels = false;
+    // SAFETY: the flag outlives the call.
+    match unsafe { bindings::dsm_lent_cred(&mut is_kernels) } {
+        cred if cred.is_null() => Acting::Itself,
+        _ if is_kernels => Acting::Kernel,
+        // SAFETY: the task keeps them while the hook runs.
+        cred => Acting::Lent(unsafe { CredRef::from_raw(cred) }),
+    }
+}
+
+/// The uid by which the running task accesses files.
+pub(crate) fn acting_user() -> u32 {
+    // SAFETY: may be asked in any context.
+    unsafe { bindings::dsm_acting_user() }
+}
+
+/// Whether the running system call is `open_by_handle_at`. Process context.
+pub(crate) fn opens_by_handle() -> bool {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_opens_by_handle() }
+}
+
+/// Whether the running system call neither opens nor changes the file that it looks up.
+pub(crate) fn only_looks_or_executes() -> bool {
+    // SAFETY: may be asked in any context.
+    unsafe { bindings::dsm_only_looks_or_executes() }
+}

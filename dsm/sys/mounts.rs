@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! A process's table of mounts, and paths as that process sees them. Everything here sleeps, unless it says otherwise.
+
+use super::bindings;
+use super::files::{Dentry, Link};
+use super::task::TaskRef;
+use core::ptr::NonNull;
+use kernel::alloc::KVVec;
+use kernel::error::to_result;
+use kernel::prelude::*;
+
+/// Bytes of the largest table that is read. The kernel's default limit is 100,000 mounts.
+const MAX_TABLE: usize = 256 << 20;
+
+/// Access to the tables, and the worker that calls `dsm_on_mounts_update` once a minute.
+pub(crate) struct Mounts(());
+
+impl Mounts {
+    /// Sets them up, before the first policy is installed.
+    pub(crate) fn new() -> Result<Self> {
+        // SAFETY: the module's init is the only caller.
+        to_result(unsafe { bindings::dsm_mounts_init() })?;
+        Ok(Self(()))
+    }
+}
+
+impl Drop for Mounts {
+    fn drop(&mut self) {
+        // SAFETY: `new` came first. Its owner has stopped the hooks, and closed the watched table.
+        unsafe { bindings::dsm_mounts_exit() };
+    }
+}
+
+/// Has `dsm_on_mounts_update` called in a moment. Any context.
+pub(crate) fn update_soon() {
+    // SAFETY: only hooks and a watched table call this, and neither outlives `Mounts`.
+    unsafe { bindings::dsm_mounts_update_soon() };
+}
+
+/// An open table of mounts.
+pub(crate) struct Table(NonNull<bindings::dsm_watch>);
+
+// SAFETY: any thread may read or close it.
+unsafe impl Send for Table {}
+
+impl Table {
+    /// Opens that of a process. With `watch`, each later change calls `dsm_on_mounts_changed` until this is dropped.
+    pub(crate) fn open(task: TaskRef<'_>, watch: bool) -> Result<Self> {
+        let mut error = 0;
+        // SAFETY: the task is not freed meanwhile, by its type's promise. Hooks and policies exist only while `Mounts` does.
+        let table = unsafe { bindings::dsm_mounts_open(task.as_raw(), watch, &mut error) };
+        NonNull::new(table).map(Self).ok_or_else(|| Error::from_errno(error))
+    }
+
+    /// Its text.
+    pub(crate) fn read(&mut self) -> Result<KVVec<u8>> {
+        let (mut text, mut len) = (KVVec::new(), 0);
+        while len < MAX_TABLE {
+            if len == text.len() {
+                text.resize(2 * len + 8192, 0, GFP_KERNEL)?;
+            }
+            let room = text.get_mut(len..).ok_or(EINVAL)?;
+            // SAFETY: the table is open, and the buffer has as much room as is said.
+            let read = unsafe { bindings::dsm_mounts_read(self.0.as_ptr(), room.as_mut_ptr(), room.len()) };
+            if read == 0 {
+                text.truncate(len);
+                return Ok(text);
+            }
+            len += usize::try_from(read).map_err(|_| Error::from_errno(read as i32))?;
+        }
+        Err(EFBIG)
+    }
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        // SAFETY: it is open, and this is its only owner.
+        unsafe { bindings::dsm_mounts_close(self.0.as_ptr()) };
+    }
+}
+
+/// Whether a look-up may read directories.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    /// It may, so the caller holds no lock of a file.
+    Full,
+    /// It uses only the kernel's cache.
+    Cached,
+}
+
+/// A reference to a file.
+pub(crate) struct Found(bindings::dsm_path);
+
+impl Found {
+    /// Looks a path up in a process's root directory, without following any symbolic link.
+    pub(crate) fn at(task: TaskRef<'_>, path: &core::ffi::CStr, lookup: Lookup) -> Option<Self> {
+        let mut found = bindings::dsm_path::default();
+        // SAFETY: the task is not freed meanwhile, by its type's promise; the path is a C string.
+        let error = unsafe { bindings::dsm_path_get(task.as_raw(), path.as_ptr().cast(), lookup == Lookup::Cached, &mut found) };
+        (error == 0).then(|| Self(found))
+    }
+
+    /// Its dentry.
+    pub(crate) fn dentry(&self) -> Dentry<'_> {
+        // SAFETY: this value has a reference.
+        unsafe { Dentry::from_raw(self.0.dentry) }
+    }
+
+    /// The same, to be read as a symbolic link.
+    pub(crate) fn as_link(&self) -> Link<'_> {
+        // SAFETY: this value has a reference, and a look-up finds only dentries that have a file.
+        unsafe { Link::new(self.dentry()) }
+    }
+}
+
+impl Drop for Found {
+    fn drop(&mut self) {
+        // SAFETY: releases the references of `at`.
+        unsafe { bindings::dsm_path_put(&self.0) };
+    }
+}
+
+/// Whether a process has another root directory than PID 1.
+pub(crate) fn has_other_root(task: TaskRef<'_>) -> bool {
+    // SAFETY: the task is not freed meanwhile, by its type's promise.
+    unsafe { bindings::dsm_has_other_root(task.as_raw()) }
+}

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* What Rust sees of files, System V objects and mounts. engine/files decides what it means. */
+#ifndef DSM_SYS_FILES_H
+#define DSM_SYS_FILES_H
+
+#include <linux/types.h>
+
+struct cred;
+struct dentry;
+struct dsm_watch;
+struct file;
+struct iattr;
+struct kern_ipc_perm;
+struct task_struct;
+struct vfsmount;
+
+/* Twice what engine/files/path.rs needs. */
+#define DSM_POSITION_WORDS 128
+
+/*
+ * A file's device, and its names from the root of its file system, as engine/files/path.rs encodes them. They are in
+ * words[first..]. Of a long path, only the beginning is there.
+ */
+struct dsm_position {
+	u32 device;
+	u32 first;
+	u64 words[DSM_POSITION_WORDS];
+};
+
+struct dsm_inode {
+	u64 id;			/* the same while the file exists, also after the kernel has dropped it from its cache */
+	u64 magic;
+	u32 device;		/* of its file system */
+	u32 major;		/* of a character device, or 0 */
+	u32 minor;
+	u32 user;
+	u32 mode;
+	bool is_local;		/* this machine's administrators have mounted the file system, and it cannot hang */
+	bool is_users;		/* the file system was mounted in a user namespace */
+};
+
+/* A reference to a file. */
+struct dsm_path {
+	struct vfsmount *mount;
+	struct dentry *dentry;
+};
+
+/* What an operation does to a file. */
+enum dsm_change {
+	DSM_CHANGE_NONE,
+	DSM_CHANGE_CONTENT,	/* its data, size or times */
+	DSM_CHANGE_ATTRIBUTES,
+	DSM_CHANGE_SET_ID,
+	DSM_CHANGE_SNAPSHOT,
+};
+
+/* Which file rules an open is yet to be checked against. */
+enum dsm_open {
+	DSM_OPEN_KNOWN,
+	DSM_OPEN_READ,
+	DSM_OPEN_WRITE,
+};
+
+/* files.c. Those that take a dentry need the RCU read lock, and accept one that RCU alone keeps. */
+bool dsm_is_internal(const struct dentry *dentry);
+bool dsm_position(const struct dentry *dentry, struct dsm_position *at);
+const struct dentry *dsm_parent(const struct dentry *dentry);
+const struct dentry *dsm_file_system_root(const struct dentry *dentry);
+bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out);
+const struct dentry *dsm_file_dentry(const struct file *file);
+const struct cred *dsm_lent_cred(bool *is_kernels);
+u32 dsm_acting_user(void);
+bool dsm_opens_by_handle(void);
+bool dsm_only_looks_or_executes(void);
+u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *attr);
+u32 dsm_change_of_ioctl(const struct file *file, u32 command);
+u32 dsm_ipc_user(const struct kern_ipc_perm *object);
+ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size);	/* sleeps */
+
+/* mounts.c. They sleep, except dsm_mounts_update_soon(). */
+int dsm_mounts_init(void);
+void dsm_mounts_exit(void);
+void dsm_mounts_update_soon(void);
+struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error);
+ssize_t dsm_mounts_read(struct dsm_watch *table, u8 *buffer, size_t size);
+void dsm_mounts_close(struct dsm_watch *table);
+int dsm_path_get(const struct task_struct *task, const char *name, bool cached, struct dsm_path *found);
+void dsm_path_put(const struct dsm_path *path);
+bool dsm_has_other_root(const struct task_struct *task);
+
+/* In dsm/entry/. The first two are called under rcu_read_lock_sched; the zone is 0 where no file rule applies. */
+u32 dsm_zone_for_files(const struct task_struct *task);
+bool dsm_known_open(u32 zone, const struct dsm_position *at, bool writes);
+int dsm_on_open(const struct file *file, u32 access);
+int dsm_on_file_setattr(const struct dentry *dentry);
+void dsm_on_created(const struct dentry *dentry, u64 id, u32 user);
+void dsm_on_gone(u64 id);
+void dsm_on_mounts_changed(void);
+void dsm_on_mounts_update(void);
+
+#endif

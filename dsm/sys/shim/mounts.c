@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: GPL-2.0
+/*
+ * A process's table of mounts, and paths as that process sees them. The kernel's own structures for mounts are private,
+ * so this reads mountinfo, from an instance of procfs that no mount can cover. It acts with the kernel's credentials, to
+ * which no file rule applies.
+ */
+#include <linux/cred.h>
+#include <linux/file.h>
+#include <linux/fs.h>
+#include <linux/fs_struct.h>
+#include <linux/mount.h>
+#include <linux/namei.h>
+#include <linux/poll.h>
+#include <linux/sched/task.h>
+#include <linux/slab.h>
+#include <linux/workqueue.h>
+
+#include "shim.h"
+
+/* Mounts come in bursts. */
+#define UPDATE_DELAY (HZ / 10)
+/* Nothing reports that a mount point, or a link in a listed path, has been renamed. */
+#define UPDATE_PERIOD (60 * HZ)
+/* Any mount or rename can make a look-up in the cache fail. */
+#define CACHED_TRIES 8
+
+/* An open table. If it is watched, the kernel calls on_change() before any process can reach a new mount. */
+struct dsm_watch {
+	struct file *file;
+	poll_table poll;
+	wait_queue_head_t *queue;
+	wait_queue_entry_t entry;
+};
+
+static struct vfsmount *procfs;
+static struct workqueue_struct *updater;
+
+static void update(struct work_struct *work);
+static DECLARE_DELAYED_WORK(update_soon, update);
+static DECLARE_DELAYED_WORK(update_periodically, update);
+
+static void update(struct work_struct *work)
+{
+	dsm_on_mounts_update();
+	if (work == &update_periodically.work)
+		queue_delayed_work(updater, &update_periodically, UPDATE_PERIOD);
+}
+
+/* Any context. */
+void dsm_mounts_update_soon(void)
+{
+	queue_delayed_work(updater, &update_soon, UPDATE_DELAY);
+}
+
+int dsm_mounts_init(void)
+{
+	/* procfs is built in, so the reference on its type needs no release. */
+	struct file_system_type *type = get_fs_type("proc");
+
+	procfs = type ? kern_mount(type) : ERR_PTR(-ENODEV);
+	if (IS_ERR(procfs))
+		return PTR_ERR(procfs);
+	updater = alloc_ordered_workqueue("dsm-mounts", 0);
+	if (!updater) {
+		kern_unmount(procfs);
+		return -ENOMEM;
+	}
+	queue_delayed_work(updater, &update_periodically, UPDATE_PERIOD);
+	return 0;
+}
+
+/* No table is open, and no hook runs. */
+void dsm_mounts_exit(void)
+{
+	disable_delayed_work_sync(&update_periodically);
+	disable_delayed_work_sync(&update_soon);
+	destroy_workqueue(updater);
+	kern_unmount(procfs);
+}
+
+static int on_change(wait_queue_entry_t *entry, unsigned int mode, int flags, void *key)
+{
+	dsm_on_mounts_changed();
+	return 0;
+}
+
+static void enqueue(struct file *file, wait_queue_head_t *queue, poll_table *poll)
+{
+	struct dsm_watch *table = container_of(poll, struct dsm_watch, poll);
+
+	table->queue = queue;
+	init_waitqueue_func_entry(&table->entry, on_change);
+	add_wait_queue(queue, &table->entry);
+}
+
+static const struct cred *act_as_kernel(void)
+{
+	return override_creds(rcu_access_pointer(init_task.cred));
+}
+
+/* NULL and an errno on failure. The table keeps the process's root directory in use. */
+struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error)
+{
+	struct dsm_watch *table = kzalloc(sizeof(*table), GFP_KERNEL);
+	const struct cred *caller;
+	char name[32];
+
+	*error = -ENOMEM;
+	if (!table)
+		return NULL;
+	snprintf(name, sizeof(name), "%d/mountinfo", task->pid);
+	caller = act_as_kernel();
+	table->file = file_open_root_mnt(procfs, name, O_RDONLY, 0);
+	revert_creds(caller);
+	*error = PTR_ERR_OR_ZERO(table->file);
+	if (*error) {
+		kfree(table);
+		return NULL;
+	}
+	if (watch) {
+		init_poll_funcptr(&table->poll, enqueue);
+		vfs_poll(table->file, &table->poll);
+	}
+	return table;
+}
+
+ssize_t dsm_mounts_read(struct dsm_watch *table, u8 *buffer, size_t size)
+{
+	const struct cred *caller = act_as_kernel();
+	const ssize_t len = kernel_read(table->file, buffer, size, &table->file->f_pos);
+
+	revert_creds(caller);
+	return len;
+}
+
+void dsm_mounts_close(struct dsm_watch *table)
+{
+	if (table->queue)
+		remove_wait_queue(table->queue, &table->entry);
+	fput(table->file);
+	kfree(table);
+}
+
+/*
+ * Looks a path up in a process's root directory. It follows no symbolic link, triggers no automount at the end, and does
+ * not ask the server of a mount at the end. With `cached` it takes no lock, and so fails if the kernel lacks a name.
+ */
+int dsm_path_get(const struct task_struct *task, const char *name, bool cached, struct dsm_path *found)
+{
+	const unsigned int flags = LOOKUP_NO_SYMLINKS | LOOKUP_MOUNTPOINT | (cached ? LOOKUP_CACHED : 0);
+	int error, tries = cached ? CACHED_TRIES : 1;
+	const struct cred *caller;
+	struct path root, path;
+
+	if (!dsm_get_root(task, &root))
+		return -ESRCH;
+	caller = act_as_kernel();
+	do
+		error = vfs_path_lookup(root.dentry, root.mnt, name, flags, &path);
+	while (error == -EAGAIN && --tries);
+	revert_creds(caller);
+	path_put(&root);
+	if (!error)
+		*found = (struct dsm_path){ path.mnt, path.dentry };
+	return error;
+}
+
+void dsm_path_put(const struct dsm_path *path)
+{
+	path_put(&(struct path){ .mnt = path->mount, .dentry = path->dentry });
+}
+
+/* Whether a process has another root directory than PID 1. */
+bool dsm_has_other_root(const struct task_struct *task)
+{
+	struct path root;
+	bool differs;
+
+	if (!dsm_get_root(task, &root))
+		return false;
+	differs = !dsm_is_init_root(root.dentry);
+	path_put(&root);
+	return differs;
+}
