@@ -769,7 +769,7 @@ fn manager_upgraded(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResu
     life.suffers(cluster, true, |_| Ok(()))
 }
 
-/// Whether the running module can be replaced without a reboot. Every such release also has the short form.
+/// Whether the running module can be replaced without a reboot.
 fn is_replaceable(node: &Node) -> Result<bool, Failure> {
     let found = node.run(&["test", "-e", "/sys/module/dsm/parameters/retired"])?;
     Ok(found.code == Some(0))
@@ -802,29 +802,23 @@ fn led_by_limerick(cluster: &mut Cluster) -> Result<Life, Failure> {
     Ok(life)
 }
 
-/// Applies the usual policy with a zone more, which selects the processes of one user.
-fn apply_short_form(node: &Node) -> Result<Output, Failure> {
-    let zone = r#"<zone name="jobs" ScID="30"><workload user="4711"/></zone><rules>"#;
+/// Applies the usual policy with a zone more, which selects the processes of one user and has these attributes.
+fn apply_short_form(node: &Node, attributes: &str) -> Result<Output, Failure> {
+    let zone = format!(
+        r#"<zone name="jobs" ScID="30" {attributes}><workload user="4711"/></zone><rules>"#
+    );
     let apply = format!(
         "sed 's|<rules>|{zone}|' {POLICY} | dsictl policy apply --timeout 170s --comment short-form -"
     );
     Ok(node.sh(&apply)?)
 }
 
-/// If the earlier revision has the short form, the policy is accepted instead, and is withdrawn for the later test.
+/// No earlier revision has file rules.
 fn short_form_refused(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
-    let node = cluster.node(life.at)?;
-    let applied = apply_short_form(node)?;
-    if is_replaceable(cluster.node("munster")?)? {
-        applied.ok()?.says("is active on 3 of 3")?;
-        node.run(&["dsictl", "policy", "apply", "--timeout", "170s", POLICY])?
-            .ok()?;
-    } else {
-        applied
-            .exits_with(1)?
-            .says("these nodes cannot enforce it: munster, colby;")?;
-    }
+    apply_short_form(cluster.node(life.at)?, r#"files="confined""#)?
+        .exits_with(1)?
+        .says("these nodes cannot enforce it: munster, colby;")?;
     life.lost_nothing(cluster)
 }
 
@@ -842,7 +836,7 @@ fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
     let (_idle, idle) = job("idle", "true")?;
     let connect = format!("exec 3<>/dev/tcp/127.0.0.1/{}", traffic::TCP);
     let (_busy, busy) = job("busy", &connect)?;
-    apply_short_form(node)?
+    apply_short_form(node, r#"files="confined""#)?
         .ok()?
         .says("is active on 3 of 3")?
         .says(&format!(
