@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-kubernetes check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-kubernetes check-posix check-programs check-schedules check-selftests check-services check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -42,6 +42,9 @@ check-attack: setup ## send a million forged packets (PACKETS=<number>) to a tes
 
 check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM), JOBS runs at a time
 	@scripts/check-faults $(TURNS)
+
+check-posix: setup ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
+	@$(LONG) FILTER=posix/ scripts/check qemu
 
 check-programs: setup ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
 	@$(LONG) FILTER=programs/ scripts/check qemu
@@ -117,6 +120,9 @@ bench-containers: setup ## measure the time added to a container's start, and th
 
 bench-failover: setup ## measure how long dsictl waits when the leader is killed or falls silent
 	@scripts/bench-failover
+
+bench-files: setup ## measure instructions per opened file under file rules, compared with AppArmor; writes target/bench/files.json
+	@scripts/bench-kernel --files
 
 bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
 	@scripts/bench-scale --flows 10000000

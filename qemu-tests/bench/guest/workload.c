@@ -14,6 +14,8 @@
 //        workload hold_processes N   as hold, with N processes
 //        workload serve KIND         the server of shapes.c for udp, tcp or unix
 //        workload turns              some operations on all CPUs in turn (turns.c); one line "window NAME OPERATIONS" each
+//        workload files              the operations of files.c; one line "op ..." each
+//        workload open FILE ACCESS   exit 0 if the file can be opened to "read" or "write"; 3 if that is denied
 //        workload loopback           only brings the loopback device up
 //        workload profile_begin      starts the profile of other programs; profile_end stops it
 //        workload exit               does nothing
@@ -672,6 +674,13 @@ int main(int argc, char **argv)
 		return 0;
 	}
 	setvbuf(stdout, NULL, _IOFBF, 4096);
+	if (argc == 2 && strcmp(argv[1], "files") == 0) {
+		check_clock();
+		measure_files();
+		return 0;
+	}
+	if (argc == 4 && strcmp(argv[1], "open") == 0)
+		return try_open(argv[2], argv[3]);
 	loopback_up();
 	if (argc == 2 && strcmp(argv[1], "loopback") == 0)
 		return 0;
@@ -695,6 +704,6 @@ int main(int argc, char **argv)
 		hold_udp(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | turns | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | turns | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

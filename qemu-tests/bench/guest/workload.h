@@ -27,6 +27,10 @@ void measure_shapes(void);
 void shapes_in_turns(int cpu);
 __attribute__((noreturn)) void serve(const char *kind);
 
+// files.c
+void measure_files(void);
+int try_open(const char *name, const char *access);
+
 // turns.c
 void on_each_cpu(void (*work)(int cpu));
 void take_turns(const char *what, void (*op)(void));

@@ -23,7 +23,7 @@ use shared_writes::Report;
 
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 [--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
-[--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory] \
+[--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory,files,nginx] \
 [--profile OPERATION] [--mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
@@ -60,7 +60,13 @@ fn run(arguments: &Arguments) -> Result<ExitCode, Fault> {
         Mode::Operations => {
             let table = table::Table::new(&outcomes);
             print!("{}", table.text(release, revision));
-            write(out.join("kernel.json"), &table.json(release, revision))?;
+            let of_files = arguments.configs.iter().all(|it| it.is_of_files());
+            let name = if of_files {
+                "files.json"
+            } else {
+                "kernel.json"
+            };
+            write(out.join(name), &table.json(release, revision))?;
         }
         Mode::Profile(operation, _) | Mode::ProgramProfile(operation, _) => {
             print!("{}", profile::text(&outcomes, operation, out)?);

@@ -40,11 +40,25 @@ pub enum Config {
     Encrypted,
     /// The same without the module.
     BareWireGuard,
+    /// Operations on files without the module. This configuration and the following ones have ext4 as their root.
+    BareFiles,
+    /// The same in `default`, while other zones are confined.
+    DefaultFiles,
+    /// The same in a zone of a policy without file rules.
+    OpenFiles,
+    /// The same in a confined zone of a policy with so many paths.
+    Confined(u32),
+    /// The same under an AppArmor profile that is equivalent to the policy with ten paths.
+    AppArmor,
+    /// nginx and its client in zones of a policy without file rules.
+    OpenNginx,
+    /// The same in confined zones.
+    ConfinedNginx,
 }
 
-/// Configurations that share a network and its operations, and so a table.
+/// Configurations that share their surroundings and operations, and so a table.
 pub struct Group {
-    /// The first is without the module, and is the base of the ratios.
+    /// The first is the base of the ratios.
     pub configs: &'static [Config],
     /// The operations' names and descriptions.
     pub operations: &'static [(&'static str, &'static str)],
@@ -73,8 +87,35 @@ pub const WIREGUARD: Group = Group {
     ],
 };
 
+/// Opening and closing files.
+pub const FILES: Group = Group {
+    configs: &[
+        Config::BareFiles,
+        Config::DefaultFiles,
+        Config::OpenFiles,
+        Config::Confined(10),
+        Config::Confined(10_000),
+        Config::AppArmor,
+    ],
+    operations: &[
+        ("read_shallow", "open to read, close: unlisted, 2 names"),
+        ("read_deep", "open to read, close: unlisted, 7 names"),
+        ("read_relative", "the same by openat in its directory"),
+        ("read_private", "open to read, close: private, 5 names"),
+        ("write_listed", "open to write, close: listed, 4 names"),
+        ("create_private", "create, close, unlink: private"),
+        ("create_shared", "create, close, unlink: /tmp"),
+    ],
+};
+
+/// A server that opens a file for every request.
+pub const NGINX: Group = Group {
+    configs: &[Config::OpenNginx, Config::ConfinedNginx],
+    operations: &[("nginx_keepalive", "nginx under wrk, keep-alive: a request")],
+};
+
 /// All groups, in the order of the tables.
-pub const GROUPS: [Group; 2] = [NAT, WIREGUARD];
+pub const GROUPS: [Group; 4] = [NAT, WIREGUARD, FILES, NGINX];
 
 /// The operations of all groups.
 pub fn group_operations() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -128,11 +169,17 @@ impl Config {
         match self {
             Self::BpfLsm => "capability,bpf",
             Self::Cipso => "capability,selinux",
+            Self::AppArmor => "capability,apparmor",
             _ => "capability",
         }
     }
 
-    /// Its group, if it has a network of its own.
+    /// Whether it belongs to `make bench-files`.
+    pub fn is_of_files(self) -> bool {
+        FILES.configs.contains(&self) || NGINX.configs.contains(&self)
+    }
+
+    /// Its group, if it has operations of its own.
     pub fn group(self) -> Option<Group> {
         GROUPS.into_iter().find(|g| g.configs.contains(&self))
     }
@@ -157,6 +204,13 @@ impl Config {
             Self::WireGuard => "dsm_wg".into(),
             Self::Encrypted => "encrypted".into(),
             Self::BareWireGuard => "bare_wg".into(),
+            Self::BareFiles => "bare_fs".into(),
+            Self::DefaultFiles => "default".into(),
+            Self::OpenFiles => "open".into(),
+            Self::Confined(n) => format!("confined_{n}"),
+            Self::AppArmor => "apparmor".into(),
+            Self::OpenNginx => "nginx_open".into(),
+            Self::ConfinedNginx => "nginx_confined".into(),
         }
     }
 
@@ -173,6 +227,13 @@ impl Config {
             Self::WireGuard => "dsi_bench=dsm dsi_bench_path=wireguard".into(),
             Self::Encrypted => Self::WireGuard.order() + " dsi_bench_encryption=1",
             Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
+            Self::BareFiles => "dsi_bench=bare dsi_bench_mode=files".into(),
+            Self::DefaultFiles => Self::Confined(10).order() + " dsi_bench_default=1",
+            Self::OpenFiles => "dsi_bench=dsm dsi_bench_mode=files".into(),
+            Self::Confined(n) => format!("{} dsi_bench_paths={n}", Self::OpenFiles.order()),
+            Self::AppArmor => "dsi_bench=apparmor dsi_bench_mode=files dsi_bench_paths=10".into(),
+            Self::OpenNginx => "dsi_bench=dsm dsi_bench_mode=nginx".into(),
+            Self::ConfinedNginx => Self::OpenNginx.order() + " dsi_bench_paths=10",
             _ => format!("dsi_bench={} dsi_bench_veth=1", self.name()),
         }
     }
@@ -194,7 +255,7 @@ impl Config {
 }
 
 /// The configurations of a name: one, with `scale` all of [`SCALES`], with `memory` also the one without the module,
-/// with `nat` or `wireguard` that group.
+/// with `nat`, `wireguard`, `files` or `nginx` that group.
 pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
     let scales = || SCALES.into_iter().flatten().copied();
     match text {
@@ -202,6 +263,8 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         "memory" => return Ok(vec![Config::BareMemory, Config::Memory]),
         "nat" => return Ok(NAT.configs.to_vec()),
         "wireguard" => return Ok(WIREGUARD.configs.to_vec()),
+        "files" => return Ok(FILES.configs.to_vec()),
+        "nginx" => return Ok(NGINX.configs.to_vec()),
         _ => {}
     }
     let grouped = || GROUPS.into_iter().flat_map(|g| g.configs).copied();
@@ -211,7 +274,7 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         let names: Vec<_> = all().map(Config::name).collect();
         let names = names.join(", ");
         Fault::Usage(format!(
-            "configuration '{text}' is none of {names}, nat, wireguard, scale, memory"
+            "configuration '{text}' is none of {names}, nat, wireguard, files, nginx, scale, memory"
         ))
     })
 }

@@ -41,7 +41,7 @@ pub fn text(outcomes: &[Outcome], operation: &str, out: &Path) -> Result<String,
 
     let mut text = format!("Instructions of one {operation} by function\n\n");
     for outcome in outcomes {
-        text += &format!("{:>10}", outcome.config.name());
+        text += &format!(" {:>9}", outcome.config.name());
     }
     text += "     added  function\n";
     for (function, row) in rows {

@@ -20,7 +20,7 @@ impl<'a> Table<'a> {
         Self { outcomes }
     }
 
-    /// The ratio to the same network without the module, if the run has measured that.
+    /// The ratio to the bare kernel or to the first of its group, if the run has measured that.
     fn ratio(&self, outcome: &Outcome, operation: &str) -> Option<f64> {
         let base = outcome
             .config
@@ -56,7 +56,7 @@ impl<'a> Table<'a> {
     /// The table as it is shown on a terminal.
     pub fn text(&self, release: &str, revision: &str) -> String {
         let mut text = format!(
-            "Instructions per operation, and ratio to the bare kernel on the same network\n\
+            "Instructions per operation, and ratio to the first column\n\
              kernel {release}, revision {revision}\n\n"
         );
         text += &self.columns(&Config::ALL, &operations().collect::<Vec<_>>());

@@ -11,11 +11,11 @@ use dsi_bundle::signature::{self, Signer};
 use dsi_engine::ScId;
 use dsi_netlink::{Mode, Netlink, Status, TxKey};
 use dsp_schema::model::{Ends, Permissions, ProcessFilter, Rule, RuleBody};
-use dsp_schema::{CompileInput, Dsp, Nodes, Zones};
+use dsp_schema::{CompileInput, Document, Nodes, Zones};
 use rustix::fs::{XattrFlags, setxattr};
 
-use crate::path;
 use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
+use crate::{files, path};
 
 /// ScID of the workload, of its ports and of its binary.
 pub const OURS: &str = "10";
@@ -254,8 +254,8 @@ fn policy(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
     let mut policy = document(if bystanders.is_none() { BYSTANDERS } else { 0 })?;
     // A million rules are more XML than a document may have: they are added to what became of the document.
     for index in 0..bystanders.unwrap_or(0) {
-        let place = policy.rules.len();
-        policy.rules.push(Rule {
+        let place = policy.dsp.rules.len();
+        policy.dsp.rules.push(Rule {
             id: u32::try_from(place)? + 1,
             part: 0,
             xml_id: None,
@@ -272,7 +272,7 @@ fn policy(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
         cluster_uuid: CLUSTER,
         version,
     };
-    Ok(dsp_schema::compile(&policy, &input)?)
+    Ok(policy.compile(&input)?)
 }
 
 /// A rule between two of the bystanders' zones; half of them are network permissions, which each packet asks for.
@@ -317,9 +317,13 @@ fn bystander(index: u32) -> RuleBody {
 }
 
 /// The policy of the workload's zone and the other one, with so many network permissions of others in the document.
-fn document(bystanders: u32) -> Result<Dsp, Failure> {
+fn document(bystanders: u32) -> Result<Document, Failure> {
     let mut rules = String::new();
-    let mut contexts = [OURS, THEIRS, SERVERS].map(context).concat();
+    let own = [OURS, THEIRS, SERVERS];
+    let (zones, mut contexts) = match crate::number("dsi_bench_paths")? {
+        Some(paths) => (own.map(|it| files::zone(it, paths)).concat(), String::new()),
+        None => (String::new(), own.map(context).concat()),
+    };
     for scid in BYSTANDER..=BYSTANDER + bystanders {
         contexts += &context(&scid.to_string());
     }
@@ -340,7 +344,7 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
             "<socket_label><protocol>{protocol}</protocol><port>{port}</port><new_ScID>{OURS}</new_ScID></socket_label>"
         );
     }
-    for zone in [OURS, THEIRS, SERVERS] {
+    for zone in own {
         rules += &format!(
             "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
              <grant>create bind connect listen accept send receive</grant></socket_permission>\
@@ -367,10 +371,10 @@ fn document(bystanders: u32) -> Result<Dsp, Failure> {
         None => "",
     };
     let document = format!(
-        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"{encryption}><contexts>{contexts}</contexts><rules>{rules}</rules>{by_ports}</DSP>",
+        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"{encryption}><contexts>{contexts}</contexts><rules>{rules}</rules>{zones}{by_ports}</DSP>",
         dsp_schema::NAMESPACE
     );
-    Ok(dsp_schema::parse("dsi-bench", document.as_bytes())?)
+    Ok(Document::parse("dsi-bench", document.as_bytes())?)
 }
 
 fn context(scid: &str) -> String {

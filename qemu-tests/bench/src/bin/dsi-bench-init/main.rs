@@ -18,6 +18,7 @@ use rustix::system::{RebootCommand, finit_module, reboot};
 use twin::Failure;
 
 mod clients;
+mod files;
 mod full;
 mod memory;
 mod path;
@@ -71,6 +72,9 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     if mode.is_none() && std::env::var_os("dsi_bench_veth").is_some() {
         veth::make()?;
     }
+    if matches!(mode.as_deref(), Some("files" | "nginx")) {
+        files::switch_root()?;
+    }
     std::fs::copy("/workload", full::SERVER)?;
     let path = Path::make()?;
     match config.as_str() {
@@ -90,6 +94,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
                 full.set_private(path::CONTAINERS)?;
             }
         }
+        "apparmor" => files::load_profile(number("dsi_bench_paths")?.unwrap_or(0))?,
         "nft_map" => peer = Some(Peer::nft_map()?),
         "bpf_lsm" => peer = Some(Peer::bpf_lsm()?),
         "cipso" => peer = Some(Peer::cipso()?),
@@ -99,7 +104,20 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     match (mode.as_deref(), &mut full) {
         (None, _) => run_workload(answer, "measure")?,
         (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
-        (Some("programs"), full) => return programs::run(answer, full.as_mut()),
+        (Some("programs"), full) => return programs::run(answer, full.as_mut(), &programs::LOADS),
+        (Some("nginx"), full) => {
+            files::prove(answer, full::SERVER, &config)?;
+            return programs::run(answer, full.as_mut(), &[programs::NGINX_KEEPALIVE]);
+        }
+        (Some("files"), _) => {
+            files::prove(answer, "/workload", &config)?;
+            match std::env::var_os("dsi_bench_default") {
+                Some(_) => run_program(answer, files::UNCONFINED, "files")?,
+                None => run_workload(answer, "files")?,
+            }
+            // The proof of the network's traffic does not apply.
+            full = None;
+        }
         (Some(mode), _) => return Err(format!("{config} does not support {mode}").into()),
     }
     if std::env::var_os("dsi_bench_only").is_some() {
@@ -143,7 +161,12 @@ fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
 
 /// The workload, which writes its own lines.
 fn run_workload(answer: &File, task: &str) -> Result<(), Failure> {
-    let status = Command::new("/workload")
+    run_program(answer, "/workload", task)
+}
+
+/// The same for a copy of the workload.
+fn run_program(answer: &File, program: &str, task: &str) -> Result<(), Failure> {
+    let status = Command::new(program)
         .arg(task)
         .stdin(Stdio::null())
         .stdout(answer.try_clone()?)

@@ -25,7 +25,8 @@ const LOG: &str = "/server.log";
 /// A copy of the client in the zone that may not reach the servers.
 const FORBIDDEN: &str = "/forbidden";
 
-struct Load {
+/// A server, and the client that loads it.
+pub struct Load {
     name: &'static str,
     /// The program and its arguments.
     server: &'static [&'static str],
@@ -39,15 +40,18 @@ struct Load {
 const NGINX: &[&str] = &["/peers/nginx", "-e", "stderr", "-c", "/peers/nginx.conf"];
 const SEGMENTS: &[(&str, u64)] = &[("out-bare", 2), ("in-bare", 2)];
 
+/// nginx opens its page for every request.
+pub const NGINX_KEEPALIVE: Load = Load {
+    name: "nginx_keepalive",
+    server: NGINX,
+    client: "/peers/wrk",
+    run: clients::wrk,
+    counters: SEGMENTS,
+};
+
 /// The short connections come last, so that their TIME_WAIT timers fall into no other measurement.
-const LOADS: [Load; 4] = [
-    Load {
-        name: "nginx_keepalive",
-        server: NGINX,
-        client: "/peers/wrk",
-        run: clients::wrk,
-        counters: SEGMENTS,
-    },
+pub const LOADS: [Load; 4] = [
+    NGINX_KEEPALIVE,
     Load {
         name: "redis",
         server: &["/peers/redis-server", "/peers/redis.conf"],
@@ -71,13 +75,13 @@ const LOADS: [Load; 4] = [
     },
 ];
 
-/// Measures every load, or profiles the one in `dsi_bench_only`.
+/// Measures the loads, or profiles the one in `dsi_bench_only`.
 /// With `full`, also checks that the policy was enforced on each.
-pub fn run(answer: &mut File, mut full: Option<&mut Full>) -> Result<(), Failure> {
+pub fn run(answer: &mut File, mut full: Option<&mut Full>, loads: &[Load]) -> Result<(), Failure> {
     prepare(answer)?;
     let only = std::env::var("dsi_bench_only").ok();
     let is_selected = |load: &&Load| only.as_ref().is_none_or(|name| name == load.name);
-    for load in LOADS.iter().filter(is_selected) {
+    for load in loads.iter().filter(is_selected) {
         let served = load.serve(answer, full.as_deref_mut(), only.is_some());
         served.map_err(|e| {
             let log = fs::read_to_string(LOG).unwrap_or_default();

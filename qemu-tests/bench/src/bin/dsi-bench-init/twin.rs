@@ -51,14 +51,17 @@ pub const PERMITTED: Sender = Sender {
 /// forbidden to send does not come back either.
 pub fn reach(program: &str, port: &str, sender: &Sender) -> Result<bool, Failure> {
     let user = sender.user.to_string();
-    let run = Command::new(program)
-        .args(["reach", port, sender.address, &user])
-        .output()?;
+    is_allowed(Command::new(program).args(["reach", port, sender.address, &user]))
+}
+
+/// Whether an attempt of the workload succeeds, or is denied.
+pub fn is_allowed(attempt: &mut Command) -> Result<bool, Failure> {
+    let run = attempt.output()?;
     match run.status.code() {
         Some(0) => Ok(true),
         Some(3) => Ok(false),
         _ => Err(format!(
-            "{program} reach ended with {}: {}",
+            "{attempt:?} ended with {}: {}",
             run.status,
             String::from_utf8_lossy(&run.stdout).trim()
         )
