@@ -1,6 +1,7 @@
 //! Tests of the engine through its public interface.
 
 mod counting;
+mod files;
 mod identifiers;
 mod identity;
 mod instance;

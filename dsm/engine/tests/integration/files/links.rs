@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Symbolic links in listed paths, those that a zone has planted, and hard links.
+
+use super::{confined, permits, places, tree, DB, WEB};
+use dsi_engine::files::{leads_within, resolve_links, Component, PathBuf, Tree, Words};
+use dsi_engine::Heap;
+
+const ROOT: &str = "1 1 0:1 / / rw - ext4 /dev/sda1 rw\n";
+
+/// Resolves a path on a machine that has these links, and directories everywhere else.
+fn resolved(tree: &Tree<Heap>, path: &str, links: &[(&str, &str)]) -> String {
+    let inspect = |path: &PathBuf, buffer: &mut [u8]| {
+        let link = links
+            .iter()
+            .find(|(link, _)| link.as_bytes() == path.as_bytes());
+        link.map_or(Component::Directory, |(_, target)| {
+            buffer[..target.len()].copy_from_slice(target.as_bytes());
+            Component::Link(target.len())
+        })
+    };
+    let mut found = Vec::new();
+    let emit = |bytes: &[u8]| {
+        found.extend_from_slice(bytes);
+        Ok::<(), ()>(())
+    };
+    resolve_links(tree, [path.as_bytes()].into_iter(), inspect, emit).unwrap();
+    String::from_utf8(found).unwrap()
+}
+
+#[test]
+fn links_in_a_listed_path_are_followed() {
+    let tree = tree(&confined("write=\"/web\"", "private=\"/srv/db/data\""));
+    for (links, target) in [
+        (&[("/srv/db", "/disk/db")][..], "/disk/db/data"),
+        (&[("/srv/db", "private/db")], "/srv/private/db/data"),
+        (&[("/srv/db", "./../../disk/")], "/disk/data"),
+        (&[("/srv/db/data", "../old")], "/srv/old"),
+        (&[("/srv", "/a"), ("/a/db", "b")], "/a/b/data"),
+    ] {
+        assert_eq!(
+            resolved(&tree, "/srv/db/data", links),
+            format!("/srv/db/data\0{target}\0")
+        );
+    }
+    for links in [&[][..], &[("/srv/db", "a/../b")], &[("/srv/db", "db")]] {
+        assert_eq!(resolved(&tree, "/srv/db/data", links), "", "{links:?}");
+    }
+}
+
+#[test]
+fn a_link_is_not_followed_where_a_zone_could_have_made_it() {
+    let tree = tree(&confined("write=\"/web\"", "private=\"/db\""));
+    for path in ["/web/a", "/db/a", "/tmp/a"] {
+        assert_eq!(resolved(&tree, path, &[(path, "/etc")]), "", "{path}");
+    }
+    let links = [("/srv", "/web/a"), ("/web/a", "/etc")];
+    assert_eq!(resolved(&tree, "/srv", &links), "/srv\0/web/a\0");
+}
+
+#[test]
+fn rules_and_built_in_paths_cover_the_targets_of_their_links() {
+    let tree = tree(&confined("write=\"/disk\"", "private=\"/db\""));
+    let links = resolved(
+        &tree,
+        "/db",
+        &[("/db", "/disk/a/db"), ("/etc/dsi/admin", "/disk/keys")],
+    );
+    let places = places(&tree, ROOT, links.as_bytes());
+    for (path, web, db, is_guarded) in [
+        ("/disk/a/db/table", [false, false], [true, true], false),
+        ("/disk/keys/key", [false, false], [false, false], false),
+        ("/disk/a", [true, true], [true, false], true),
+        ("/disk/b", [true, true], [true, false], false),
+    ] {
+        let words = Words::of(path.as_bytes());
+        let at = places.at(&tree, 1, words.as_slice());
+        assert_eq!(
+            [WEB, DB].map(|it| permits(&tree, it, &at)),
+            [web, db],
+            "{path}"
+        );
+        assert_eq!(at.is_guarded(WEB), is_guarded, "{path}");
+    }
+}
+
+#[test]
+fn a_planted_link_may_lead_only_to_its_zones_own_paths() {
+    let tree = tree(&confined(
+        "write=\"/srv/web /run/web\"",
+        "private=\"/srv/db\"",
+    ));
+    let places = places(&tree, ROOT, b"");
+    for (link, within, without) in [
+        (
+            "/srv/web/logs/link",
+            &[
+                "a",
+                "./a/b",
+                "../a",
+                "../../web/a",
+                "/run/web/a",
+                "/var/run/web/a",
+                "/dev/null",
+            ][..],
+            &[
+                "../..",
+                "../../db",
+                "../../../../etc",
+                "a/../b",
+                "/etc/passwd",
+                "/srv/web/../db",
+                "/srv/webs",
+            ][..],
+        ),
+        (
+            "/tmp/a/link",
+            &["b", "b/c", "/dev/null"],
+            &["../b", "/tmp/a/b", "/etc/passwd"],
+        ),
+    ] {
+        let words = Words::of(link.as_bytes());
+        let at = places.at(&tree, 1, words.as_slice());
+        for target in within.iter().chain(without) {
+            let found = leads_within(&at, tree.writers(&at), target.as_bytes());
+            assert_eq!(found, within.contains(target), "{link} -> {target}");
+        }
+    }
+}
+
+#[test]
+fn a_hard_link_stays_within_one_listed_path() {
+    let tree = tree(&confined(
+        "private=\"/web\" write=\"/log\"",
+        "read=\"/web/export\"",
+    ));
+    for (to, expected) in [
+        ("/web/b/c", true),
+        ("/log/a", false),
+        ("/web/export/a", false),
+        ("/tmp/a", false),
+    ] {
+        let (from, to) = (tree.locate(b"/web/a"), tree.locate(to.as_bytes()));
+        assert_eq!(
+            [
+                tree.may_link(WEB, &from, &to),
+                tree.may_link(WEB, &to, &from)
+            ],
+            [expected; 2]
+        );
+    }
+}
