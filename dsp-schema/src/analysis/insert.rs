@@ -4,7 +4,11 @@
 use super::grant::Grant;
 use super::question::Question;
 use crate::language::NAMESPACE;
+use crate::model::FilePath;
+use crate::text::attribute;
+use dsi_engine::image::FileRole;
 use roxmltree::Node;
+use std::collections::BTreeMap;
 
 /// A rule to be added.
 #[derive(Clone, Debug)]
@@ -51,6 +55,114 @@ pub fn with_rules(text: &str, additions: &[Addition]) -> Option<(String, Vec<Str
         }
     }
     Some((whole, made))
+}
+
+/// What to add to a `<zone>`.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct FileAddition {
+    /// The zone's name.
+    pub zone: String,
+    /// Whether the zone gets the attribute `files="confined"`.
+    pub confines: bool,
+    /// The paths of its new `<files>`. Without any, it gets none.
+    pub paths: BTreeMap<FilePath, FileRole>,
+    /// The `comment` attribute of that rule.
+    pub comment: Option<String>,
+}
+
+impl FileAddition {
+    /// Nothing yet, for the zone with this name.
+    pub fn to(zone: &str) -> Self {
+        Self {
+            zone: zone.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds a path. Only the paths remain that give more than one above them.
+    pub fn add(&mut self, path: FilePath, role: FileRole) {
+        let covers = |above| self.paths.get(&above).is_some_and(|had| *had <= role);
+        if !path.ancestors().any(covers) {
+            self.paths
+                .retain(|below, had| *had < role || !below.is_within(&path));
+            self.paths.insert(path, role);
+        }
+    }
+
+    /// The `<files>` element, with a namespace prefix such as `dsp:`.
+    pub fn xml(&self, prefix: &str) -> String {
+        let mut xml = format!("<{prefix}files");
+        for (role, name) in FileRole::OF_PATHS {
+            let paths = self.paths.iter().filter(|(_, it)| **it == role);
+            let paths: Vec<String> = paths.map(|(path, _)| ascii(path)).collect();
+            if !paths.is_empty() {
+                xml += &format!(" {name}=\"{}\"", paths.join(" "));
+            }
+        }
+        if let Some(comment) = &self.comment {
+            xml += &format!(" comment=\"{}\"", attribute(comment));
+        }
+        xml + "/>"
+    }
+}
+
+/// A path as a document in any encoding can hold it.
+fn ascii(path: &FilePath) -> String {
+    let spell = |byte: u8| match byte.is_ascii() {
+        true => char::from(byte).to_string(),
+        false => format!("\\x{byte:02x}"),
+    };
+    path.to_string().bytes().map(spell).collect()
+}
+
+/// The `<zone>` elements of a file, with their names.
+fn zones<'a, 't>(root: Node<'a, 't>) -> impl Iterator<Item = (&'a str, Node<'a, 't>)> {
+    let zones = root
+        .children()
+        .filter(|it| it.has_tag_name((NAMESPACE, "zone")));
+    zones.filter_map(|zone| Some((zone.attribute("name")?.trim(), zone)))
+}
+
+/// The names of the zones that a file of a policy declares with `<zone>`. Only those can have a `<files>`.
+pub fn zone_names(text: &str) -> Vec<String> {
+    let Ok(document) = roxmltree::Document::parse(text) else {
+        return Vec::new();
+    };
+    zones(document.root_element())
+        .map(|(name, _)| name.to_owned())
+        .collect()
+}
+
+/// Returns a file of a policy with the additions to the zones that it declares; nothing else changes. `None` if the text
+/// is not XML.
+pub fn with_files(text: &str, additions: &[FileAddition]) -> Option<String> {
+    let document = roxmltree::Document::parse(text).ok()?;
+    let mut edits = Vec::new();
+    for (name, zone) in zones(document.root_element()) {
+        let own = || additions.iter().filter(|it| it.zone == name);
+        if own().any(|it| it.confines) {
+            let end = zone.attributes().next_back()?.range().end;
+            edits.push((end..end, " files=\"confined\"".to_owned()));
+        }
+        let (prefix, range) = (prefix(text, zone)?, zone.range());
+        let rules = own().filter(|it| !it.paths.is_empty());
+        let rules: Vec<String> = rules.map(|it| it.xml(prefix)).collect();
+        // A zone stays on its one line, unless a comment would make that too long.
+        let is_short = !text[range.clone()].contains('\n') && own().all(|it| it.comment.is_none());
+        match text[range.clone()].rfind("</") {
+            _ if rules.is_empty() => {}
+            Some(at) if is_short => {
+                edits.push((range.start + at..range.start + at, rules.concat()))
+            }
+            _ => edits.push(at_end(text, zone, &rules)?),
+        }
+    }
+    let mut whole = text.to_owned();
+    for (place, inserted) in edits.into_iter().rev() {
+        whole.replace_range(place, &inserted);
+    }
+    Some(whole)
 }
 
 /// The namespace prefix of an element's name, such as `dsp:`.
