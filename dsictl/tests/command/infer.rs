@@ -9,6 +9,8 @@ use std::{
     process::Command,
 };
 
+mod files;
+
 use crate::common::{Run, command, dsictl};
 
 /// A made-up root file system for `policy infer` to examine.

@@ -7,7 +7,8 @@
 //!      ─ports────▶ listeners ─────────┴─propose─▶ zones, rules ─document─▶ a new policy, or an extended one
 //! ```
 //!
-//! Running containers get their zones after those of the services (`containers`).
+//! Running containers get their zones after those of the services (`containers`). The paths that each zone writes are found
+//! by `installed` and `in_use`, and become `<files>` in `files`.
 //!
 //! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
 //! text: versions, process IDs and ephemeral ports are left out.
@@ -16,6 +17,9 @@ mod containers;
 mod document;
 mod error;
 mod existing;
+mod files;
+mod in_use;
+mod installed;
 mod labels;
 mod package;
 mod packages;
@@ -34,8 +38,9 @@ use self::{existing::Existing, packages::Packages, root::Root};
 
 pub use self::{
     containers::Describe,
-    document::{Written, written},
+    document::{Written, written, written_with_files},
     error::InferError,
+    files::FileProposal,
     labels::labels,
     ports::Port,
     propose::{Allow, Left, Proposal, Zone},
@@ -60,13 +65,27 @@ pub fn infer_with_containers(
     label_of: fn(&Path) -> Option<ScId>,
     describe: Describe<'_>,
 ) -> Result<Proposal, InferError> {
+    infer_with_files(root, existing, base, label_of, describe).map(|(proposal, _)| proposal)
+}
+
+/// The same as [`infer_with_containers`], with the zones' file rules.
+pub fn infer_with_files(
+    root: &Path,
+    existing: Option<&Compiled>,
+    base: u32,
+    label_of: fn(&Path) -> Option<ScId>,
+    describe: Describe<'_>,
+) -> Result<(Proposal, FileProposal), InferError> {
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
     let services = units::services(&root, &packages)?;
     let listening = ports::listening(&root);
     let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
+    let mut needs = files::of_services(&root, &packages, &services, &listening, existing.as_ref())?;
     let mut proposal = propose::propose(services, &listening, existing.as_ref(), base)?;
     let running = containers::running(&root, describe);
+    needs.extend(running.iter().map(|it| it.mounts(&root)));
     containers::propose(&mut proposal, running, existing.as_ref(), base)?;
-    Ok(proposal)
+    let files = files::propose(&proposal, &needs, existing.as_ref());
+    Ok((proposal, files))
 }

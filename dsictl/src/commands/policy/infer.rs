@@ -2,6 +2,7 @@
 //! `dsictl policy infer`: prints the policy that [`dsi_advisor::infer`] proposes for what is installed.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     path::{Path, PathBuf},
 };
@@ -49,6 +50,9 @@ struct Inferred {
     left: Vec<Left>,
     added_zones: usize,
     added_rules: usize,
+    /// The new `<files>`, by zone.
+    files: BTreeMap<String, String>,
+    file_notes: BTreeSet<String>,
     document: String,
     labels: String,
 }
@@ -86,7 +90,8 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let is_this_machine = root.canonicalize().is_ok_and(|it| it == Path::new("/"));
     let reads_containers = is_this_machine && !arguments.no_containers;
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
-    let proposal = infer::infer_with_containers(root, policy, arguments.base, label_of, &describe)?;
+    let (proposal, mut paths) =
+        infer::infer_with_files(root, policy, arguments.base, label_of, &describe)?;
     let invalid = |faults| Failure::Diagnostics(Box::new(faults));
     // New rules go into the policy's main file. The parser has accepted the policy's files, so unpacking cannot fail.
     let mut parts = existing.as_ref().map_or_else(Vec::new, |asked| {
@@ -96,7 +101,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
         .first()
         .map(|main| encoding::decode(&main.name, &main.bytes));
     let text = text.transpose().map_err(invalid)?;
-    let written = infer::written(&proposal, file.zip(text.as_deref()))?;
+    let written = infer::written_with_files(&proposal, &mut paths, file.zip(text.as_deref()))?;
     let (bytes, whole) = match parts.first_mut() {
         Some(main) => {
             main.bytes = encoding::encode(&main.bytes, &written.text);
@@ -110,7 +115,12 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     if let Some(path) = &arguments.labels {
         files::write_public(path, labels.as_bytes())?;
     }
-    for reason in proposal.zones.iter().flat_map(|zone| &zone.held_back) {
+    for reason in proposal
+        .zones
+        .iter()
+        .flat_map(|zone| &zone.held_back)
+        .chain(&paths.notes)
+    {
         output.note(reason);
     }
     if let Some(note) = proposal.container_note() {
@@ -125,11 +135,14 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     if !output.is_json() {
         return output.raw(&bytes);
     }
+    let rules = paths.additions.iter().filter(|it| !it.paths.is_empty());
     output.report(&Inferred {
         zones: proposal.zones,
         left: proposal.left,
         added_zones: written.zones,
         added_rules: written.rules,
+        files: rules.map(|it| (it.zone.clone(), it.xml(""))).collect(),
+        file_notes: paths.notes,
         document: written.text,
         labels,
     })

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use dsi_engine::{ScId, container::Placement, instance::Instance};
@@ -12,6 +12,8 @@ use procfs::{FromRead, ProcessCGroups, process::Status};
 use super::{
     error::InferError,
     existing::{Existing, Known},
+    files::Needs,
+    in_use,
     ports::{self, Listeners, Port, socket_inodes, sockets},
     propose::{Allow, Left, Proposal, Zone, extend_known, inbound, valid_name, zone},
     root::Root,
@@ -35,12 +37,21 @@ pub type Describe<'a> = &'a dyn Fn(u32, &str) -> Option<Container>;
 /// A running container.
 pub struct Running {
     container: Container,
-    /// The cgroup and user of one of the container's processes.
+    /// The directory in /proc, the cgroup and the user of one of the container's processes.
+    process: PathBuf,
     cgroup: String,
     user: u32,
     /// The listening sockets of the container's network namespace, by inode.
     sockets: BTreeMap<u64, (Port, bool)>,
     listeners: Listeners,
+}
+
+impl Running {
+    /// The container's ID, and the host's paths that it has mounted for writing.
+    pub fn mounts(&self, root: &Root) -> (String, Needs) {
+        let id = &self.container.names.id;
+        (id.clone(), in_use::bind_mounts(root, &self.process, id))
+    }
 }
 
 /// The containers that have a process in the root's /proc.
@@ -71,6 +82,7 @@ pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
             let sockets = sockets.filter(|(_, (_, is_loopback))| is_on_host || !is_loopback);
             Running {
                 container,
+                process: process.clone(),
                 cgroup,
                 user: status.map_or(0, |it| it.ruid),
                 sockets: sockets.collect(),

@@ -3,11 +3,12 @@
 
 use std::{fmt::Write, ops::Range, path::Path};
 
-use dsp_schema::NAMESPACE;
+use dsp_schema::{NAMESPACE, analysis::with_files};
 use roxmltree::{Document, Node};
 
 use super::{
     error::InferError,
+    files::FileProposal,
     propose::{Allow, Proposal, Zone, selector},
 };
 use crate::text::xml_comment;
@@ -39,6 +40,27 @@ pub fn written(
     proposal: &Proposal,
     existing: Option<(&Path, &str)>,
 ) -> Result<Written, InferError> {
+    write(proposal, existing, "")
+}
+
+/// The same as [`written`], with file rules. A new document confines its zones.
+pub fn written_with_files(
+    proposal: &Proposal,
+    files: &mut FileProposal,
+    existing: Option<(&Path, &str)>,
+) -> Result<Written, InferError> {
+    let mut written = write(proposal, existing, " files=\"confined\"")?;
+    written.rules += files.keep_zones_of(&written.text);
+    written.text = with_files(&written.text, &files.additions).unwrap_or(written.text);
+    Ok(written)
+}
+
+/// `more` is the last attribute of a new document.
+fn write(
+    proposal: &Proposal,
+    existing: Option<(&Path, &str)>,
+    more: &str,
+) -> Result<Written, InferError> {
     let (mut short, mut long) = (String::new(), String::new());
     let (mut zones, mut rules) = (0, 0);
     for zone in &proposal.zones {
@@ -62,7 +84,7 @@ pub fn written(
     let text = match existing {
         Some((file, text)) => added(file, text, &short, &long)?,
         None => format!(
-            "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\" kernel_sockets=\"default\">\n\
+            "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\" kernel_sockets=\"default\"{more}>\n\
              {DEFAULT_ZONE}{short}{}</DSP>\n",
             rules_section(&long)
         ),

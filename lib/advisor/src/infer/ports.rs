@@ -114,7 +114,7 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
             continue;
         }
         let process = proc.join(process);
-        let Some(unit) = unit_of(root, &process) else {
+        let Some(unit) = unit_of(root, &process).map(|unit| template(&unit)) else {
             continue;
         };
         for inode in socket_inodes(root, &process) {
@@ -227,8 +227,8 @@ fn ephemeral(root: &Root, proc: &Path) -> RangeInclusive<u16> {
     }
 }
 
-/// The service that a process belongs to, according to its cgroup. For an instance, this is the template.
-fn unit_of(root: &Root, process: &Path) -> Option<String> {
+/// The service that a process belongs to, according to its cgroup.
+pub fn unit_of(root: &Root, process: &Path) -> Option<String> {
     let text = root.read(&process.join("cgroup")).ok().flatten()?;
     let ProcessCGroups(groups) = ProcessCGroups::from_read(text.as_bytes()).ok()?;
     groups.iter().find_map(|group| {
@@ -239,7 +239,7 @@ fn unit_of(root: &Root, process: &Path) -> Option<String> {
             let part = part.as_os_str().to_string_lossy();
             below_user |= part.starts_with("user@") || part == "user.slice";
             if part.ends_with(".service") {
-                unit = Some(template(&part));
+                unit = Some(part.into_owned());
             }
         }
         unit.filter(|_| !below_user)

@@ -148,6 +148,8 @@ pub struct Service {
     pub listeners: Listeners,
     /// The names of the capabilities that the unit requests.
     pub capabilities: BTreeSet<String>,
+    /// All settings of the unit.
+    pub settings: Unit,
 }
 
 /// All services, by the name of their units.
@@ -198,9 +200,21 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
             socket_units,
             listeners,
             unit: name,
+            settings: unit,
         });
     }
     Ok(services)
+}
+
+/// The names of the units that the administrator has enabled, which include the instances of templates.
+pub fn enabled(root: &Root) -> Result<Vec<String>, InferError> {
+    let (directory, mut units) = (Path::new(DIRECTORIES[0]), Vec::new());
+    for name in root.names(directory)? {
+        if name.ends_with(".wants") || name.ends_with(".requires") {
+            units.extend(root.names(&directory.join(name))?);
+        }
+    }
+    Ok(units)
 }
 
 /// The cgroup of a service. systemd puts the instances of a template in a slice of its name.

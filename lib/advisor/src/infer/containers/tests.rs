@@ -7,7 +7,7 @@ use dsp_schema::analysis::Compiled;
 
 use super::*;
 use crate::container::tests::{container, pod};
-use crate::infer::{infer_with_containers, written};
+use crate::infer::{infer_with_containers, infer_with_files, written};
 
 const ANY: &str = "00000000";
 const LOOPBACK: &str = "0100007F";
@@ -60,6 +60,40 @@ fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
     let proposal = proposal.unwrap();
     let existing = existing.map(|text| (Path::new("old.xml"), text));
     (written(&proposal, existing).unwrap().text, proposal)
+}
+
+#[test]
+fn a_container_may_write_its_writable_bind_mounts_from_the_host() {
+    let root = tempfile::tempdir().unwrap();
+    let host = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:2 /@data /data rw - btrfs /dev/sda2 rw\n\
+                3 1 0:9 / /var/lib/docker/overlay2/a/merged rw - overlay overlay rw\n";
+    let own = "10 9 0:9 / / rw - overlay overlay rw\n\
+               11 10 8:1 /srv/my\\040shop /shop rw,relatime - ext4 /dev/sda1 rw\n\
+               12 10 8:2 /@data/db /db rw - btrfs /dev/sda2 rw\n\
+               13 10 8:1 /srv/pages /pages ro - ext4 /dev/sda1 rw\n\
+               14 10 8:1 /var/lib/docker/volumes/a/_data /a rw - ext4 /dev/sda1 rw\n\
+               15 10 8:1 /etc/cron.d /jobs rw - ext4 /dev/sda1 rw\n\
+               16 10 0:50 / /tmp rw - tmpfs tmpfs rw\n";
+    for (path, text) in [
+        ("var/lib/dpkg/status", ""),
+        ("proc/1/mountinfo", host),
+        ("proc/100/mountinfo", own),
+    ] {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let describe = |pid, _: &str| (pid == 100).then(|| container("proxy", "nginx"));
+    let (_, files) = infer_with_files(root.path(), None, 1000, |_| None, &describe).unwrap();
+    assert_eq!(
+        files.additions[0].xml(""),
+        r#"<files write="/data/db /srv/my\x20shop"/>"#
+    );
+    let notes = Vec::from_iter(&files.notes);
+    assert!(
+        matches!(notes[..], [it] if it.contains("left out /etc/cron.d: it is a way out")),
+        "{notes:?}"
+    );
 }
 
 fn zones(text: &str, servers: &[Server]) -> Vec<String> {

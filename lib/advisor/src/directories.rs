@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Tells the directories that the whole system shares from those of one service, for the paths that are proposed.
+
+use dsi_engine::{
+    files::{AREAS, Area, components},
+    image::FileRole,
+};
+use dsp_schema::model::FilePath;
+
+/// The directories in which each service has an entry of its own.
+const HOMES: &str = "/opt /run /run/lock /run/private /srv /var/cache /var/cache/private /var/lib /var/lib/private \
+    /var/log /var/log/private /var/opt /var/spool";
+
+/// The other directories that are not one service's.
+const SHARED: &str = "/ /dev /dev/mqueue /dev/shm /etc /etc/opt /etc/ssl /etc/ssl/certs /etc/ssl/private /home /media /mnt \
+    /root /run/user /tmp /usr /usr/local /usr/local/etc /usr/local/share /usr/share /var /var/backups /var/lib/misc \
+    /var/lib/systemd /var/local /var/log/journal /var/mail /var/spool/mail /var/tmp /var/www";
+
+/// How the names in /dev of disks and of memory begin.
+const RAW_DEVICES: &str = "dm- kmem loop md mem mmcblk nbd nvme port sd sg vd xvd";
+
+fn is_among(path: &FilePath, list: &str) -> bool {
+    list.split(' ').any(|it| it.as_bytes() == path.as_bytes())
+}
+
+/// Whether a directory holds the files of many services, so that no zone should get all of it.
+pub fn is_shared(path: &FilePath) -> bool {
+    is_among(path, HOMES) || is_among(path, SHARED)
+}
+
+/// The entry of a directory such as /var/lib or /run that a path is in. In /opt, where that entry also holds programs, it
+/// is the next level.
+pub fn own_directory(path: &FilePath) -> Option<FilePath> {
+    let is_home = |it: FilePath| match it.is_within("/opt") {
+        true => components(it.as_bytes()).count() == 2,
+        false => is_among(&it, HOMES),
+    };
+    let own = path.ancestors().find(|it| it.parent().is_some_and(is_home));
+    own.filter(|it| !is_shared(it))
+}
+
+/// The last name in a path.
+pub fn file_name(path: &FilePath) -> String {
+    String::from_utf8_lossy(components(path.as_bytes()).last().unwrap_or_default()).into_owned()
+}
+
+/// The built-in area that a path is in.
+pub fn area(path: &FilePath) -> Option<Area> {
+    let found = AREAS.iter().find(|(area, _)| path.is_within(area));
+    found.map(|(_, area)| *area)
+}
+
+/// Why a path must not be granted without a warning.
+pub fn hazard(path: &FilePath, role: FileRole) -> Option<&'static str> {
+    let name = path.as_bytes().strip_prefix(b"/dev/").unwrap_or_default();
+    let is_raw = RAW_DEVICES
+        .split(' ')
+        .any(|it| name.starts_with(it.as_bytes()));
+    let raw = is_raw.then_some("it is a disk or memory, where no file rule applies");
+    path.hazard(role).or(raw)
+}
+
+/// What to do about a file that a service replaces through a temporary name in a shared directory.
+pub fn move_advice(directory: &FilePath, zone: &str) -> String {
+    let home = if is_among(directory, HOMES) {
+        directory.to_string()
+    } else {
+        "/var/lib".to_owned()
+    };
+    format!(
+        "the name varies, and a rule for all of {directory} would undo the confinement; configure the service to keep \
+         the file in a directory of its own, such as {home}/{zone}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_directory_is_never_a_shared_one() {
+        for (path, own) in [
+            ("/var/lib/shop/a/b", "/var/lib/shop"),
+            ("/var/lib/private/shop/a", "/var/lib/private/shop"),
+            ("/var/lock/shop/a", "/run/lock/shop"),
+            ("/run/shop.pid", "/run/shop.pid"),
+            ("/opt/shop/data/a", "/opt/shop/data"),
+            ("/opt/shop", ""),
+            ("/run/lock", ""),
+            ("/var/lib/private", ""),
+            ("/var/lib/misc/shop.leases", ""),
+            ("/etc/shop/a", ""),
+        ] {
+            let found = own_directory(&FilePath::parse(path).unwrap());
+            assert_eq!(
+                found.map(|it| it.to_string()).unwrap_or_default(),
+                own,
+                "{path}"
+            );
+        }
+    }
+}

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! From the paths that services and containers write to one `<files>` for each zone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dsi_engine::{
+    ScId,
+    files::{Area, FileMode},
+    image::FileRole,
+};
+use dsp_schema::{
+    analysis::{FileAddition, zone_names},
+    model::{FilePath, Files},
+};
+
+use super::{
+    error::InferError,
+    existing::{Entered, Existing},
+    in_use,
+    installed::Installed,
+    packages::Packages,
+    ports::{Listeners, template},
+    propose::Proposal,
+    root::Root,
+    units::{self, Service},
+};
+use crate::{
+    directories::{area, file_name, hazard, is_shared, move_advice},
+    text::replace_unprintable,
+};
+
+/// What a service or a container is known to write.
+#[derive(Debug, Default)]
+pub struct Needs {
+    /// The paths, each with the role that it should have.
+    pub paths: Vec<(FilePath, FileRole)>,
+    /// The shared directories in which it has bound a socket under a temporary name.
+    pub replaces_in: BTreeSet<FilePath>,
+}
+
+/// The file rules of a [`Proposal`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct FileProposal {
+    /// What each zone gets.
+    pub additions: Vec<FileAddition>,
+    /// What was left out, and why.
+    pub notes: BTreeSet<String>,
+}
+
+impl FileProposal {
+    /// Turns the additions to zones that a document does not declare into notes. Returns the number of remaining rules.
+    pub(super) fn keep_zones_of(&mut self, text: &str) -> usize {
+        let declared = zone_names(text);
+        for other in self
+            .additions
+            .extract_if(.., |it| !declared.contains(&it.zone))
+        {
+            self.notes.insert(format!(
+                "{}: the main document has no <zone> for it; add {} to its <zone> in the included file, or in place \
+                 of its <context>",
+                other.zone,
+                other.xml("")
+            ));
+        }
+        self.additions
+            .iter()
+            .filter(|it| !it.paths.is_empty())
+            .count()
+    }
+}
+
+/// What each service writes, by its unit.
+pub fn of_services(
+    root: &Root,
+    packages: &Packages,
+    services: &[Service],
+    listening: &BTreeMap<String, Listeners>,
+    existing: Option<&Existing<'_>>,
+) -> Result<BTreeMap<String, Needs>, InferError> {
+    let (installed, processes) = (Installed::read(root, packages)?, in_use::processes(root));
+    let mut known: BTreeSet<String> = units::enabled(root)?.into_iter().collect();
+    known.extend(processes.iter().map(|(unit, _)| unit.clone()));
+    let mut all = BTreeMap::new();
+    for service in services {
+        match existing.and_then(|policy| policy.selects(service)) {
+            // The zone has one instance of a template, and must not take the directories of the others.
+            Some(zone) if zone.entered == Entered::ByInstance => continue,
+            None if service.stays.is_some() => continue,
+            _ => {}
+        }
+        let is_own = |unit: &str| template(unit) == service.unit;
+        let instances = known.iter().filter(|unit| is_own(unit));
+        let instances = instances.filter_map(|unit| unit.strip_suffix(".service")?.split_once('@'));
+        let instances: Vec<&str> = instances.map(|(_, instance)| instance).collect();
+        let mut needs = Needs {
+            paths: installed.paths(service, &instances)?,
+            ..Needs::default()
+        };
+        let running = processes.iter().filter(|(unit, _)| is_own(unit));
+        let mut used: Vec<FilePath> = running
+            .flat_map(|(_, it)| in_use::open_for_writing(root, it, service))
+            .collect();
+        // systemd binds the sockets of socket units.
+        let bound = listening.get(&service.unit).into_iter();
+        for socket in bound.flat_map(|it| it.unix.difference(&service.listeners.unix)) {
+            let directory = socket.strip_suffix("/*");
+            match in_use::on_host(root, directory.unwrap_or(socket).as_ref(), service) {
+                Some(path) if is_shared(&path) => drop(needs.replaces_in.insert(path)),
+                path => used.extend(path),
+            }
+        }
+        needs.paths.extend(
+            used.into_iter()
+                .map(|path| installed.widened(service, path)),
+        );
+        all.insert(service.unit.clone(), needs);
+    }
+    Ok(all)
+}
+
+/// Proposes the file rules. `needs` is by unit, or by a container's ID.
+pub fn propose(
+    proposal: &Proposal,
+    needs: &BTreeMap<String, Needs>,
+    existing: Option<&Existing<'_>>,
+) -> FileProposal {
+    let none = Files::default();
+    let files = existing.map_or(&none, |policy| policy.compiled().files());
+    let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
+    let (mut wanted, mut notes) = (BTreeSet::new(), BTreeSet::new());
+    for zone in proposal.zones.iter().filter(|it| it.held_back.is_none()) {
+        let (scid, name) = (ScId(zone.scid), zone.name.as_str());
+        let is_open = scid == ScId::DEFAULT || files.mode_of(scid) == FileMode::Open;
+        if zone.known && (is_open || files.rules.iter().any(|rule| rule.zone == scid)) {
+            continue;
+        }
+        let addition = zones.entry(name).or_insert_with(|| FileAddition::to(name));
+        addition.confines =
+            existing.is_some() && !zone.known && files.mode != Some(FileMode::Confined);
+        let members = zone
+            .units
+            .iter()
+            .chain(zone.containers.iter().map(|it| &it.id));
+        for needs in members.filter_map(|member| needs.get(member)) {
+            let paths = needs.paths.iter();
+            wanted.extend(
+                paths.map(|(path, role)| (path, *role, !name.starts_with(&file_name(path)), name)),
+            );
+            for directory in &needs.replaces_in {
+                let advice = move_advice(directory, name);
+                notes.insert(format!(
+                    "{name}: it binds a socket under a temporary name in {directory}: {advice}"
+                ));
+            }
+        }
+    }
+    // A directory comes before what is in it. It is private to the zone with its name, or else to the first one that
+    // asks, and the others may write.
+    let mut private: Vec<(&FilePath, &str)> = Vec::new();
+    for (path, mut role, _, name) in wanted {
+        if let Some(reason) = obstacle(path, files) {
+            notes.insert(format!("{name}: left out {path}: {reason}"));
+            continue;
+        }
+        let is_taken = private
+            .iter()
+            .any(|(above, owner)| *owner != name && path.is_within(above));
+        // A new private path would take files from a zone that has a directory above them.
+        let is_listed = files
+            .paths()
+            .any(|(_, it)| path.is_within(&it.path) && it.path != *path);
+        match role {
+            FileRole::Private if is_taken || is_listed => role = FileRole::Write,
+            FileRole::Private => private.push((path, name)),
+            _ => {}
+        }
+        if let Some(addition) = zones.get_mut(name) {
+            addition.add(path.clone(), role);
+        }
+    }
+    FileProposal {
+        additions: zones
+            .into_values()
+            .filter(|it| it.confines || !it.paths.is_empty())
+            .collect(),
+        notes: notes.iter().map(|note| replace_unprintable(note)).collect(),
+    }
+}
+
+/// Why a path is not proposed.
+fn obstacle(path: &FilePath, files: &Files) -> Option<String> {
+    if is_shared(path) {
+        return Some(
+            "the whole system shares it; `dsictl policy learn` finds what the zone writes there"
+                .to_owned(),
+        );
+    }
+    if let Some(reason) = hazard(path, FileRole::Write) {
+        return Some(format!("it is a way out: {reason}"));
+    }
+    if area(path) == Some(Area::Engine) {
+        return Some("it is in a container engine's storage".to_owned());
+    }
+    let mut private = files.paths().filter(|(_, it)| it.role == FileRole::Private);
+    let (rule, _) = private.find(|(_, it)| path.is_within(&it.path))?;
+    Some(format!(
+        "the rule on line {} makes it private to another zone; list it under write if they share it",
+        rule.line
+    ))
+}
