@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Proposes rules that would allow logged denials or recorded flows. Each is as narrow as the language can express,
-//! unless [`Widening`] asks for more.
+//! unless [`Widening`] asks for more. Files are the exception: their names change, so `files` proposes directories.
 //!
 //! It never proposes:
 //! - what a rule denies,
@@ -11,6 +11,10 @@
 //! Rules for `outside` rest on the addresses and ports that packets claim.
 
 mod direction;
+mod file_rules;
+#[cfg(test)]
+mod file_tests;
+mod files;
 mod flows;
 mod learner;
 mod occurrences;

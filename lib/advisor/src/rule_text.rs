@@ -50,8 +50,19 @@ fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32,
     let rules = policy.policy.document().rules.iter();
     let places = rules
         .filter(|rule| rule.part == part)
-        .filter_map(|rule| Some((rule.id, elements.get_mut(rule.body.kind())?.pop_front()?)))
-        .collect();
+        .filter_map(|rule| Some((rule.id, elements.get_mut(rule.body.kind())?.pop_front()?)));
+    let in_zones = top().flat_map(|zone| zone.children());
+    let in_zones = in_zones.filter(|node| node.tag_name().name() == "files");
+    let file_rules = policy
+        .policy
+        .files()
+        .rules
+        .iter()
+        .filter(|rule| rule.part == part);
+    let file_places = file_rules
+        .zip(in_zones)
+        .map(|(rule, node)| (rule.id, node.range()));
+    let places = places.chain(file_places).collect();
     (text.to_string(), places)
 }
 
@@ -95,6 +106,17 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
     let (mut text, places) = places(policy, 0, &main.bytes);
     let mut removed = BTreeMap::new();
     for name in names {
+        let mut file_rules = policy
+            .policy
+            .files()
+            .rules
+            .iter()
+            .filter(|rule| rule.part == 0);
+        if file_rules
+            .any(|rule| rule.xml_id.as_ref() == Some(name) || name.parse() == Ok(rule.line))
+        {
+            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
+        }
         let mut named = places.iter().filter_map(|(id, place)| {
             let rule = policy.policy.rule(*id)?;
             let is_named = rule.xml_id.as_ref() == Some(name) || name.parse() == Ok(rule.line);

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_engine::ScId;
+use dsi_engine::{ScId, files::CLASS};
 use dsp_schema::analysis::{
     Addition, Compiled, Describer, End, Obstacle, Operation, ProposalError, Question,
 };
 
 use super::{
     direction::{Exchanges, MAX_FLOWS},
+    file_rules::FileLearner,
     occurrences::Occurrences,
     report::{EventCounts, LearnedRules, LeftOut},
     widening::Widening,
@@ -67,6 +68,7 @@ pub struct Learner<'p> {
     left_out: BTreeMap<(String, String), u64>,
     /// A cache of whether the policy allows a query.
     known: BTreeMap<Question, bool>,
+    files: FileLearner,
 }
 
 impl<'p> Learner<'p> {
@@ -86,6 +88,7 @@ impl<'p> Learner<'p> {
             ports: BTreeMap::new(),
             left_out: BTreeMap::new(),
             known: BTreeMap::new(),
+            files: FileLearner::default(),
         }
     }
 
@@ -99,6 +102,12 @@ impl<'p> Learner<'p> {
         if refusal.enforced && !self.enforced {
             self.account.enforced += 1;
             return;
+        }
+        if refusal.class == CLASS.1 {
+            return match self.files.take(refusal, self.policy) {
+                Ok(is_allowed) => self.account.allowed += u64::from(is_allowed),
+                Err(why) => self.leave_out(self.what(refusal), why.to_owned(), 1),
+            };
         }
         if refusal.cause() == Some(dsi_engine::Reason::UnverifiedProgram) {
             let why = "neither signed nor pinned; if you trust the program, use `dsictl program pin` or `dsictl \
@@ -274,6 +283,7 @@ impl<'p> Learner<'p> {
         let (permission, path) = (&refusal.permission, &refusal.path);
         replace_unprintable(&match refusal.class.as_str() {
             "system" => format!("{source} {permission}"),
+            "file" if !path.is_empty() => format!("{source} file:{permission} {path}"),
             class if path.is_empty() => format!("{source} {class}:{permission} {target}"),
             class => format!("{source} {class}:{permission} {target} path {path}"),
         })
@@ -332,15 +342,13 @@ impl<'p> Learner<'p> {
         }
         let (mut additions, mut seen) = (Vec::new(), Vec::new());
         for (mut addition, events, warning) in self.additions()? {
-            addition.comment = Some(match warning {
-                Some(warning) => format!("WARNING: {warning}; {}", events.comment()),
-                None => events.comment(),
-            });
+            addition.comment = Some(events.comment_with(warning));
             additions.push(addition);
             seen.push((events, warning));
         }
         let questions: Vec<Question> = self.wanted.keys().copied().collect();
-        let proposal = self.policy.try_out(source, &additions, &questions)?;
+        let mut proposal = self.policy.try_out(source, &additions, &questions)?;
+        let (files, by_hand) = std::mem::take(&mut self.files).add_to(&mut proposal)?;
         for (reply, (what, times)) in std::mem::take(&mut self.replies) {
             match proposal.policy.answer(&reply).goes_ahead() {
                 true => self.account.replies += times,
@@ -353,7 +361,10 @@ impl<'p> Learner<'p> {
             .map(|((what, why), times)| LeftOut { what, why, times })
             .collect();
         left_out.sort_by_key(|left| std::cmp::Reverse(left.times));
+        // These come first, because the text output lists only a few.
+        left_out.splice(..0, by_hand);
         Ok(LearnedRules {
+            files,
             proposal,
             seen,
             left_out,

@@ -63,6 +63,14 @@ impl Occurrences {
         }
     }
 
+    /// The comment of a rule that may be dangerous.
+    pub(super) fn comment_with(&self, warning: Option<&str>) -> String {
+        match warning {
+            Some(warning) => format!("WARNING: {warning}; {}", self.comment()),
+            None => self.comment(),
+        }
+    }
+
     pub(super) fn comment(&self) -> String {
         let mut comment = format!("learned: seen {}", self.times());
         if self.last > 0 {

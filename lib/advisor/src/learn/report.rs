@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use dsp_schema::analysis::Proposal;
 use serde::Serialize;
 
-use super::{occurrences::Occurrences, widening::Widening};
-use crate::{event::coverage::Coverage, flows::gaps::Gaps, time::moment_ns};
+use super::{file_rules::FileRule, occurrences::Occurrences, widening::Widening};
+use crate::{event::coverage::Coverage, flows::gaps::Gaps, text::xml_comment, time::moment_ns};
 
 /// The maximum number of accesses without a proposed rule that the text output lists. The JSON output has all of them.
 const SHOWN: usize = 12;
@@ -17,6 +17,7 @@ pub struct LearnedRules {
     pub(super) proposal: Proposal,
     /// For each rule, the events that it was derived from, and its warning.
     pub(super) seen: Vec<(Occurrences, Option<&'static str>)>,
+    pub(super) files: Vec<FileRule>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) account: EventCounts,
 }
@@ -39,6 +40,35 @@ pub(super) struct LearnedRule {
     /// Why the rule would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'static str>,
+    /// The zone whose element a `<files>` belongs in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
+    /// The included file that has this element.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+}
+
+impl LearnedRule {
+    fn new(xml: String, seen: &Occurrences, warning: Option<&'static str>) -> Self {
+        Self {
+            xml,
+            times: seen.count,
+            last: moment_ns(seen.last.into()),
+            binaries: seen.binaries.iter().cloned().collect(),
+            warning,
+            zone: None,
+            file: None,
+        }
+    }
+
+    /// The rule, and for a `<files>` a comment that says where it belongs.
+    fn line(&self) -> String {
+        let place = self
+            .zone
+            .as_ref()
+            .map(|zone| xml_comment(&format!("in zone {zone}")));
+        format!("{}{}", self.xml, place.unwrap_or_default().trim_end())
+    }
 }
 
 /// An access for which no rule is proposed, and why.
@@ -83,17 +113,16 @@ impl LearnReport {
     /// Reports on the rules for the policy called `policy`. `with_document` includes the whole extended policy.
     pub fn new(policy: &str, made: LearnedRules, wider: Widening, with_document: bool) -> Self {
         let rules = made.proposal.rules.iter().zip(&made.seen);
+        let rules =
+            rules.map(|(xml, (seen, warning))| LearnedRule::new(xml.clone(), seen, *warning));
+        let files = made.files.iter().map(|rule| LearnedRule {
+            zone: Some(rule.addition.zone.clone()),
+            file: rule.part.clone(),
+            ..LearnedRule::new(rule.addition.xml(""), &rule.seen, rule.warning)
+        });
         Self {
             policy: policy.to_owned(),
-            rules: rules
-                .map(|(xml, (seen, warning))| LearnedRule {
-                    warning: *warning,
-                    xml: xml.clone(),
-                    times: seen.count,
-                    last: moment_ns(seen.last.into()),
-                    binaries: seen.binaries.iter().cloned().collect(),
-                })
-                .collect(),
+            rules: rules.chain(files).collect(),
             wider: wider.remarks(),
             left_out: made.left_out,
             seen: made.account,
@@ -105,7 +134,7 @@ impl LearnReport {
     pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         self.rules
             .iter()
-            .try_for_each(|rule| writeln!(out, "{}", rule.xml))
+            .try_for_each(|rule| writeln!(out, "{}", rule.line()))
     }
 }
 
@@ -153,8 +182,13 @@ pub fn remarks(report: &LearnReport) -> Vec<String> {
         report
             .rules
             .iter()
-            .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.xml))),
+            .filter_map(|rule| Some(format!("WARNING: {}: {}", rule.warning?, rule.line()))),
     );
+    let included = report
+        .rules
+        .iter()
+        .filter_map(|rule| Some((rule.file.as_ref()?, rule.line())));
+    remarks.extend(included.map(|(file, line)| format!("add to the included file {file}: {line}")));
     remarks.extend(
         report
             .wider

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Decides which path to propose for a denied access to a file, or why there is none.
+
+use dsi_engine::{
+    Heap, Moment, Phase, Reason, ScId,
+    files::{Access, Area, Creator, Object, Request, Tree},
+    image::FileRole,
+};
+use dsp_schema::{analysis::Compiled, model::FilePath};
+
+use crate::{
+    directories::{area, hazard, is_shared, own_directory},
+    event::denial::Denial,
+    time,
+};
+
+const PRIVATE: &str = "it is private to another zone";
+const READ_ONLY: &str = "the zone's own rule lets it only read there";
+const STORAGE: &str = "it is in a container engine's storage, which holds the data of other zones";
+
+/// The hooks that add a name to a directory, or remove one.
+const ENTRY_HOOKS: &str = "create link mkdir mknod rename rmdir symlink unlink";
+
+/// A zone's access to a file.
+pub(super) struct FileAccess {
+    pub(super) request: Request,
+    pub(super) path: FilePath,
+    /// Whether it changes the file's directory.
+    pub(super) changes_directory: bool,
+}
+
+/// A path for a zone's `<files>`, and why it is dangerous.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Grant {
+    pub(super) zone: ScId,
+    pub(super) warning: Option<&'static str>,
+    pub(super) role: FileRole,
+    pub(super) path: FilePath,
+}
+
+/// A file that only a rule can open. What is implied causes no event.
+struct Foreign;
+
+impl Object for Foreign {
+    fn is_implied(&self) -> bool {
+        false
+    }
+
+    fn is_given_to(&self, _: ScId) -> bool {
+        false
+    }
+
+    fn creator(&self) -> Creator {
+        Creator::Unchecked
+    }
+
+    fn adopt(&self, _: ScId) -> bool {
+        false
+    }
+}
+
+impl FileAccess {
+    /// The access of an event. The error says why no rule can allow it, and what to do.
+    pub(super) fn of(event: &Denial) -> Result<Self, &'static str> {
+        let access = match event.permission.as_str() {
+            "read" => Access::Read,
+            "write" => Access::Write,
+            other => return Err(advice(other)),
+        };
+        if event.path.starts_with('?') {
+            return Err(
+                "the host has no path for this file; mount its file system on the host too, and learn again",
+            );
+        }
+        let path = FilePath::from_escaped(&event.path)
+            .map_err(|_| "no rule can name this path; list a directory above it")?;
+        let phase = Phase::ALL.iter().find(|it| it.name() == event.phase);
+        let moment = Moment {
+            phase: phase.copied().unwrap_or(Phase::Execution),
+            time: time::now(),
+        };
+        let hook = event.hook.strip_prefix("inode_");
+        Ok(Self {
+            request: Request::new(ScId(event.sscid), access, moment),
+            path,
+            changes_directory: ENTRY_HOOKS.split(' ').any(|it| Some(it) == hook),
+        })
+    }
+
+    /// Whether the engine lets it go ahead without an event.
+    pub(super) fn is_allowed(&self, tree: &Tree<Heap>) -> bool {
+        let decision = tree
+            .decide(&self.request, &tree.locate(self.path.as_bytes()), &Foreign)
+            .decision;
+        decision.permit && !decision.audit
+    }
+
+    /// What to add to the policy; `None` if it needs nothing. The error says why nothing is proposed.
+    pub(super) fn grant(
+        &self,
+        event: &Denial,
+        policy: &Compiled,
+        tree: &Tree<Heap>,
+    ) -> Result<Option<Grant>, &'static str> {
+        let (zone, path) = (self.request.zone, &self.path);
+        let role = if self.request.access == Access::Read {
+            FileRole::Read
+        } else {
+            FileRole::Write
+        };
+        let listed = || {
+            policy
+                .files()
+                .paths()
+                .map(|(rule, it)| (rule.zone, it.role, &it.path))
+        };
+        let covering = || listed().filter(|(.., above)| path.is_within(above));
+        // The module follows root's links in listed paths, which the policy does not show.
+        let owner_has_private = || {
+            event.tscid == ScId::MANAGEMENT.0
+                || listed().any(|it| (it.0.0, it.1) == (event.tscid, FileRole::Private))
+        };
+        if event.cause() == Some(Reason::DeniedByRule)
+            && covering().next().is_none()
+            && area(path).is_none()
+            && owner_has_private()
+        {
+            return Err(
+                "it was private to another zone, probably through a symbolic link; if the zones share it, list it by hand",
+            );
+        }
+        if self.is_allowed(tree) {
+            return Ok(None);
+        }
+        if area(path) == Some(Area::Shared) {
+            return Err(
+                "a shared place keeps each zone to the files that it has created; remove a leftover file, move the file to a directory of the service, or list it for each zone that shares it",
+            );
+        }
+        if is_shared(path) {
+            return Err(
+                "the whole system shares this directory; configure the service to use one of its own",
+            );
+        }
+        let depth = |it: &&FilePath| it.as_bytes().len();
+        let own = covering()
+            .filter(|it| it.0 == zone)
+            .max_by_key(|it| depth(&it.2));
+        let writes_above = covering().any(|it| it.0 == zone && it.1 != FileRole::Read);
+        let is_read_only = role == FileRole::Write && own.is_some_and(|it| it.1 == FileRole::Read);
+        if is_read_only && writes_above {
+            return Err("the zone's own rule makes it read-only");
+        }
+        let private = covering().filter(|it| it.0 != zone && it.1 == FileRole::Private);
+        let private = private.map(|it| it.2).max_by_key(depth);
+        let warning = hazard(path, role).or((area(path) == Some(Area::Engine)).then_some(STORAGE));
+        // The longest path decides, so a shorter one than the zone has would change nothing.
+        let is_usable =
+            |it: &FilePath| own.is_none_or(|own| it.is_within(own.2)) && hazard(it, role).is_none();
+        let is_others = |directory: &FilePath| {
+            listed()
+                .any(|it| it.0 != zone && (it.2.is_within(directory) || directory.is_within(it.2)))
+        };
+        let wider = match (warning, private) {
+            (Some(_), _) => None,
+            (None, Some(private)) => [Some(private), own.map(|it| it.2)]
+                .into_iter()
+                .flatten()
+                .find(|it| is_usable(it))
+                .cloned(),
+            (None, None) => {
+                let directory = path
+                    .parent()
+                    .filter(|it| self.changes_directory && !is_shared(it));
+                own_directory(path)
+                    .filter(|it| !is_others(it))
+                    .into_iter()
+                    .chain(directory)
+                    .find(is_usable)
+            }
+        };
+        Ok(Some(Grant {
+            zone,
+            warning: warning
+                .or(private.map(|_| PRIVATE))
+                .or(is_read_only.then_some(READ_ONLY)),
+            role,
+            path: wider.unwrap_or_else(|| path.clone()),
+        }))
+    }
+}
+
+/// What to do about a permission that no `<files>` is proposed for.
+fn advice(permission: &str) -> &'static str {
+    match permission {
+        "ipc" => {
+            "the System V object is another zone's; remove it with ipcrm, or give both zones write=\"/dev/shm\""
+        }
+        "link" => {
+            "a hard link cannot lead from one listed path into another; copy the file, or list one directory that holds both names"
+        }
+        "move" => "a directory above a closed path cannot be renamed; do it from the default zone",
+        "follow" => {
+            "the symbolic link leads out of the paths of the zone that can change it; use the real path, or list the link's target for that zone"
+        }
+        _ => {
+            "no rule allows this to a confined zone; do it from the default zone, or set files=\"open\" on the zone"
+        }
+    }
+}
