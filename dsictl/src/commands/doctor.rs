@@ -3,6 +3,7 @@
 
 mod cluster;
 mod findings;
+mod hard_links;
 mod machine;
 
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ pub fn run(arguments: &Doctor, profile: &Path, output: &Output) -> Result<Exit, 
     // Opens the session first, because that takes the management ScID, which all connections below need.
     let session = Session::open(profile);
     let mut found = Findings::default();
-    machine::check_node(&arguments.node_dir, &mut found);
+    machine::check_node(&arguments.node_dir, profile, &mut found);
     machine::check_server(&arguments.data_dir, &mut found);
     match session {
         _ if arguments.local => found.skip("cluster", "--local was given"),

@@ -155,6 +155,19 @@ fn node_is_checked_without_a_profile() {
     let stopped = "this node: manager-stopped";
     assert_eq!(check("").0, [stopped]);
 
+    let profile = directory.path().join("admin");
+    fs::create_dir(&profile).unwrap();
+    for (key, is_reported) in [
+        ("-----BEGIN PRIVATE KEY-----", true),
+        ("pkcs11:object=signer", false),
+    ] {
+        fs::write(profile.join("signer.key"), key).unwrap();
+        let more = ["--local", "--profile", profile.to_str().unwrap()];
+        let report = dsictl(&[&arguments[..], &more].concat()).stdout;
+        let warning = format!("{}/signer.key signs policies", profile.display());
+        assert_eq!(report.contains(&warning), is_reported, "{report}");
+    }
+
     let (problems, report) = check("metrics = false\nrelay_listen = 7");
     assert_eq!(problems, ["this node: manager-configuration", stopped]);
     assert!(

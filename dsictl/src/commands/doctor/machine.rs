@@ -9,12 +9,29 @@ use std::{
 };
 
 use dsi_netlink::{Mode, Netlink, NetlinkError};
+use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
 use smd::store::directory::Directory;
+use zeroize::Zeroizing;
 
-use super::findings::{Findings, Subject};
+use super::{
+    findings::{Findings, Subject},
+    hard_links,
+};
+use crate::{pkcs11::is_token, signing_key::SIGNER_KEY};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Where `cluster init` puts the administrator's profile.
+const DEFAULT_PROFILE: &str = "/etc/dsi/admin";
+
+/// The directories that are closed to zones. Each may be a symbolic link.
+const CLOSED: [&str; 4] = [
+    "/etc/dsi",
+    "/var/lib/dsi",
+    smd::config::DEFAULT_DIRECTORY,
+    ssd::config::DEFAULT_DIRECTORY,
+];
 
 const AS_ROOT: &str = "run `dsictl doctor` as root";
 
@@ -32,11 +49,16 @@ fn has_role(scope: &'static str, file: &Path, found: &mut Findings) -> bool {
 }
 
 /// Checks the manager and the module, if this machine has joined a cluster.
-pub fn check_node(directory: &Path, found: &mut Findings) {
+pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) {
     if !has_role("node", &directory.join("node.json"), found) {
         return;
     }
+    hard_links::check(&Directory::new(directory), found);
     let mut this = found.about("this node");
+    check_signing_key(profile, &mut this);
+    if profile != Path::new(DEFAULT_PROFILE) {
+        check_signing_key(Path::new(DEFAULT_PROFILE), &mut this);
+    }
     let node = match Directory::new(directory).identity() {
         Ok(identity) => identity.node,
         Err(error) => {
@@ -47,7 +69,9 @@ pub fn check_node(directory: &Path, found: &mut Findings) {
             );
         }
     };
-    if !is_running("smd", directory, smd::config::DEFAULT_DIRECTORY) {
+    if is_running("smd", directory, smd::config::DEFAULT_DIRECTORY) {
+        check_closed(directory, &CLOSED, &mut this);
+    } else {
         this.problem(
             "manager-stopped",
             "smd is not running",
@@ -91,6 +115,34 @@ pub fn check_node(directory: &Path, found: &mut Findings) {
     }
 }
 
+/// Warns if a profile holds a signing key itself, and not only the URI of one in a token.
+fn check_signing_key(profile: &Path, this: &mut Subject<'_>) {
+    let key = profile.join(SIGNER_KEY);
+    let text = files::read(&key, 64 << 10).map(Zeroizing::new);
+    if text.is_ok_and(|it| !str::from_utf8(&it).is_ok_and(is_token)) {
+        this.warning(
+            "signing-key-on-node",
+            format!("{} signs policies, so whoever takes over this node controls every node", key.display()),
+            "move the profile to a machine that runs no services, or keep the key in a PKCS #11 token",
+        );
+    }
+}
+
+/// Warns if a daemon's directory is in none of the `closed` ones.
+fn check_closed(directory: &Path, closed: &[&str], this: &mut Subject<'_>) {
+    let mut closed = closed.iter().flat_map(fs::canonicalize);
+    if directory
+        .canonicalize()
+        .is_ok_and(|real| !closed.any(|it| real.starts_with(it)))
+    {
+        this.warning(
+            "directory-not-closed",
+            format!("{} is outside /var/lib/dsi, so root in a zone can read the keys in it", directory.display()),
+            "stop the daemon and move its directory to /var/lib/dsi, where `node` and `server` may be symbolic links to another disk",
+        );
+    }
+}
+
 fn check_module(mode: Mode, is_foreign: bool, this: &mut Subject<'_>) {
     const GET_POLICY: &str =
         "if the cluster has a policy, see `journalctl -u smd`; otherwise run `dsictl policy apply`";
@@ -122,7 +174,9 @@ pub fn check_server(directory: &Path, found: &mut Findings) {
         return;
     }
     let mut this = found.about("this server");
-    if !is_running("ssd", directory, ssd::config::DEFAULT_DIRECTORY) {
+    if is_running("ssd", directory, ssd::config::DEFAULT_DIRECTORY) {
+        check_closed(directory, &CLOSED, &mut this);
+    } else {
         this.problem(
             "server-stopped",
             "ssd is not running",
@@ -195,6 +249,28 @@ mod tests {
         ] {
             assert_eq!(directory_of(command, "smd", "/default"), directory);
         }
+    }
+
+    #[test]
+    fn daemon_directory_must_be_in_a_closed_one_or_be_linked_from_it() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name).display().to_string();
+        for name in ["dsi/second", "disk", "elsewhere"] {
+            fs::create_dir_all(path(name)).unwrap();
+        }
+        std::os::unix::fs::symlink(path("disk"), path("dsi/node")).unwrap();
+        let codes = |name: &str| {
+            let mut found = Findings::default();
+            check_closed(
+                path(name).as_ref(),
+                &[&path("dsi"), &path("dsi/node")],
+                &mut found.about("node"),
+            );
+            found.codes()
+        };
+        assert_eq!(codes("dsi/second"), []);
+        assert_eq!(codes("disk"), []);
+        assert_eq!(codes("elsewhere"), [(Warning, "directory-not-closed")]);
     }
 
     #[test]
