@@ -37,6 +37,7 @@ fn the_printed_policy_is_valid_and_gives_the_verdicts_of_its_input() {
         run.stdout.contains("<!-- Not expressed (localhost): "),
         "{run:?}"
     );
+    assert!(run.stdout.contains(" files=\"audit\">"), "{run:?}");
     let policy = write(directory.path(), "db.xml", &run.stdout);
     assert_eq!(dsictl(&["policy", "validate", &policy]).ends(0).stderr, "");
     for (client, port, code) in [

@@ -69,7 +69,8 @@ pub fn import(arguments: &PolicyImport, output: &Output) -> Result<Exit, Failure
         allow_from_nodes: arguments.allow_from_nodes,
         allow_within_zones: arguments.allow_within_zones,
     };
-    let imported = import::import(&read(&arguments.files)?, &options)?;
+    let mut imported = import::import(&read(&arguments.files)?, &options)?;
+    imported.audit_files();
     if !output.is_json() {
         print_remarks(&imported, output);
     }
