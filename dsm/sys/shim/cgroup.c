@@ -59,5 +59,5 @@ u32 dsm_real_user(void)
 
 u32 dsm_task_user(const struct task_struct *task)
 {
-	return __kuid_val(task_euid(task));
+	return __kuid_val(task_cred_xxx(task, euid));
 }
