@@ -73,12 +73,12 @@ entries! {
         if zone.0 > ScId::DEFAULT.0 { zone.0 } else { 0 }
     }
 
-    fn dsm_known_open(zone: u32, at: *const bindings::dsm_position, writes: bool) -> bool {
+    fn dsm_known_open(zone: u32, at: *mut bindings::dsm_position, writes: bool) -> bool {
         // SAFETY: the shim has traced the position, and holds rcu_read_lock_sched.
-        let (at, held) = unsafe { (sys::position(at), Held::assume()) };
+        let ((device, words), held) = unsafe { (sys::position(at), Held::assume()) };
         match writes {
-            true => files::is_known_open(ScId(zone), at, Access::Write, &held),
-            false => files::is_known_open(ScId(zone), at, Access::Read, &held),
+            true => files::is_known_open(ScId(zone), (device, words), Access::Write, &held),
+            false => files::is_known_open(ScId(zone), (device, words), Access::Read, &held),
         }
     }
 
@@ -186,7 +186,8 @@ entries! {
         _acl: *mut bindings::posix_acl,
     ) -> c_int {
         // SAFETY: the hook's argument.
-        unsafe { on_attributes(file, "inode_set_acl") }
+        let (change, file) = unsafe { (bindings::dsm_change_of_acl(file), Dentry::from_raw(file)) };
+        on_change(file, change, "inode_set_acl")
     }
 
     fn dsm_hook_inode_remove_acl(_idmap: *mut bindings::mnt_idmap, file: *mut bindings::dentry, _name: *const c_char) -> c_int {

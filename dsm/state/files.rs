@@ -15,7 +15,7 @@ use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::sync::rcu::{RcuCell, Retired};
 use crate::sys::task::{self, TaskRef};
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::alloc::{KVVec, KVec};
 use kernel::prelude::*;
 use kernel::sync::Arc;
@@ -55,8 +55,10 @@ struct State {
 static STATE: Guarded<lock::FILES, State> = Guarded::new(&lock::FILES, State { source: None, retired: KVec::new() });
 static VIEW: RcuCell<View> = RcuCell::empty();
 static MOUNT_CHANGES: AtomicU64 = AtomicU64::new(0);
-/// Whether a listed path may lead through another symbolic link than when it was last resolved.
-static LINKS_CHANGED: AtomicBool = AtomicBool::new(false);
+/// Counts the events after which a listed path may lead through another symbolic link.
+static LINK_CHANGES: AtomicU64 = AtomicU64::new(0);
+/// Its value before the published links were resolved.
+static LINKS_RESOLVED: AtomicU64 = AtomicU64::new(0);
 
 impl View {
     /// Whether the mounts are still those that it was made of.
@@ -88,7 +90,7 @@ pub(crate) fn activate(policy: &Policy<'_>) -> Result {
 /// Resolves the links in the listed paths, and publishes a view with them. The caller holds [`lock::LINKS`].
 fn resolve(rules: Arc<Rules>) -> Result {
     let (mut links, inside) = (KVVec::new(), ptrmap::read(|_| Sleeper::enter()));
-    LINKS_CHANGED.store(false, Ordering::Relaxed);
+    let changes = LINK_CHANGES.load(Ordering::Acquire);
     task::with_init(|init| {
         let listed = rules.paths.split(|byte| *byte == 0).filter(|path| !path.is_empty());
         let inspect = |path: &PathBuf, target: &mut [u8]| inspect(init, path, target, &inside).unwrap_or(Component::Other);
@@ -98,6 +100,7 @@ fn resolve(rules: Arc<Rules>) -> Result {
     let (view, watch) = read_mounts(&rules, &links)?;
     state.source = Some(Source { rules, links, _watch: watch });
     state.publish(Some(view));
+    LINKS_RESOLVED.store(changes, Ordering::Release);
     Ok(())
 }
 
@@ -164,14 +167,14 @@ pub(crate) fn mounts_changed() {
 
 /// A listed path may now lead through another symbolic link. Any context.
 pub(crate) fn links_changed() {
-    LINKS_CHANGED.store(true, Ordering::Relaxed);
+    LINK_CHANGES.fetch_add(1, Ordering::Release);
     mounts::update_soon();
 }
 
 /// Resolves the links again if they may have changed, as when systemd has just linked a unit's state directory. The caller
 /// holds no lock of a file. Sleeps.
 pub(crate) fn settle_links(_inside: &Sleeper) {
-    if LINKS_CHANGED.load(Ordering::Relaxed) {
+    if LINKS_RESOLVED.load(Ordering::Acquire) != LINK_CHANGES.load(Ordering::Acquire) {
         resolve_again();
     }
 }

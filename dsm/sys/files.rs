@@ -46,14 +46,14 @@ impl Room {
 ///
 /// # Safety
 ///
-/// The shim has traced a position there, which does not change during `'a`.
+/// The shim has traced a position there, which nothing else uses during `'a`.
 #[inline(always)]
-pub(crate) unsafe fn position<'a>(at: *const bindings::dsm_position) -> (u32, &'a [u64]) {
+pub(crate) unsafe fn position<'a>(at: *mut bindings::dsm_position) -> (u32, &'a mut [u64]) {
     // SAFETY: the shim has written these two fields and all words from `first` on, which is at most their number.
     unsafe {
         let first = (*at).first as usize;
-        let words = (&raw const (*at).words).cast::<u64>().add(first);
-        ((*at).device, core::slice::from_raw_parts(words, bindings::DSM_POSITION_WORDS as usize - first))
+        let words = (&raw mut (*at).words).cast::<u64>().add(first);
+        ((*at).device, core::slice::from_raw_parts_mut(words, bindings::DSM_POSITION_WORDS as usize - first))
     }
 }
 
@@ -80,7 +80,7 @@ impl<'a> Dentry<'a> {
     }
 
     /// Its device and words; `None` if the kernel does not know its directory.
-    pub(crate) fn position<'r>(self, room: &'r mut Room, _held: &Held<'_>) -> Option<(u32, &'r [u64])> {
+    pub(crate) fn position<'r>(self, room: &'r mut Room, _held: &Held<'_>) -> Option<(u32, &'r mut [u64])> {
         let at = room.0.as_mut_ptr();
         // SAFETY: the RCU read lock keeps its ancestors and their names. On success the shim has traced the position.
         unsafe { bindings::dsm_position(self.0, at).then(|| position(at)) }

@@ -110,7 +110,7 @@ impl<'a> Check<'a> {
         'a: 'r,
     {
         let (device, words) = file.position(room, self.held)?;
-        Some(self.view.places.at(self.tree(), device, words))
+        Some(self.view.places.at_replaced(self.tree(), device, words))
     }
 
     /// The zone's request, now.

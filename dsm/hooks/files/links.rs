@@ -41,8 +41,12 @@ fn planter(check: &Check<'_>, link: Dentry<'_>) -> Option<(Writers, Option<ScId>
     let at = check.locate(link, &mut room)?;
     let writers = tree.writers(&at);
     if !writers.is_empty() {
-        // No zone can make a link on a listed path, so such a link is the administrator's.
-        return (!at.is_on_a_path()).then(|| (writers, writers.only(), tree.mode_of(writers)));
+        // A zone cannot make a link on a listed path, unless it may move the link's directory there.
+        let is_roots = at.is_on_a_path() && {
+            let directory = check.locate(link.parent(check.held)?, &mut room)?;
+            tree.writers(&directory).is_empty()
+        };
+        return (!is_roots).then(|| (writers, writers.only(), tree.mode_of(writers)));
     }
     tree.depth_in(&at, Area::Shared)?;
     match objects::creator(link.inode(check.held)?.id, check.held) {

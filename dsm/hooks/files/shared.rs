@@ -29,7 +29,7 @@ fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 /// The running process has created a file. It may hold any lock of the file system, so this does not sleep.
 pub(crate) fn created(file: Dentry<'_>, id: u64, user: u32) {
     ptrmap::read(|held| {
-        let Some(check) = creator(held).filter(|_| matches!(acting(held), Acting::Itself)) else {
+        let Some(check) = creator(held).filter(|_| !matches!(acting(held), Acting::Kernel)) else {
             return;
         };
         let is_queue = file.root(held).and_then(|it| it.inode(held)).is_some_and(|it| it.magic == machine::MQUEUE);

@@ -197,16 +197,25 @@ static bool is_set_id(umode_t mode)
 	return mode & S_ISUID || (mode & (S_ISGID | S_IXGRP)) == (S_ISGID | S_IXGRP);
 }
 
-/* What is done through a descriptor that is open for writing was allowed when that was opened. */
+/*
+ * What is done through a descriptor that is open for writing was allowed when that was opened. The kernel forces the
+ * removal of set-id bits, by itself or together with a truncation.
+ */
 u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *attr)
 {
 	const unsigned int valid = attr->ia_valid;
 
-	if (valid & ATTR_FORCE || (valid & ATTR_FILE && attr->ia_file->f_mode & FMODE_WRITE))
+	if ((valid & (ATTR_FORCE | ATTR_SIZE)) == ATTR_FORCE || (valid & ATTR_FILE && attr->ia_file->f_mode & FMODE_WRITE))
 		return DSM_CHANGE_NONE;
 	if (valid & ATTR_MODE && d_is_reg(dentry) && is_set_id(attr->ia_mode))
 		return DSM_CHANGE_SET_ID;
 	return valid & (ATTR_MODE | ATTR_UID | ATTR_GID) ? DSM_CHANGE_ATTRIBUTES : DSM_CHANGE_CONTENT;
+}
+
+/* An ACL can add the group's permission to execute, which completes a set-group-ID program. */
+u32 dsm_change_of_acl(const struct dentry *dentry)
+{
+	return d_is_reg(dentry) && d_inode(dentry)->i_mode & S_ISGID ? DSM_CHANGE_SET_ID : DSM_CHANGE_ATTRIBUTES;
 }
 
 /* These need no descriptor that is open for writing, and pass no other hook. */
@@ -287,10 +296,16 @@ int dsm_hook_file_open(struct file *file)
 	return dsm_on_open(file, known ? DSM_OPEN_KNOWN : writes ? DSM_OPEN_WRITE : DSM_OPEN_READ);
 }
 
+/* A FUSE server chooses its inodes' numbers, and so could pass one off as any other file. */
+static bool has_no_id(const struct super_block *sb)
+{
+	return is_internal(sb) || sb->s_magic == FUSE_SUPER_MAGIC;
+}
+
 /* A file that is looked up, and not created, has a dentry that is not hashed yet. So has an unnamed one, without links. */
 void dsm_hook_d_instantiate(struct dentry *dentry, struct inode *inode)
 {
-	if (is_internal(dentry->d_sb) || !inode || (d_unhashed(dentry) && inode->i_nlink))
+	if (has_no_id(dentry->d_sb) || !inode || (d_unhashed(dentry) && inode->i_nlink))
 		return;
 	dsm_on_created(dentry, id_of(inode), __kuid_val(inode->i_uid));
 }
@@ -300,7 +315,7 @@ void dsm_hook_inode_free_security(struct inode *inode)
 {
 	const struct super_block *sb = inode->i_sb;
 
-	if (!is_internal(sb) && (!inode->i_nlink || !(sb->s_flags & SB_ACTIVE)))
+	if (!has_no_id(sb) && (!inode->i_nlink || !(sb->s_flags & SB_ACTIVE)))
 		dsm_on_gone(id_of(inode));
 }
 

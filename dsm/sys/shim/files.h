@@ -73,6 +73,7 @@ u32 dsm_acting_user(void);
 bool dsm_opens_by_handle(void);
 bool dsm_only_looks_or_executes(void);
 u32 dsm_change_of_attributes(const struct dentry *dentry, const struct iattr *attr);
+u32 dsm_change_of_acl(const struct dentry *dentry);
 u32 dsm_change_of_ioctl(const struct file *file, u32 command);
 u32 dsm_ipc_user(const struct kern_ipc_perm *object);
 ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size);	/* sleeps */
@@ -90,7 +91,7 @@ bool dsm_has_other_root(const struct task_struct *task);
 
 /* In dsm/entry/. The first two are called under rcu_read_lock_sched; the zone is 0 where no file rule applies. */
 u32 dsm_zone_for_files(const struct task_struct *task);
-bool dsm_known_open(u32 zone, const struct dsm_position *at, bool writes);
+bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes);
 int dsm_on_open(const struct file *file, u32 access);
 int dsm_on_file_setattr(const struct dentry *dentry);
 void dsm_on_created(const struct dentry *dentry, u64 id, u32 user);

@@ -202,8 +202,8 @@ fn a_temporary_sibling_never_widens_a_rule_to_a_shared_directory() {
         ])
     };
     for (temporary, file) in [
-        ("/run/web.sock.4711.tmp", "/run/web.sock"),
-        ("/run/web.sock.7.tmp", "/run/web.sock"),
+        ("/run/web.sock.4711.new", "/run/web.sock"),
+        ("/run/web.sock.7.new", "/run/web.sock"),
         ("/etc/.web.conf.abcdef", "/etc/web.conf"),
         ("/etc/sedXy3kPq", "/etc/web.conf"),
     ] {

@@ -128,15 +128,31 @@ struct Ruling {
     /// Rank, owner and rule.
     private: (u32, u32, u32),
     area: (u32, Option<Area>),
+    /// The highest rank of a grant that is not above a mount point.
+    named: u32,
+    /// The highest rank of a private path that no grant on the same name opens. Only `named` opens it, so that a mount
+    /// below a granted path does not open what is private elsewhere.
+    closed: u32,
     /// A staged rule that was passed over, or 0.
     staged: u32,
+}
+
+impl Ruling {
+    /// Adds another zone's private path, or one of DSI's own.
+    #[inline(always)]
+    fn close(&mut self, private: (u32, u32, u32), is_opened: bool) {
+        self.private = self.private.max(private);
+        if !is_opened {
+            self.closed = self.closed.max(private.0);
+        }
+    }
 }
 
 /// The name `.ssh`. sshd lets in whoever's key is written there.
 const SSH: u64 = u32::from_le_bytes(*b".ssh") as u64;
 
 #[inline(always)]
-fn has_ssh(words: &[u64]) -> bool {
+pub(super) fn has_ssh(words: &[u64]) -> bool {
     words.contains(&SSH) && names(words).any(|name| name == [SSH])
 }
 
@@ -204,6 +220,7 @@ impl<M: Memory> Tree<M> {
             holds
         };
         at.each_name(|name| {
+            let mut is_opened = false;
             for (number, node) in self.nodes.upward(name.node) {
                 if !node.is_listed() {
                     continue;
@@ -211,8 +228,15 @@ impl<M: Memory> Tree<M> {
                 let rank = name.rank(node);
                 if node.has_grants {
                     for (_, mark) in self.marks.children(number, request.zone.0.into()) {
+                        if !holds(mark) {
+                            continue;
+                        }
+                        is_opened = true;
+                        if node.depth >= name.point_depth {
+                            ruling.named = ruling.named.max(rank);
+                        }
                         let writes = mark.role != FileRole::Read;
-                        if holds(mark) && (rank, writes) > (ruling.grant.0, ruling.grant.1) {
+                        if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
                             ruling.grant = (rank, writes, mark.rule());
                             // Nothing at or above this path can take anything away.
                             if writes {
@@ -222,9 +246,7 @@ impl<M: Memory> Tree<M> {
                     }
                 }
                 match name.area(node) {
-                    Some(Area::Dsi) => {
-                        ruling.private = ruling.private.max((rank, ScId::MANAGEMENT.0, 0))
-                    }
+                    Some(Area::Dsi) => ruling.close((rank, ScId::MANAGEMENT.0, 0), is_opened),
                     Some(area) if rank > ruling.area.0 => ruling.area = (rank, Some(area)),
                     _ => {}
                 }
@@ -233,7 +255,7 @@ impl<M: Memory> Tree<M> {
                     if let Some((_, mark)) =
                         marks.find(|(_, it)| it.zone != request.zone && holds(it))
                     {
-                        ruling.private = ruling.private.max((rank, mark.zone.0, mark.rule()));
+                        ruling.close((rank, mark.zone.0, mark.rule()), is_opened);
                         return;
                     }
                 }
@@ -253,7 +275,8 @@ impl<M: Memory> Tree<M> {
         let Request { zone, access, .. } = *request;
         let (rank, writes, rule) = ruling.grant;
         let (private, owner, private_rule) = ruling.private;
-        if private != 0 && (rank < private || (access == Access::Write && !writes)) {
+        let is_opened = || rank >= private && ruling.named >= ruling.closed;
+        if private != 0 && (!is_opened() || (access == Access::Write && !writes)) {
             return self.denied(
                 FileMode::Confined,
                 Reason::DeniedByRule,

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Symbolic links: those of the administrator in listed paths, and those that a zone may have planted.
 
+use super::super::condition::Moment;
 use super::super::unix::canonical;
 use super::areas::{Area, AREAS, MOVABLE};
+use super::decide::{has_ssh, Access, NewFile, Request};
 use super::path::{below, components, is_within, PathBuf, Words};
 use super::places::Position;
 use super::tree::{Location, Tree, Writers};
@@ -122,12 +124,24 @@ pub fn leads_within<M: Memory>(link: &Position<'_, M>, writers: Writers, target:
     }
     if is_absolute {
         let target = canonical(target);
-        return link.tree.writers(&link.tree.locate(target)) == writers;
+        return may_change(link, writers, &link.tree.locate(target));
     }
     let mut words = Words::copy(link.words());
     if (0..=up).any(|_| words.pop().is_none()) {
         return false;
     }
     names.for_each(|name| words.append(name));
-    link.tree.writers(&link.beside(words.as_slice())) == writers
+    may_change(link, writers, &link.beside(words.as_slice()))
+}
+
+/// Several writers are not told apart, so their link must stay within its listed path.
+#[inline(never)] // Each caller's path takes room on the stack.
+fn may_change<M: Memory>(link: &Position<'_, M>, writers: Writers, target: &impl Location) -> bool {
+    let tree = link.tree;
+    let Some(zone) = writers.only() else {
+        return tree.innermost(link).0 == tree.innermost(target).0 && !has_ssh(target.words());
+    };
+    let request = Request::new(zone, Access::Write, Moment::FIRST);
+    let result = tree.decide(&request, target, &NewFile);
+    tree.writers(target) == writers && result.decision.is_by_right()
 }

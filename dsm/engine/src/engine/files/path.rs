@@ -50,6 +50,23 @@ pub(super) fn names(words: &[u64]) -> impl Iterator<Item = &[u64]> {
     words.split_inclusive(|word| ends_name(*word))
 }
 
+/// If the last name is `NAME.PID.tmp` or `NAME.PID.bak`: the index and the value of the last word of `NAME`. Programs
+/// such as HAProxy replace a file through these names, which no policy can list.
+pub(super) fn replaced(words: &[u64]) -> Option<(usize, u64)> {
+    let (last, before) = words.split_last()?;
+    let start = before.iter().rposition(|word| ends_name(*word));
+    let start = start.map_or(0, |index| 8 * index + 8);
+    let end = 8 * words.len() - last.leading_zeros() as usize / 8;
+    let byte = |at: usize| words.get(at / 8).map_or(0, |it| (it >> (at % 8 * 8)) as u8);
+    let suffix = end.checked_sub(4)?;
+    if !matches!(&[0, 1, 2, 3].map(|it| byte(suffix + it)), b".tmp" | b".bak") {
+        return None;
+    }
+    let dot = (start..suffix).rfind(|at| !byte(*at).is_ascii_digit())?;
+    let kept = words.get(dot / 8)? & ((1 << (dot % 8 * 8)) - 1);
+    (byte(dot) == b'.' && start < dot && dot + 1 < suffix).then_some((dot / 8, kept))
+}
+
 /// The first words of a path.
 #[derive(Clone, Copy, Debug)]
 pub struct Words {
@@ -101,6 +118,14 @@ impl Words {
         let last = names(self.as_slice()).last().filter(|_| !self.is_full())?;
         self.len -= last.len();
         Some(())
+    }
+
+    /// Those of the file that this one [replaces](replaced).
+    pub(super) fn replaced(&self) -> Option<Self> {
+        let (index, last) = replaced(self.as_slice())?;
+        let mut words = Self::copy(self.words.get(..index)?);
+        words.push(last);
+        Some(words)
     }
 
     /// Whether the end of the path may be missing.

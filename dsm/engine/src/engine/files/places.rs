@@ -4,7 +4,7 @@
 
 use super::super::ids::ScId;
 use super::mountinfo::{mounts, Mount};
-use super::path::{below, PathBuf, Words};
+use super::path::{below, replaced, PathBuf, Words};
 use super::tree::{Location, Name, Tree};
 use super::trie::{with_room, Full, Memory, Trie, ROOT};
 
@@ -150,6 +150,22 @@ impl<M: Memory> Places<M> {
             device,
             words,
         }
+    }
+
+    /// The same, but a temporary name counts as the file that it replaces, unless it is listed itself.
+    pub fn at_replaced<'a>(
+        &'a self,
+        tree: &'a Tree<M>,
+        device: u32,
+        words: &'a mut [u64],
+    ) -> Position<'a, M> {
+        let mut len = words.len();
+        let found = replaced(words).filter(|_| !self.at(tree, device, words).is_on_a_path());
+        if let Some((index, last)) = found {
+            len = index + 1;
+            words.iter_mut().skip(index).for_each(|word| *word = last);
+        }
+        self.at(tree, device, words.get(..len).unwrap_or_default())
     }
 }
 

@@ -294,9 +294,12 @@ impl<M: Memory> Tree<M> {
         (node, true)
     }
 
-    /// The location of a file that has only this path.
+    /// The location of a file that has only this path. A temporary name counts as the file that it replaces.
     pub fn locate(&self, path: &[u8]) -> Listed {
-        let words = Words::of(path);
+        let mut words = Words::of(path);
+        if !self.descend(ROOT, words.as_slice()).1 {
+            words = words.replaced().unwrap_or(words);
+        }
         let (node, is_exact) = self.descend(ROOT, words.as_slice());
         let name = Name {
             node,
@@ -371,7 +374,7 @@ impl<M: Memory> Tree<M> {
     }
 
     /// The listed node that is closest to a file, and whether any path that covers the file is private.
-    fn innermost(&self, at: &impl Location) -> (Option<u32>, bool) {
+    pub(super) fn innermost(&self, at: &impl Location) -> (Option<u32>, bool) {
         let (mut innermost, mut is_private) = (None, false);
         self.each_listed(at, |name, number, node| {
             innermost = innermost.max(Some((name.rank(node), number)));

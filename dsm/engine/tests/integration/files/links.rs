@@ -110,6 +110,7 @@ fn a_planted_link_may_lead_only_to_its_zones_own_paths() {
                 "/etc/passwd",
                 "/srv/web/../db",
                 "/srv/webs",
+                "../.ssh/authorized_keys",
             ][..],
         ),
         (
@@ -147,5 +148,44 @@ fn a_hard_link_stays_within_one_listed_path() {
             ],
             [expected; 2]
         );
+    }
+}
+
+#[test]
+fn a_mount_below_a_grant_does_not_open_a_private_directory() {
+    let table = format!("{ROOT}2 1 0:1 /db/sub /srv/x rw - ext4 /dev/sda1 rw\n");
+    for (grant, expected) in [("/srv", false), ("/srv/x", true), ("/db/sub", true)] {
+        let tree = tree(&confined(&format!("write=\"{grant}\""), "private=\"/db\""));
+        let (places, words) = (places(&tree, &table, b""), Words::of(b"/db/sub/file"));
+        let at = places.at(&tree, 1, words.as_slice());
+        assert_eq!(permits(&tree, WEB, &at), [expected; 2], "{grant}");
+    }
+}
+
+#[test]
+fn a_temporary_name_counts_as_the_file_that_it_replaces() {
+    let tree = tree(&confined(
+        "write=\"/run/web.sock /run/a /srv\"",
+        "private=\"/srv/dump.1.bak\"",
+    ));
+    let places = places(&tree, ROOT, b"");
+    for (path, expected) in [
+        ("/run/web.sock.4711.tmp", true),
+        ("/run/web.sock.7.bak", true),
+        ("/run/a.1.tmp", true),
+        ("/srv/dump.2.bak", true),
+        ("/srv/dump.1.bak", false),
+        ("/run/web.sock.tmp", false),
+        ("/run/web.sock..tmp", false),
+        ("/run/web.sock.7x.tmp", false),
+        ("/run/web.sock.7.conf", false),
+        ("/run/a.1.tmp/file", false),
+        ("/run/.1.tmp", false),
+        ("/.tmp", false),
+    ] {
+        let mut words = Words::of(path.as_bytes()).as_slice().to_vec();
+        let by_position = permits(&tree, WEB, &places.at_replaced(&tree, 1, &mut words));
+        let by_path = permits(&tree, WEB, &tree.locate(path.as_bytes()));
+        assert_eq!([by_position[1], by_path[1]], [expected; 2], "{path}");
     }
 }

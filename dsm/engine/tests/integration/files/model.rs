@@ -180,7 +180,14 @@ impl Policy {
         }
         let names = |it: &Cover<'_>| grant.is_some_and(|grant| grant.distance <= it.distance);
         let opens = |it: &Cover<'_>| names(it) && (!writes || grant.is_some_and(|it| it.writes()));
-        if covers.iter().any(|it| is_private(it) && !opens(it)) {
+        // A grant above a mount point opens only what is private on the same path.
+        let is_named = |it: &Cover<'_>| {
+            let mut grants = covers.iter().filter(|grant| is_own(grant));
+            grants.any(|grant| {
+                grant.distance <= it.distance && (grant.mount == it.mount || grant.distance.1 == 0)
+            })
+        };
+        if (covers.iter()).any(|it| is_private(it) && !(opens(it) && is_named(it))) {
             return answer(Cause::Private, FileMode::Confined);
         }
         match covers
