@@ -53,5 +53,6 @@ pub const LIMITS: &[(&str, usize)] = &[
         "paths in file rules",
         dsi_engine::image::FileEntry::MAX_COUNT,
     ),
+    ("bytes in those paths", check::files::MAX_PATH_BYTES),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

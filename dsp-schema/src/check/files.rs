@@ -21,11 +21,20 @@ const SYSTEM: &[&str] = &[
     "/var/log/journal",
 ];
 
+/// The most bytes in all paths together. A component takes at least two, so the engine's tree has room for any of them.
+pub(crate) const MAX_PATH_BYTES: usize = 3 << 20;
+
 /// Reports the errors of a policy's file rules.
 pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
     let room = FileEntry::MAX_COUNT.saturating_sub(files.zone_modes.len() + 1);
-    if files.paths().count() > room || files.zone_modes.len() >= FileEntry::MAX_COUNT {
-        let (what, most) = ("paths and modes of files", FileEntry::MAX_COUNT);
+    let bytes: usize = files.paths().map(|(_, it)| it.path.as_bytes().len()).sum();
+    let is_too_many =
+        files.paths().count() > room || files.zone_modes.len() >= FileEntry::MAX_COUNT;
+    if is_too_many || bytes > MAX_PATH_BYTES {
+        let (what, most) = match is_too_many {
+            true => ("paths and modes of files", FileEntry::MAX_COUNT),
+            false => ("bytes in the paths of file rules", MAX_PATH_BYTES),
+        };
         return faults.push(Diagnostic::new(
             DiagnosticKind::TooMany { what, most },
             files.root.clone(),
@@ -79,14 +88,15 @@ fn delegation(
     for (number, (part, paths)) in (1..).zip(dsp.parts.iter().zip(&files.delegated)) {
         for path in paths {
             let mut above = path.ancestors().filter_map(|it| owners.get(&it));
-            if let Some(other) = above.find(|owner| **owner != number) {
+            let other = above.find(|owner| **owner != number);
+            if let Some(other) = other.and_then(|other| dsp.parts.get(other - 1)) {
                 let fault = Diagnostic::new(
                     DiagnosticKind::DelegatedTwice {
                         found: path.to_string(),
                     },
                     part.span.clone(),
                 );
-                faults.push(fault.with(dsp.parts[other - 1].span.clone(), "the other part"));
+                faults.push(fault.with(other.span.clone(), "the other part"));
             }
         }
     }
