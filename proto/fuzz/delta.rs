@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta::apply;
 use dsi_bundle::policy::MAX_IMAGE;
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Document};
 use prost::Message as _;
 
 /// A policy of the examples.
@@ -15,10 +15,10 @@ pub fn policy(version: u64, source: &str) -> PolicyBundle {
         cluster_uuid: [1; 16],
         version,
     };
-    let dsp = parse("policy.xml", source.as_bytes()).expect("an example parses");
+    let document = Document::parse("policy.xml", source.as_bytes()).expect("an example parses");
     PolicyBundle {
         version,
-        image: compile(&dsp, &input).expect("and compiles"),
+        image: document.compile(&input).expect("and compiles"),
         source: source.into(),
         signature: vec![],
     }

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsp_schema::input::files::{includes, pack, File};
-use dsp_schema::{compile, parse, CompileInput};
+use dsp_schema::{CompileInput, Document};
 
 /// Changed inputs that each target is shown.
 const CHANGED: usize = 20_000;
@@ -91,14 +91,14 @@ fn images() -> Vec<Vec<u8>> {
             } else {
                 fs::read(&path).unwrap()
             };
-            let Ok(policy) = parse(&path.to_string_lossy(), &source) else {
+            let Ok(policy) = Document::parse(&path.to_string_lossy(), &source) else {
                 panic!("{} does not parse", path.display());
             };
             let input = CompileInput {
                 cluster_uuid: [1; 16],
                 version: 1,
             };
-            images.push(compile(&policy, &input).unwrap());
+            images.push(policy.compile(&input).unwrap());
         }
     }
     assert!(!images.is_empty());

@@ -33,7 +33,7 @@ const CHANGES_PER_RULE: usize = 32;
 const STEPS: usize = 10_000_000;
 const STEPS_PER_RULE: usize = 1_000;
 
-/// Compares two policies.
+/// Compares two policies, except for their file rules, which [`file_difference`](super::file_difference) compares.
 pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     let rules = before.dsp.rules.len() + after.dsp.rules.len();
     let mut comparison = Comparison {

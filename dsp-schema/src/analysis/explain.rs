@@ -20,22 +20,43 @@ impl Rule {
     }
 
     fn called(&self, name: Option<&str>, file: &str) -> String {
-        let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
-        let comment = self
-            .comment
-            .as_ref()
-            .map_or_else(String::new, |text| format!(": {text}"));
-        let text = format!("{}{id} ({file}:{}){comment}", self.body.kind(), self.line);
-        // The policy's author wrote the comment, which could forge a line or control the terminal.
-        text.replace(is_unprintable, "?")
+        called(
+            self.body.kind(),
+            name,
+            (file, self.line),
+            self.comment.as_deref(),
+        )
     }
+}
+
+fn called(
+    kind: &str,
+    name: Option<&str>,
+    (file, line): (&str, usize),
+    comment: Option<&str>,
+) -> String {
+    let id = name.map_or_else(String::new, |id| format!(" \"{id}\""));
+    let comment = comment.map_or_else(String::new, |text| format!(": {text}"));
+    let text = format!("{kind}{id} ({file}:{line}){comment}");
+    // The policy's author wrote the comment, which could forge a line or control the terminal.
+    text.replace(is_unprintable, "?")
 }
 
 impl Compiled {
     /// A rule in words. `file` is what the main document is called.
     pub fn rule_in_words(&self, id: u32, file: &str) -> String {
         let Some(rule) = self.rule(id) else {
-            return "no rule".to_owned();
+            let Some(rule) = self.names.rule(id) else {
+                return "no rule".to_owned();
+            };
+            let part = rule.file.as_ref().map(|part| files::beside(file, part));
+            let place = (part.as_deref().unwrap_or(file), rule.line);
+            return called(
+                &rule.kind,
+                rule.id.as_deref(),
+                place,
+                rule.comment.as_deref(),
+            );
         };
         let name = match &rule.body {
             RuleBody::Zone { zone, .. } => self.names.context(zone.0),

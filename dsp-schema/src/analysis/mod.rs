@@ -2,6 +2,7 @@
 //! Policy analysis: what a policy would decide, before any node has it. It answers one question ([`Compiled::answer`])
 //! or a file of expectations ([`Compiled::expectations`]), lists every decision in which two policies differ
 //! ([`difference()`]), and proposes the narrowest rules that allow a denied access ([`Compiled::propose`]).
+//! [`FileAnalysis`] and [`file_difference`] do the same for file rules.
 //!
 //! **Invariant.** Every answer comes from the engine: the functions that the kernel calls, applied to the compiled
 //! image. This module only chooses the questions to evaluate (`partition`) and describes the results.
@@ -15,6 +16,7 @@ mod containers;
 mod describe;
 mod difference;
 mod explain;
+mod files;
 mod grant;
 pub mod identities;
 mod insert;
@@ -37,8 +39,12 @@ pub use change::{Change, ChangeKind, Difference, Setting};
 pub use compiled::{AnalysisError, Compiled};
 pub use describe::{Describer, SetSummary, Span};
 pub use difference::difference;
+pub use files::{
+    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileDifference, FileExpectation,
+    FileFinding, FileQuestion, FileSubject, ModeChange, file_difference,
+};
 pub use grant::{Grant, Obstacle};
-pub use insert::{Addition, with_rules};
+pub use insert::{Addition, FileAddition, with_files, with_rules, zone_names};
 pub use lockout::{CutOff, Service, cut_off};
 pub use operation::{AccessRequest, Operation, Outcome};
 pub use pairs::{Pairing, Pairs};

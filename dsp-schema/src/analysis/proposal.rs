@@ -16,7 +16,6 @@ use super::question::Question;
 use super::space::Space;
 use crate::diagnostics::Diagnostics;
 use crate::input::{encoding, files};
-use crate::parse;
 use dsi_engine::SystemPermission;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,7 +110,7 @@ impl Compiled {
         let (text, rules) = with_rules(&text, additions).ok_or(ProposalError::NoPlace)?;
         main.bytes = encoding::encode(&main.bytes, &text);
         let source = files::pack(&files);
-        let document = parse::parse("proposal", &source)
+        let document = crate::Document::parse("proposal", &source)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
         let policy = Self::new(document)?;
         if questions

@@ -8,7 +8,7 @@ use dsi_engine::{
     Mode, NetworkPermission, Peer, PolicyMeta, Reason, Remote, ScId, SnId, SocketPermission,
 };
 use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, Dsp, Names, RuleBody, compile, parse};
+use dsp_schema::{CompileInput, Document, Names, RuleBody};
 
 const SOMEWHERE: Remote = Remote {
     address: Address(0, 0xFFFF_C000_0201),
@@ -31,8 +31,8 @@ const INSTANCES: &str = include_str!("../../examples/two-instances.xml");
 const UDP: u8 = 17;
 const TCP: u8 = 6;
 
-fn read(text: &str) -> Dsp {
-    parse("example.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"))
+fn read(text: &str) -> Document {
+    Document::parse("example.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"))
 }
 
 fn peer(scid: u32, snid: u32) -> Peer {
@@ -45,17 +45,17 @@ fn peer(scid: u32, snid: u32) -> Peer {
 #[test]
 fn the_image_of_an_example_validates_and_carries_its_input() {
     for text in [ENFORCING, PERMISSIVE, CHANGED, SHOP, CONDITIONS, INSTANCES] {
-        let dsp = read(text);
-        let bytes = compile(&dsp, &INPUT).unwrap();
+        let document = read(text);
+        let bytes = document.compile(&INPUT).unwrap();
         let image = Image::validate(&bytes).unwrap();
         let meta: PolicyMeta = image.meta();
         assert_eq!(meta.version(), 7);
         assert_eq!(meta.cluster(), &INPUT.cluster_uuid);
-        assert_eq!(meta.source_sha256(), &dsp.source_sha256);
-        assert_eq!(meta.rules() as usize, dsp.rules.len());
+        assert_eq!(meta.source_sha256(), &document.dsp.source_sha256);
+        assert_eq!(meta.rules() as usize, document.rule_count());
         assert_eq!(
             bytes,
-            compile(&read(text), &INPUT).unwrap(),
+            read(text).compile(&INPUT).unwrap(),
             "same input, same bytes"
         );
     }
@@ -64,6 +64,7 @@ fn the_image_of_an_example_validates_and_carries_its_input() {
 #[test]
 fn the_article_has_twelve_rules_and_they_come_first() {
     let kinds: Vec<&str> = read(ENFORCING)
+        .dsp
         .rules
         .iter()
         .take(12)
@@ -80,6 +81,7 @@ fn the_article_has_twelve_rules_and_they_come_first() {
 fn permissive_and_enforcing_have_the_same_rules() {
     let bodies = |text| {
         read(text)
+            .dsp
             .rules
             .into_iter()
             .map(|rule| rule.body)
@@ -87,13 +89,13 @@ fn permissive_and_enforcing_have_the_same_rules() {
     };
     assert_eq!(bodies(ENFORCING), bodies(PERMISSIVE));
     assert_eq!(bodies(ENFORCING).len(), bodies(CHANGED).len() + 1);
-    assert_eq!(read(PERMISSIVE).mode, Mode::Permissive);
-    assert_eq!(read(ENFORCING).mode, Mode::Enforcing);
+    assert_eq!(read(PERMISSIVE).dsp.mode, Mode::Permissive);
+    assert_eq!(read(ENFORCING).dsp.mode, Mode::Enforcing);
 }
 
 #[test]
 fn ports_get_the_operators_scids() {
-    let bytes = compile(&read(ENFORCING), &INPUT).unwrap();
+    let bytes = read(ENFORCING).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     for (port, scid) in [(8800, 10), (8801, 10), (9000, 20), (9001, 20)] {
@@ -108,7 +110,7 @@ fn ports_get_the_operators_scids() {
 
 #[test]
 fn operators_are_isolated_and_keep_their_own_traffic() {
-    let bytes = compile(&read(ENFORCING), &INPUT).unwrap();
+    let bytes = read(ENFORCING).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     let datagram =
@@ -199,7 +201,7 @@ fn operators_are_isolated_and_keep_their_own_traffic() {
 
 #[test]
 fn a_shell_starts_operators_and_operators_start_nobody_else() {
-    let bytes = compile(&read(ENFORCING), &INPUT).unwrap();
+    let bytes = read(ENFORCING).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     for (parent, binary, new) in [
@@ -221,7 +223,7 @@ fn a_shell_starts_operators_and_operators_start_nobody_else() {
 
 #[test]
 fn the_permissive_variant_allows_the_fraud_and_audits_it() {
-    let bytes = compile(&read(PERMISSIVE), &INPUT).unwrap();
+    let bytes = read(PERMISSIVE).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let fraud = image
         .policy()
@@ -236,7 +238,7 @@ fn the_permissive_variant_allows_the_fraud_and_audits_it() {
 
 #[test]
 fn the_changed_policy_takes_ringbell_from_maintenance_and_nothing_else() {
-    let bytes = compile(&read(CHANGED), &INPUT).unwrap();
+    let bytes = read(CHANGED).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     assert!(
@@ -263,7 +265,7 @@ fn the_changed_policy_takes_ringbell_from_maintenance_and_nothing_else() {
 
 #[test]
 fn names_explain_decisions() {
-    let dsp = read(ENFORCING);
+    let dsp = read(ENFORCING).dsp;
     let names = Names::of(&dsp);
     assert_eq!(names.explain_context(10), "10 (phonemania)");
     assert_eq!(names.explain_context(2), "2 (default)");
@@ -377,7 +379,7 @@ fn assert_meets(policy: &Compiled, expected: &[u8]) {
 
 #[test]
 fn a_shop_is_open_where_its_policy_says() {
-    let bytes = compile(&read(SHOP), &INPUT).unwrap();
+    let bytes = read(SHOP).compile(&INPUT).unwrap();
     let image = Image::validate(&bytes).unwrap();
     let policy = image.policy();
     let at = |address: &str, port, own_port| Remote {

@@ -7,6 +7,7 @@ mod containers;
 mod diagnostics;
 mod docs;
 mod examples;
+mod files;
 mod groups;
 mod incremental;
 mod input;

@@ -3,13 +3,14 @@
 //! example causes any.
 
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{diagnostics, parse, warnings};
+use dsp_schema::{Document, diagnostics, warnings};
 
 /// A time in the summer of 2026.
 const NOW: u64 = 1_782_000_000;
 
 fn warnings_of(bytes: &[u8]) -> Vec<(&'static str, String)> {
-    let dsp = parse("policy.xml", bytes).unwrap_or_else(|faults| panic!("{faults}"));
+    let document = Document::parse("policy.xml", bytes);
+    let dsp = document.unwrap_or_else(|faults| panic!("{faults}")).dsp;
     let Some(found) = warnings("policy.xml", bytes, &dsp, NOW) else {
         return Vec::new();
     };

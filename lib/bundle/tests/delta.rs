@@ -9,7 +9,7 @@ use dsi_bundle::delta::{DeltaError, Parts, apply, make};
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry as _, HEADER_LEN, Image, MAGIC, MAGIC_CONDITIONS, NetworkEntry, header,
 };
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Document};
 use generate::{document, rule};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -20,10 +20,10 @@ fn policy(version: u64, source: &str) -> PolicyBundle {
         cluster_uuid: [7; 16],
         version,
     };
-    let dsp = parse("policy.xml", source.as_bytes()).unwrap();
+    let document = Document::parse("policy.xml", source.as_bytes()).unwrap();
     PolicyBundle {
         version,
-        image: compile(&dsp, &input).unwrap(),
+        image: document.compile(&input).unwrap(),
         source: source.into(),
         signature: version.to_le_bytes().to_vec(),
     }
@@ -361,4 +361,28 @@ fn repeated_or_out_of_order_section_is_refused() {
     assert_eq!(kinds(3, 3), refused(3, 3));
     assert_eq!(kinds(4, 3), refused(3, 4));
     assert_eq!(kinds(3, 4), Ok(()));
+}
+
+#[test]
+fn file_rules_are_added_changed_renumbered_and_removed() {
+    let rules = pairs(500);
+    let with = |rules: &[String], files: &str| {
+        let zone = format!("<zone name='web' ScID='5000' files='confined'>{files}</zone></DSP>");
+        with_zones(rules).replacen("</DSP>", &zone, 1)
+    };
+    let staged = "<files private='/srv/a'/><files write='/srv/b' stage='audit'/>";
+    let sources = [
+        with_zones(&rules),
+        with(&rules, ""),
+        with(&rules, staged),
+        with(&rules[1..], staged),
+        with(&rules, "<files read='/srv/b' phase='installation'/>"),
+    ];
+    for one in &sources {
+        for other in &sources {
+            let new = policy(2, other);
+            let len = delta(&policy(1, one), &new).encoded_len();
+            assert!(len * 10 < new.image.len() + new.source.len(), "{len}");
+        }
+    }
 }

@@ -4,19 +4,23 @@
 //! ```text
 //! [allow|deny] SUBJECT [CLASS:]PERMISSION [OBJECT] [port PORTS] [from port PORTS] [becomes ZONE]
 //!     [unit UNIT | cgroup PATH] [user UID] [path PATH] [phase PHASE] [at TIME]
+//! [allow|deny] SUBJECT [file:]read|write PATH [phase PHASE] [at TIME]
 //! ```
 
 mod clauses;
+mod file;
 mod question;
 mod tokens;
 mod verb;
 
 use super::compiled::Compiled;
+use super::files::{FileExpectation, FileQuestion};
 use super::question::{Expectation, Question, When};
 use crate::diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
 use crate::parse::Reader;
+use file::is_about_file;
 use tokens::words;
 use verb::classes_of;
 
@@ -27,9 +31,36 @@ impl Compiled {
         questions(name, text, self)
     }
 
-    /// Parses a file of questions about this policy, each with its expected answer.
+    /// Parses a question about a file; `None` if the text asks about something else.
+    pub fn file_question(
+        &self,
+        name: &str,
+        text: &str,
+    ) -> Result<Option<(FileQuestion, When)>, Diagnostics> {
+        let words = words(text, 0);
+        if !is_about_file(&words) {
+            return Ok(None);
+        }
+        read(name, text, self, |reader, end| {
+            reader.file_question(&words, end)
+        })
+        .map(Some)
+    }
+
+    /// Parses a file of questions about this policy, each with its expected answer. It refuses those about files.
     pub fn expectations(&self, name: &str, bytes: &[u8]) -> Result<Vec<Expectation>, Diagnostics> {
-        expectations(name, bytes, self)
+        expectations(name, bytes, self, None)
+    }
+
+    /// The same, with the expectations about files in a second list.
+    pub fn all_expectations(
+        &self,
+        name: &str,
+        bytes: &[u8],
+    ) -> Result<(Vec<Expectation>, Vec<FileExpectation>), Diagnostics> {
+        let mut of_files = Vec::new();
+        let others = expectations(name, bytes, self, Some(&mut of_files))?;
+        Ok((others, of_files))
     }
 }
 
@@ -39,11 +70,22 @@ fn questions(
     text: &str,
     policy: &Compiled,
 ) -> Result<(Vec<Question>, When), Diagnostics> {
+    read(name, text, policy, |reader, end| {
+        reader.question(policy, &words(text, 0), end)
+    })
+}
+
+/// Runs `parse` on a line, with the location at which to report a missing word.
+fn read<T>(
+    name: &str,
+    text: &str,
+    policy: &Compiled,
+    parse: impl FnOnce(&mut Reader<'_>, std::ops::Range<usize>) -> Option<T>,
+) -> Result<T, Diagnostics> {
     let source = Source::new(name, text);
     let mut reader = Reader::with_names_of(&source, policy.document());
-    let words = words(text, 0);
     let end = text.trim_end().len();
-    let found = reader.question(policy, &words, end..end);
+    let found = parse(&mut reader, end..end);
     let faults = reader.faults;
     match found {
         Some(found) if faults.is_empty() => Ok(found),
@@ -56,6 +98,7 @@ fn expectations(
     name: &str,
     bytes: &[u8],
     policy: &Compiled,
+    mut of_files: Option<&mut Vec<FileExpectation>>,
 ) -> Result<Vec<Expectation>, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         let fault = Diagnostic::new(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
@@ -73,8 +116,18 @@ fn expectations(
         if let [first, question @ ..] = words.as_slice() {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);
-            let asked = reader.question(policy, question, end..end);
-            if let (Some(allowed), Some((asked, when))) = (allowed, asked) {
+            if let Some(of_files) = of_files.as_mut().filter(|_| is_about_file(question)) {
+                let asked = reader.file_question(question, end..end);
+                of_files.extend(asked.map(|(question, when)| FileExpectation {
+                    line,
+                    text: said.trim().to_owned(),
+                    allowed: allowed == Some("allow"),
+                    question,
+                    when,
+                }));
+            } else if let (Some(allowed), Some((asked, when))) =
+                (allowed, reader.question(policy, question, end..end))
+            {
                 let (perhaps, span) = (asked.len() > 1, question[1].span.clone());
                 match asked.into_iter().next() {
                     Some(question) if !perhaps => found.push(Expectation {
@@ -94,7 +147,7 @@ fn expectations(
         }
         offset += whole.len() + 1;
     }
-    if found.is_empty() && reader.faults.is_empty() {
+    if found.is_empty() && of_files.is_none_or(|it| it.is_empty()) && reader.faults.is_empty() {
         // A file without expectations is an error, because every policy would pass it.
         let kind = DiagnosticKind::MissingPart {
             what: "expectation",

@@ -113,7 +113,7 @@ impl Reader<'_> {
     }
 
     /// Reads a zone with an optional node, or `outside` with an optional address.
-    fn end(&mut self, word: &Value, what: &str, verbs: &[Verb]) -> Option<End> {
+    pub(super) fn end(&mut self, word: &Value, what: &str, verbs: &[Verb]) -> Option<End> {
         let network = verbs.iter().all(|verb| {
             *verb == Verb::Receive || matches!(verb, Verb::Operation(deed) if deed.is_network())
         });
@@ -246,14 +246,14 @@ impl Reader<'_> {
     }
 
     /// Reports the port clauses of a question that has no ports.
-    fn reject_ports(&mut self, tail: &Clauses) {
+    pub(super) fn reject_ports(&mut self, tail: &Clauses) {
         for (_, span) in [&tail.port, &tail.from].into_iter().flatten() {
             self.fault(DiagnosticKind::IdlePort { outside: false }, span.clone());
         }
     }
 
     /// Reports the `becomes` clause of a question in which no process changes its zone.
-    fn reject_becomes(&mut self, tail: &Clauses) {
+    pub(super) fn reject_becomes(&mut self, tail: &Clauses) {
         if let Some((_, span)) = &tail.becomes {
             self.fault(
                 DiagnosticKind::StrayPart {

@@ -430,7 +430,9 @@ fn an_engine_in_a_zone_causes_a_warning_beside_container_selectors() {
 #[test]
 fn the_example_separates_its_tenants_without_a_warning() {
     let text = include_bytes!("../../../examples/containers.xml");
-    let dsp = parse("containers.xml", text).unwrap();
+    let dsp = dsp_schema::Document::parse("containers.xml", text)
+        .unwrap()
+        .dsp;
     assert!(warnings("containers.xml", text, &dsp, 0).is_none());
     let policy = Compiled::new(dsp).unwrap();
     let nginx = normalise_image("nginx:1.27");

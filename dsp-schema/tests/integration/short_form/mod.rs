@@ -33,8 +33,8 @@ struct Compiled {
 impl Compiled {
     #[track_caller]
     fn of(source: impl AsRef<[u8]>) -> Self {
-        let dsp = match parse("policy.xml", source.as_ref()) {
-            Ok(dsp) => dsp,
+        let dsp = match dsp_schema::Document::parse("policy.xml", source.as_ref()) {
+            Ok(document) => document.dsp,
             Err(faults) => panic!("{faults}"),
         };
         let input = CompileInput {

@@ -23,7 +23,11 @@ impl Drop for Directory {
 /// For each document, whether the schema accepts it.
 pub fn verdicts(documents: &[&[u8]]) -> Vec<bool> {
     let schema = concat!(env!("CARGO_MANIFEST_DIR"), "/dsp.xsd");
-    let name = format!("xmllint-{}", std::process::id());
+    let name = format!(
+        "xmllint-{}-{:?}",
+        std::process::id(),
+        std::thread::current().id()
+    );
     let directory = Directory(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name));
     fs::create_dir_all(&directory.0).unwrap();
     let mut verdicts = Vec::new();

@@ -1,0 +1,301 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Answers whether a zone may read or write a path.
+
+use crate::analysis::partition::Parts;
+use crate::analysis::space::{PHASE, TIME};
+use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
+use crate::model::{FilePath, FileRule};
+use dsi_engine::files::{Access, Area, Creator, FileMode, Listed, Object, Request, Tree};
+use dsi_engine::image::FileRole;
+use dsi_engine::{Condition, Heap, Moment, Phase, Reason, ScId};
+use std::collections::{BTreeSet, HashMap};
+
+/// The usual paths of what the module recognises by its device or file system, and lets every zone write.
+const IMPLIED: &[&str] = &[
+    "/dev/console",
+    "/dev/full",
+    "/dev/null",
+    "/dev/ptmx",
+    "/dev/pts",
+    "/dev/random",
+    "/dev/tty",
+    "/dev/urandom",
+    "/dev/zero",
+    "/sys",
+];
+
+/// May a process of a zone, outside any container, read or write the file at a path?
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileQuestion {
+    /// The zone of the process.
+    pub zone: ScId,
+    /// What it does.
+    pub access: Access,
+    /// The file's real path.
+    pub path: FilePath,
+    /// Who has created the file, which matters in a shared place.
+    pub creator: Creator,
+}
+
+impl FileQuestion {
+    /// A question about a file that no other zone has created.
+    pub const fn new(zone: ScId, access: Access, path: FilePath) -> Self {
+        Self {
+            zone,
+            access,
+            path,
+            creator: Creator::Nobody,
+        }
+    }
+}
+
+impl Object for FileQuestion {
+    fn is_implied(&self) -> bool {
+        IMPLIED.iter().any(|path| self.path.is_within(path))
+    }
+
+    fn is_given_to(&self, _: ScId) -> bool {
+        false
+    }
+
+    fn creator(&self) -> Creator {
+        self.creator
+    }
+
+    fn adopt(&self, _: ScId) -> bool {
+        false
+    }
+}
+
+/// A question about a file, with its expected answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileExpectation {
+    /// The line number in the file of expectations.
+    pub line: usize,
+    /// The expectation as it was written, without comments.
+    pub text: String,
+    /// Whether the access is expected to be allowed.
+    pub allowed: bool,
+    /// The access that is tested.
+    pub question: FileQuestion,
+    /// The phase and time that the question is limited to.
+    pub when: When,
+}
+
+/// What decides an access to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum FileCause {
+    /// File rules do not apply to `default`.
+    Exempt,
+    /// A rule of the zone lists the path.
+    Listed,
+    /// The zone has `files="open"`.
+    Open,
+    /// A confined zone needs no rule for it.
+    Implied,
+    /// The path is in a shared place.
+    SharedPlace,
+    /// The path is private to another zone.
+    Private,
+    /// The path is one of DSI's own.
+    Dsi,
+    /// The path is a secret of the machine.
+    Secret,
+    /// The path is in a container engine's storage.
+    EngineStorage,
+    /// The path leads through `.ssh`, and the zone's rule does not.
+    Ssh,
+    /// No rule lets the zone write the path.
+    NotListed,
+}
+
+/// The engine's result for an access to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct FileFinding {
+    /// The outcome under enforcement. What `files="audit"` only logs is [`Outcome::Told`].
+    pub outcome: Outcome,
+    /// The reason that the audit would give.
+    pub reason: Reason,
+    /// What decides.
+    pub cause: FileCause,
+    /// The number of the deciding rule; 0 for none.
+    pub rule: u32,
+    /// The other zone that the file is private to, or was created by.
+    pub owner: Option<ScId>,
+}
+
+/// The result for some phases and times.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileCase {
+    /// The phases and times.
+    pub space: Space,
+    /// The result.
+    pub finding: FileFinding,
+}
+
+/// The answer, case by case; one case if neither phase nor time matters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FileAnswer {
+    /// The phases and times that the question covers.
+    pub asked: Space,
+    /// The cases, the allowed ones first.
+    pub cases: Vec<FileCase>,
+}
+
+impl FileAnswer {
+    /// The overall verdict.
+    pub fn verdict(&self) -> Verdict {
+        let cases = self.cases.iter();
+        match cases.filter(|it| it.finding.outcome.is_allowed()).count() {
+            0 => Verdict::Denied,
+            allowed if allowed == self.cases.len() => Verdict::Allowed,
+            _ => Verdict::Depends,
+        }
+    }
+}
+
+/// A policy's file rules, arranged for questions.
+pub struct FileAnalysis<'p> {
+    pub(super) policy: &'p Compiled,
+    pub(super) tree: Tree<Heap>,
+    /// The rules with conditions, by path.
+    conditional: HashMap<&'p FilePath, Vec<(&'p FileRule, FileRole)>>,
+}
+
+impl<'p> FileAnalysis<'p> {
+    /// Arranges the file rules as the module does.
+    pub fn new(policy: &'p Compiled) -> Self {
+        let mut conditional: HashMap<_, Vec<_>> = HashMap::new();
+        for (rule, listed) in policy.files.paths() {
+            if !rule.condition.is_none() {
+                let rules = conditional.entry(&listed.path).or_default();
+                rules.push((rule, listed.role));
+            }
+        }
+        Self {
+            policy,
+            tree: Tree::new(&policy.policy()).expect("a checked policy's paths fit in a tree"),
+            conditional,
+        }
+    }
+
+    /// Answers a question for the phase and time in `when`.
+    pub fn answer(&self, question: &FileQuestion, when: &When) -> FileAnswer {
+        let asked = when.within(always());
+        let conditions = self.conditions(question.zone, &question.path);
+        let mut parts = Parts::new(|(), ()| ());
+        for (space, moment) in periods(&asked, &conditions) {
+            parts.push(self.finding(question, moment), &space, ());
+        }
+        let cases = parts.finish().into_iter();
+        let mut cases =
+            Vec::from_iter(cases.map(|(finding, space, ())| FileCase { space, finding }));
+        cases.sort_by_key(|case| !case.finding.outcome.is_allowed());
+        FileAnswer { asked, cases }
+    }
+
+    /// The conditions of the rules that can decide a zone's access to a path.
+    pub(super) fn conditions(&self, zone: ScId, path: &FilePath) -> Vec<Condition> {
+        if self.conditional.is_empty() {
+            return Vec::new();
+        }
+        let above = path.ancestors().filter_map(|it| self.conditional.get(&it));
+        above
+            .flatten()
+            .filter(|(rule, role)| rule.zone == zone || *role == FileRole::Private)
+            .map(|(rule, _)| rule.condition)
+            .collect()
+    }
+
+    /// Asks the engine about one moment.
+    pub(super) fn finding(&self, question: &FileQuestion, moment: Moment) -> FileFinding {
+        let at = self.tree.locate(question.path.as_bytes());
+        let request = Request::new(question.zone, question.access, moment);
+        let result = self.tree.decide(&request, &at, question);
+        let (reason, rule) = (result.decision.reason, result.decision.rule);
+        let mode = self
+            .tree
+            .mode(question.zone)
+            .max(self.tree.mode(result.owner));
+        FileFinding {
+            outcome: match (reason, mode) {
+                (Reason::NoPermission, FileMode::Audit) => Outcome::Told,
+                _ => Outcome::of(&result.decision),
+            },
+            reason,
+            cause: self.cause(question, &at, reason, rule, result.owner),
+            rule,
+            owner: Some(result.owner).filter(|owner| owner.0 >= ScId::DEFAULT.0),
+        }
+    }
+
+    fn cause(
+        &self,
+        question: &FileQuestion,
+        at: &Listed,
+        reason: Reason,
+        rule: u32,
+        owner: ScId,
+    ) -> FileCause {
+        let is_in = |area| self.tree.depth_in(at, area).is_some();
+        let writes_ssh = || {
+            let mut above = question.path.ancestors();
+            question.access == Access::Write && above.any(|it| it.as_bytes().ends_with(b"/.ssh"))
+        };
+        match reason {
+            _ if question.zone == ScId::DEFAULT => FileCause::Exempt,
+            Reason::DeniedByRule if rule == 0 => FileCause::Dsi,
+            Reason::DeniedByRule => FileCause::Private,
+            Reason::StagedDeny if owner.0 > ScId::DEFAULT.0 => FileCause::Private,
+            _ if rule != 0 => FileCause::Listed,
+            Reason::NoPermission if is_in(Area::Secret) => FileCause::Secret,
+            Reason::NoPermission if is_in(Area::Engine) => FileCause::EngineStorage,
+            Reason::NoPermission if writes_ssh() => FileCause::Ssh,
+            _ if is_in(Area::Shared) && self.tree.confines() => FileCause::SharedPlace,
+            Reason::NoPermission => FileCause::NotListed,
+            _ if self.tree.mode(question.zone) == FileMode::Open => FileCause::Open,
+            _ => FileCause::Implied,
+        }
+    }
+}
+
+/// All phases and times. A decision on a file has the same domain as a system permission.
+pub(super) fn always() -> Space {
+    let access = AccessRequest {
+        deed: Operation::Chroot,
+        source: ScId::DEFAULT,
+        target: ScId::KERNEL,
+    };
+    access.domain()
+}
+
+/// Splits `whole` into regions in which none of the conditions begins or ceases to hold, each with one of its moments.
+pub(super) fn periods(whole: &Space, conditions: &[Condition]) -> Vec<(Space, Moment)> {
+    let phases = match conditions
+        .iter()
+        .all(|it| it.phases == Condition::ANY_PHASE)
+    {
+        true => vec![whole.phases().clone()],
+        false => Vec::from_iter(Phase::ALL.iter().map(|it| Set::one(it.number().into()))),
+    };
+    let ends = conditions.iter().map(|it| it.until);
+    let ends: BTreeSet<u64> = ends.chain([Condition::FOREVER]).collect();
+    let (mut found, mut first) = (Vec::new(), 0);
+    for end in ends.into_iter().filter(|end| *end > 0).map(u128::from) {
+        for phases in &phases {
+            let mut space = whole.clone();
+            space.0[PHASE] = phases.intersection(whole.phases());
+            space.0[TIME] = Set::range(first, end - 1).intersection(whole.times());
+            found.extend(space.point().map(|at| (space, at.moment)));
+        }
+        first = end;
+    }
+    found
+}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The sentences that explain a decision on a file, and the rule that would allow the access.
+
+use super::answer::{FileAnalysis, FileCause, FileFinding, FileQuestion};
+use crate::analysis::{Describer, Outcome};
+use dsi_engine::Reason;
+use dsi_engine::files::Access;
+use dsi_engine::image::FileRole;
+
+impl FileQuestion {
+    /// The element that allows the access when it is added to the zone.
+    pub fn rule(&self) -> String {
+        format!("<files {}=\"{}\"/>", self.access.name(), self.path)
+    }
+
+    /// Why that element would undo the zone's confinement.
+    pub fn warning(&self) -> Option<String> {
+        let role = match self.access {
+            Access::Read => FileRole::Read,
+            _ => FileRole::Write,
+        };
+        let reason = self.path.hazard(role)?;
+        Some(format!("{} is a way out: {reason}", self.path))
+    }
+}
+
+impl FileAnalysis<'_> {
+    /// Describes the engine's result. `file` is what the main document is called.
+    pub fn in_words(&self, question: &FileQuestion, finding: &FileFinding, file: &str) -> String {
+        let words = Describer::of(&self.policy.names);
+        let zone = words.zone(question.zone);
+        let owner = finding.owner.map(|owner| words.zone(owner));
+        let rule = self.policy.rule_in_words(finding.rule, file);
+        let why = match (finding.cause, finding.reason) {
+            (_, Reason::StagedGrant) => return format!("allowed and logged by the staged {rule}"),
+            (_, Reason::StagedDeny) => {
+                return format!("allowed and logged: the staged {rule} would deny it");
+            }
+            (FileCause::Listed, _) => return format!("allowed by {rule}"),
+            (FileCause::Exempt, _) => "file rules do not apply to default".to_owned(),
+            (FileCause::Open, _) => {
+                format!("{zone} has files=\"open\", and the path is not private")
+            }
+            (FileCause::Implied, _) if question.access == Access::Read => {
+                "the path is neither private nor secret".to_owned()
+            }
+            (FileCause::Implied, _) => "no rule is needed for this path".to_owned(),
+            (FileCause::SharedPlace, Reason::None) => {
+                "the path is in a shared place, where a zone has the files that it creates"
+                    .to_owned()
+            }
+            (FileCause::SharedPlace, _) => match owner {
+                Some(owner) => format!("it is in a shared place, and {owner} has created it"),
+                None => "it is in a shared place, and its creator is unknown".to_owned(),
+            },
+            (FileCause::Private, _) => {
+                format!(
+                    "the path is private to {}, by {rule}",
+                    owner.unwrap_or_default()
+                )
+            }
+            (FileCause::Dsi, _) => "the path is one of DSI's own".to_owned(),
+            (FileCause::Secret, _) => "the path is a secret of the machine".to_owned(),
+            (FileCause::EngineStorage, _) => {
+                "the path is in a container engine's storage".to_owned()
+            }
+            (FileCause::Ssh, _) => format!("no rule of {zone} names this .ssh directory"),
+            (FileCause::NotListed, _) => format!("no rule of {zone} lists the path for writing"),
+        };
+        match finding.outcome {
+            Outcome::Allowed => format!("allowed: {why}"),
+            Outcome::Told => format!("allowed and logged, because of files=\"audit\": {why}"),
+            Outcome::Denied => format!("denied: {why}"),
+        }
+    }
+}

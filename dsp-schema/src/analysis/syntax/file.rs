@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads a question about a file: `ZONE [file:]read|write PATH [phase PHASE] [at TIME]`.
+
+use super::tokens::part;
+use super::verb::{Verb, classes_of};
+use crate::analysis::{FileQuestion, When};
+use crate::diagnostics::{DiagnosticKind, shown};
+use crate::parse::{Reader, Value};
+use dsi_engine::files::Access;
+use std::ops::Range;
+
+const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
+
+/// Whether a question is about a file. One with a path and an unknown permission is taken to be.
+pub(super) fn is_about_file(words: &[Value]) -> bool {
+    let Some(permission) = words.get(1).map(|word| &word.text) else {
+        return false;
+    };
+    let has_path = words.get(2).is_some_and(|it| it.text.starts_with('/'));
+    match permission.split_once(':') {
+        Some((class, _)) => class.eq_ignore_ascii_case("file"),
+        None if has_path => classes_of(permission).is_empty(),
+        None => ACCESSES
+            .iter()
+            .any(|it| it.name().eq_ignore_ascii_case(permission)),
+    }
+}
+
+impl Reader<'_> {
+    /// Parses words for which [`is_about_file`] holds. `end` is where a missing word is reported.
+    pub(super) fn file_question(
+        &mut self,
+        words: &[Value],
+        end: Range<usize>,
+    ) -> Option<(FileQuestion, When)> {
+        let [subject, permission, path, rest @ ..] = words else {
+            return self.none(DiagnosticKind::MissingPart { what: "path" }, end);
+        };
+        let subject = self.end(subject, "subject", &[Verb::Execute]);
+        let start = permission.text.find(':').map_or(0, |colon| colon + 1);
+        let permission = part(permission, start..permission.text.len());
+        let name = self.keyword(&permission, "file permission", &ACCESSES.map(Access::name));
+        let (path, tail) = (self.file_path(path), self.tail(rest, end)?);
+        self.reject_ports(&tail);
+        self.reject_becomes(&tail);
+        for span in tail.whose.into_iter().chain(tail.path.map(|it| it.span)) {
+            let found = shown(&self.source.text()[span.clone()]);
+            self.fault(DiagnosticKind::StrayPart { found }, span);
+        }
+        let access = ACCESSES.into_iter().find(|it| Some(it.name()) == name)?;
+        Some((FileQuestion::new(subject?.scid, access, path?), tail.when))
+    }
+}
