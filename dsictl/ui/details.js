@@ -172,8 +172,9 @@ function eventRow(event) {
     `${label} ${process.comm} (PID ${process.pid})`, process.container,
     process.program, process.unit, process.user && `user ${process.user}`,
   ].filter(Boolean).join(" · "));
+  const zones = event.target === null ? view.names.zone(event.source) : arrow(event);
   return h("div.event",
-    text(`${arrow(event)} · ${event.access}`),
+    text(`${zones} · ${event.access} ${event.path}`.trimEnd()),
     h("small", end("From", event.source_process), end("To", event.target_process)),
     h("small", time(event.time), " · ", h("code", `dsictl explain ${event.id}`)));
 }

@@ -15,6 +15,7 @@ use dsi_advisor::{
     time::moment_ns,
 };
 use dsi_api::v1;
+use dsi_engine::ScId;
 use serde::Serialize;
 
 use crate::{
@@ -120,14 +121,16 @@ impl Report for Event {
         };
         write!(
             out,
-            "{} {} {verdict}: {} {}, {} -> {}",
+            "{} {} {verdict}: {} {}, {}",
             self.time,
             replace_unprintable(&it.node_name),
             replace_unprintable(&it.class),
             replace_unprintable(&it.permission),
             self.source.text(),
-            self.target.text(),
         )?;
+        if !it.is_file() || it.tscid != 0 {
+            write!(out, " -> {}", self.target.text())?;
+        }
         if !it.source_address.is_empty() || !it.target_address.is_empty() {
             write!(
                 out,
@@ -225,13 +228,24 @@ async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Event {
         snid,
         node: names.node(snid).map(str::to_owned).or(cluster),
     };
-    Event {
+    let mut named = Event {
         source: party(event.sscid, event.ssnid, source_node),
         target: party(event.tscid, event.tsnid, target_node),
         rule_text: names.explain_rule(event.rule),
         time: moment_ns(event.time_unix_ns.into()),
         refusal: event.into(),
+    };
+    // A file without an owner is not the kernel's, and the policy's `default` does not apply to files.
+    if let Denial { rule: 0, tscid, .. } = named.refusal
+        && named.refusal.is_file()
+    {
+        let is_dsi = ScId(tscid) == ScId::MANAGEMENT;
+        named.rule_text = if is_dsi { "DSI's own files" } else { "no rule" }.to_owned();
     }
+    if named.refusal.is_file() && named.target.scid == 0 {
+        named.target.context = None;
+    }
+    named
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 pub mod coverage;
 pub mod denial;
+pub mod file;
 pub mod process;
 pub mod query;
 pub mod reasons;

@@ -81,7 +81,7 @@ pub struct Event {
 pub enum Notice {
     /// A denied access, enforced or only audited.
     Denial(Box<Event>),
-    /// A denied access to an AF_UNIX socket, and the socket's name as the module escaped it. Only
+    /// A denied access to an AF_UNIX socket, a program or a file, and its path as the module escaped it. Only
     /// [`AuditSubscription::receive_with_path`] returns this.
     UnixDenial(Box<Event>, String),
     /// A policy was installed.
@@ -150,7 +150,7 @@ impl AuditSubscription {
         }))
     }
 
-    /// Like [`Self::receive`], but a refusal that names an AF_UNIX socket is a [`Notice::UnixDenial`], and an overrun is
+    /// Like [`Self::receive`], but a denial that has a path is a [`Notice::UnixDenial`], and an overrun is
     /// a [`Notice::Dropped`] if its events can be counted.
     ///
     /// # Errors
@@ -321,6 +321,18 @@ mod tests {
             panic!("no path")
         };
         assert_eq!(path, r"/run/a\x20b");
+    }
+
+    #[test]
+    fn the_class_and_path_of_a_file_are_read() {
+        let payload = Payload::new(operation::DENIAL)
+            .u32(event::CLASS, 5)
+            .bytes(event::PATH, b"/etc/cron.d/a\0");
+        let Some(Notice::UnixDenial(event, path)) = notice(&payload).unwrap() else {
+            panic!("no path")
+        };
+        assert_eq!(event.class, Class::FILE);
+        assert_eq!([event.class.to_string(), path], ["file", "/etc/cron.d/a"]);
     }
 
     #[test]

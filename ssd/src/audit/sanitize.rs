@@ -12,7 +12,8 @@ use crate::state::SnId;
 /// The maximum length of a text in an audit event. The kernel's texts are shorter.
 pub(super) const MAX_TEXT: usize = 96;
 
-/// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`.
+/// Longest path in an event: the 108 bytes of an AF_UNIX name, each escaped as `\xNN`. The module shortens a file's
+/// path to fit.
 const MAX_PATH: usize = 4 * 108;
 
 /// Longest program path or unit name.

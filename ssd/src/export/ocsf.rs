@@ -309,6 +309,14 @@ fn denial(event: &AuditEvent, names: &BatchNames) -> Event {
         (NETWORK_ACTIVITY, activity)
     };
     let [source, target] = ends.map(|end| end.describe());
+    let mut parties = format!("from {source} to {target}");
+    if event.class == dsi_engine::files::CLASS.1 {
+        // The target of an event about a file is its owner, and 0 if it has none.
+        let path = (!event.path.is_empty()).then(|| format!("of {} ", event.path));
+        let owner = (event.tscid != 0).then(|| format!(", owned by {target}"));
+        let [path, owner] = [path, owner].map(Option::unwrap_or_default);
+        parties = format!("{path}by {source}{owner}");
+    }
     Event {
         code: "denial",
         unix_ms: event.time_unix_ns / 1_000_000,
@@ -321,7 +329,7 @@ fn denial(event: &AuditEvent, names: &BatchNames) -> Event {
         class,
         activity,
         message: format!(
-            "{verb} {}:{} from {source} to {target}: {}",
+            "{verb} {}:{} {parties}: {}",
             event.class, event.permission, event.reason
         ),
         json,

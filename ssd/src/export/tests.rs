@@ -275,6 +275,36 @@ fn every_kind_of_record_validates_as_ocsf() {
 }
 
 #[test]
+fn an_event_about_a_file_names_its_path_and_only_a_real_owner() {
+    let export = |tscid| {
+        let event = AuditEvent {
+            enforced: true,
+            class: "file".into(),
+            permission: "read".into(),
+            reason: "no-permission".into(),
+            sscid: 10,
+            tscid,
+            path: r"/tmp/a\x20b".into(),
+            ..AuditEvent::default()
+        };
+        let records = [stored(Body::Event(event.into()))];
+        let line = Sink::File("/".into()).encode(&records, &BatchNames::default(), 1);
+        serde_json::from_slice::<Value>(&line).unwrap()
+    };
+    let (unowned, owned) = (export(0), export(20));
+    assert_eq!(
+        unowned["message"],
+        r"denied file:read of /tmp/a\x20b by zone 10: no-permission"
+    );
+    assert_eq!(
+        owned["message"],
+        r"denied file:read of /tmp/a\x20b by zone 10, owned by zone 20: no-permission"
+    );
+    assert_eq!(owned["unmapped"]["path"], r"/tmp/a\x20b");
+    assert!(owned["dst_endpoint"].is_null());
+}
+
+#[test]
 fn records_keep_their_texts_and_both_ends() {
     let lines = json_lines();
     assert!(lines.bytes().all(|b| matches!(b, b'\n' | b' '..=b'~')));

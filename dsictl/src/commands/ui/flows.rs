@@ -259,13 +259,15 @@ fn event(event: &v1::AuditEvent) -> Value {
     // An event about an arriving packet names no caller, because the running process is unrelated to the packet.
     let caller = (event.pid != 0 && event.hook != "socket_sock_rcv_skb")
         .then(|| json!({ "pid": event.pid, "comm": event.comm }));
+    let is_unowned_file = event.class == dsi_engine::files::CLASS.1 && event.tscid == 0;
     json!({
         "id": event.id,
         "time": event.time_unix_ns / 1_000_000,
         "access": format!("{} {}", event.class, event.permission),
         "reason": event.reason,
         "source": event.sscid,
-        "target": event.tscid,
+        "target": (!is_unowned_file).then_some(event.tscid),
+        "path": event.path,
         "source_process": event.source_process.as_ref().map(process).or(caller),
         "target_process": event.target_process.as_ref().map(process),
     })

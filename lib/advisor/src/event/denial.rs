@@ -62,7 +62,7 @@ pub struct Denial {
     pub hook: String,
     /// The node's phase at the time of the decision; empty if unknown.
     pub phase: String,
-    /// Name of the AF_UNIX socket or path of the program, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
+    /// Name of the AF_UNIX socket, or path of the program or file, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
     /// The process that acts or sends, if it is known.
@@ -130,18 +130,24 @@ impl Denial {
         self.hook == "socket_sock_rcv_skb"
     }
 
+    /// Whether the event is about a file or a System V object. Its target is then the owner, or 0 if there is none.
+    pub fn is_file(&self) -> bool {
+        self.class == dsi_engine::files::CLASS.1
+    }
+
     /// The kind of object that [`Self::path`] names.
     pub fn path_kind(&self) -> &'static str {
         match self.class.as_str() {
             "transition" => "program",
+            _ if self.is_file() => "file",
             _ => "socket",
         }
     }
 
-    /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8.
+    /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8, or the event is about a file.
     pub fn socket_path(&self) -> Option<String> {
         let mut parts = self.path.split("\\x");
-        let mut bytes = Vec::from(parts.next()?);
+        let mut bytes = Vec::from(parts.next().filter(|_| !self.is_file())?);
         for part in parts {
             let (digits, rest) = part.split_at_checked(2)?;
             bytes.push(u8::from_str_radix(digits, 16).ok()?);

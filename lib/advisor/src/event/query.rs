@@ -78,7 +78,8 @@ enum Direction<'p> {
 }
 
 /// The query that the kernel evaluated for a denial; `None` if no rule can cover it. `policy` is the policy that denied the
-/// access. If the event does not say which end opened a connection, the direction that `policy` denies is assumed.
+/// access. If the event does not say which end opened a connection, the direction that `policy` denies is assumed. For
+/// files, see [`file::question`](super::file::question).
 pub fn asked(refusal: &Denial, policy: Option<&Compiled>) -> Option<Query> {
     question(refusal, Direction::Unknown(policy))
 }

@@ -3,7 +3,7 @@
 
 use dsi_engine::Reason;
 
-use super::{denial::Denial, query::is_for_the_rules};
+use super::{denial::Denial, file, query::is_for_the_rules};
 
 /// The explanation of a denial reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +76,11 @@ pub const ALARMS: [(&str, &str, &str); 11] = [
 
 /// What the reason of an event means.
 pub fn meaning(refusal: &Denial) -> Meaning {
+    if refusal.is_file()
+        && let Some(meaning) = file::meaning(refusal)
+    {
+        return meaning;
+    }
     let Some(reason) = refusal.cause() else {
         return match ALARMS.iter().find(|(name, ..)| *name == refusal.reason) {
             Some((_, says, check)) => Meaning {

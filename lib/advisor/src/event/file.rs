@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! What an event of the class `file` means, and the question that the module asked.
+
+use dsi_engine::{
+    Reason, ScId,
+    files::{AREAS, Access, Area, Creator, is_within},
+};
+use dsp_schema::{analysis::FileQuestion, model::FilePath};
+
+use super::{denial::Denial, reasons::Meaning};
+
+/// A grant on this path also covers System V IPC.
+const IPC_PATH: &[u8] = b"/dev/shm";
+
+const NEVER: &str =
+    "do it in the default zone, for example at installation or in a unit of its own";
+
+/// The permissions that no `<files>` rule grants: name, meaning, and what to do.
+pub const UNGRANTED: [(&str, &str, &str); 8] = [
+    (
+        "set_id",
+        "a confined zone may not set set-id bits or file capabilities, nor write a set-id file",
+        NEVER,
+    ),
+    (
+        "device",
+        "a confined zone may not create a device node",
+        NEVER,
+    ),
+    (
+        "handle",
+        "a confined zone may not open a file by its handle, which bypasses its path",
+        "have the program open files by path, or give its zone files=\"open\"",
+    ),
+    (
+        "snapshot",
+        "a confined zone may not create or delete a btrfs snapshot, which could copy other zones' files",
+        NEVER,
+    ),
+    (
+        "redirect",
+        "a confined zone may not make a symbolic link on a listed path, which would redirect the rule",
+        "list the directory above the link instead, or create the link in the default zone",
+    ),
+    (
+        "link",
+        "a hard link would lead from one listed path into another, so the rules of both would apply to the file",
+        "copy the file instead, or list only one directory that holds both names",
+    ),
+    (
+        "move",
+        "the directory is above a closed path, which a rename would take away from its rule",
+        "rename it in the default zone, and change the policy's paths with it",
+    ),
+    (
+        "follow",
+        "the symbolic link lies where a confined zone can write, and leads out of that zone's paths",
+        "use the real path, or list the link's target for that zone; if nobody should have made the link, the zone \
+         may be compromised",
+    ),
+];
+
+/// What a denial of `read`, `write` or `ipc` is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Dsi,
+    Private,
+    Secret,
+    EngineStorage,
+    /// Another zone's object in a shared place.
+    Foreign,
+    /// An object in a shared place that no zone is known to have created.
+    Unowned,
+    Ssh,
+    Unreachable,
+    NotListed,
+}
+
+/// `None` if the event is about another permission, or has a reason that does not come from the rules.
+pub(crate) fn obstacle(denial: &Denial) -> Option<Obstacle> {
+    let is_in = |wanted| {
+        let mut areas = AREAS.iter().filter(|(_, area)| *area == wanted);
+        areas.any(|(path, _)| is_within(denial.path.as_bytes(), path.as_bytes()))
+    };
+    Some(match (denial.permission.as_str(), denial.cause()?) {
+        (name, _) if !["read", "write", "ipc"].contains(&name) => return None,
+        (_, Reason::DeniedByRule) if denial.rule == 0 => Obstacle::Dsi,
+        (_, Reason::DeniedByRule) => Obstacle::Private,
+        (_, reason) if reason != Reason::NoPermission => return None,
+        _ if denial.tscid > ScId::DEFAULT.0 => Obstacle::Foreign,
+        ("ipc", _) => Obstacle::Unowned,
+        _ if !denial.path.starts_with('/') => Obstacle::Unreachable,
+        _ if is_in(Area::Secret) => Obstacle::Secret,
+        _ if is_in(Area::Engine) => Obstacle::EngineStorage,
+        ("write", _) if denial.path.split('/').any(|name| name == ".ssh") => Obstacle::Ssh,
+        _ if is_in(Area::Shared) => Obstacle::Unowned,
+        _ => Obstacle::NotListed,
+    })
+}
+
+/// `None` if the event's reason means the same as for other classes.
+pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
+    let is_ipc = denial.permission == "ipc";
+    if let Some((_, says, check)) = UNGRANTED.iter().find(|it| it.0 == denial.permission) {
+        let check = Some(*check);
+        return (denial.cause() == Some(Reason::NoPermission)).then_some(Meaning { says, check });
+    }
+    let (says, check) = match obstacle(denial)? {
+        Obstacle::Dsi => (
+            "the path holds DSI's own keys or configuration, which are closed to every zone but default",
+            Some(
+                "only a backup agent needs it, with a rule in the main document; any other zone may be compromised",
+            ),
+        ),
+        Obstacle::Private => ("the path is private to another zone", None),
+        Obstacle::Secret => (
+            "the path is a secret of the machine, which is closed to confined zones",
+            None,
+        ),
+        Obstacle::EngineStorage => (
+            "the path is in a container engine's storage, and was not mounted into a container of this zone",
+            None,
+        ),
+        Obstacle::Foreign if is_ipc => (
+            "the System V object was created by another zone",
+            Some(
+                "whether the two zones should share it; write=\"/dev/shm\" opens all shared memory and System V IPC",
+            ),
+        ),
+        Obstacle::Foreign => (
+            "the file is in a shared place, and was created by another zone",
+            Some("whether the two zones should share it; if so, prefer a directory that both list"),
+        ),
+        Obstacle::Unowned if is_ipc => (
+            "the System V object was created in default, or before its creator could be recorded",
+            Some("restart the service, or remove the old object with ipcrm"),
+        ),
+        Obstacle::Unowned => (
+            "the file is in a shared place, and was created in default, or before its creator could be recorded",
+            Some("restart the service, or remove the old file"),
+        ),
+        Obstacle::Ssh => (
+            "a confined zone writes in .ssh only if its rule's path contains that name",
+            None,
+        ),
+        Obstacle::Unreachable => (
+            "PID 1 has no path to the file, so no rule covers it; the event names it from the root of its file system",
+            Some("mount the file system on the host, and list the path that it has there"),
+        ),
+        Obstacle::NotListed => (
+            "the zone is confined, and none of its rules lists the path for writing",
+            None,
+        ),
+    };
+    Some(Meaning { says, check })
+}
+
+/// The question behind an event of the class `file`; `None` if no rule can allow the access.
+pub fn question(denial: &Denial) -> Option<FileQuestion> {
+    let (access, path) = match denial.permission.as_str() {
+        _ if !denial.is_file() => return None,
+        "read" => (Access::Read, FilePath::from_escaped(&denial.path)),
+        "write" => (Access::Write, FilePath::from_escaped(&denial.path)),
+        "ipc" => (Access::Write, FilePath::new(IPC_PATH)),
+        _ => return None,
+    };
+    let mut question = FileQuestion::new(ScId(denial.sscid), access, path.ok()?);
+    question.creator = match (obstacle(denial), ScId(denial.tscid)) {
+        (Some(Obstacle::Unowned), ScId::KERNEL) => Creator::Unknown,
+        (Some(Obstacle::Unowned | Obstacle::Foreign), creator) => Creator::Zone(creator),
+        _ => Creator::Nobody,
+    };
+    Some(question)
+}
