@@ -185,7 +185,10 @@ fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dsi_advisor::event::reasons::{ALARMS, Meaning, meaning};
+    use dsi_advisor::event::{
+        file::UNGRANTED,
+        reasons::{ALARMS, Meaning, meaning},
+    };
     use dsi_engine::Reason;
 
     /// The documentation table's rows for a denial reason: one for each meaning that the reason can have.
@@ -215,15 +218,57 @@ mod tests {
         seen.iter().map(row).collect()
     }
 
+    /// The rows for the class `file`: one for each meaning that a permission can have.
+    fn file_rows() -> String {
+        const BOTH: &str = "read`, `write";
+        let granted = [
+            (BOTH, "denied-by-rule", "/srv", 20),
+            (BOTH, "denied-by-rule", "/etc/dsi", 1),
+            (BOTH, "no-permission", "/etc/shadow", 0),
+            (BOTH, "no-permission", "/var/lib/docker", 0),
+            (BOTH, "no-permission", "/tmp/a", 20),
+            (BOTH, "no-permission", "?/a", 0),
+            ("write", "no-permission", "/srv", 0),
+            ("write", "no-permission", "/tmp/a", 0),
+            ("write", "no-permission", "/root/.ssh", 0),
+            ("ipc", "no-permission", "", 20),
+            ("ipc", "no-permission", "", 0),
+        ];
+        let ungranted = UNGRANTED.map(|(name, ..)| (name, "no-permission", "/srv", 0));
+        let row = |(names, reason, path, tscid): (&str, &str, &str, u32)| {
+            let it = meaning(&Denial {
+                class: "file".to_owned(),
+                permission: if names == BOTH { "read" } else { names }.to_owned(),
+                reason: reason.to_owned(),
+                path: path.to_owned(),
+                tscid,
+                rule: u32::from(tscid == 20),
+                ..Denial::default()
+            });
+            let check = it.check.unwrap_or("`dsictl explain` proposes a rule");
+            dsi_reference::row(&[
+                &format!("`{names}`"),
+                &format!("`{reason}`"),
+                it.says,
+                check,
+            ])
+        };
+        granted.into_iter().chain(ungranted).map(row).collect()
+    }
+
     #[test]
     fn reference_page_is_current() {
         const HEAD: &str = "| reason | meaning | what to check |\n|---|---|---|\n";
         let denials = Reason::ALL.iter().filter(|it| **it != Reason::None);
         let denials: String = denials.map(|it| rows(it.name())).collect();
         let alarms: String = ALARMS.iter().map(|it| rows(it.0)).collect();
+        let files = file_rows();
         let body = format!(
             "Every event has a reason: `reason=` in the kernel's log, and `reason` in `dsictl audit tail --json`.\n\n\
-             ## Denials\n\n{HEAD}{denials}\n## Alarms and other events\n\n{HEAD}{alarms}"
+             ## Denials\n\n{HEAD}{denials}\n## Files\n\n\
+             In the class `file`, the target is the zone that owns the file, 1 for DSI's own files, or else 0.\n\n\
+             | permission | reason | meaning | what to check |\n|---|---|---|---|\n{files}\n\
+             ## Alarms and other events\n\n{HEAD}{alarms}"
         );
         dsi_reference::check("denial-reasons", "Denial reasons", &body);
     }

@@ -116,10 +116,12 @@ pub enum PolicyCommand {
     /// a datagram from OBJECT. `default start` shows the zone that the workloads assign to a unit, cgroup, user or
     /// path.
     ///
+    /// `read` and `write` take a file's real path as OBJECT, as the host sees it.
+    ///
     /// A query that omits the node, address or port covers all of them. If the answer depends on them, each case is
     /// shown.
     #[command(
-        after_help = "Exits with 0 if the access is always allowed, 1 if it is denied in some or all cases, and 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
+        after_help = "Exits with 0 if the access is always allowed, 1 if it is denied in some or all cases, and 2 or more if there is no answer.\n\nExamples:\n  dsictl policy can web connect db --port 5432\n  dsictl policy can web unix_connect default --path /run/systemd/private\n  dsictl policy can web write /var/log/nginx/error.log\n  dsictl policy can default start --unit nginx.service\n  dsictl policy can phonemania@munster network:send ringbell@colby\n  dsictl policy can --policy shop.xml outside:198.51.100.7 connect shop --port 443\n  dsictl policy can --policy telecom.xml default execute phonemania\n  dsictl policy can phonemania net_admin"
     )]
     Can(PolicyCan),
     /// Test a policy against files of expectations, without a cluster
@@ -128,7 +130,7 @@ pub enum PolicyCommand {
     /// and `becomes ZONE` instead of the options. A # starts a comment. An expectation must hold for every value of
     /// anything that it omits.
     #[command(
-        after_help = "Exits with 0 if all expectations are met, 1 if any is not, and 2 or more if they could not be tested.\n\nExamples:\n  dsictl policy test --policy telecom.xml telecom.expect\n  dsictl --json policy test --policy shop.xml shop.expect | jq '.expectations[] | select(.met | not)'\n\nExample file:\n  allow phonemania@munster network:send ringbell@colby\n  deny  outside:198.51.100.0/24 connect shop port 443   # banned\n  allow default execute phonemania becomes phonemania\n  deny  phonemania load_module"
+        after_help = "Exits with 0 if all expectations are met, 1 if any is not, and 2 or more if they could not be tested.\n\nExamples:\n  dsictl policy test --policy telecom.xml telecom.expect\n  dsictl --json policy test --policy shop.xml shop.expect | jq '.expectations[] | select(.met | not)'\n\nExample file:\n  allow phonemania@munster network:send ringbell@colby\n  deny  outside:198.51.100.0/24 connect shop port 443   # banned\n  allow default execute phonemania becomes phonemania\n  deny  phonemania load_module\n  deny  shop read /var/lib/postgresql"
     )]
     Test(PolicyTest),
     /// List every decision in which two policies differ

@@ -14,7 +14,7 @@ const OPEN: &str = r#"<allow from="default" to="default outside"/>
 fn apply(world: &World, body: &str, flags: &[&str]) -> Run {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("new.xml");
-    let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{body}</DSP>"#);
+    let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open">{body}</DSP>"#);
     fs::write(&file, text).unwrap();
     world.dsictl(&[&["policy", "apply", file.to_str().unwrap()], flags].concat())
 }

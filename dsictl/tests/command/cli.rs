@@ -179,9 +179,14 @@ fn a_cluster_is_made_once_and_its_keys_are_private() {
 #[test]
 fn a_valid_policy_is_described() {
     let file = example("two-operators.xml");
-    let run = dsictl(&["--json", "policy", "validate", &file]).ends(0);
+    let mut described = dsictl(&["--json", "policy", "validate", &file])
+        .ends(0)
+        .json();
+    // The article's policy says nothing about files.
+    let warnings = described.as_object_mut().unwrap().remove("warnings");
+    assert_eq!(warnings.unwrap()["warnings"][0]["code"], "files-open");
     assert_eq!(
-        run.json(),
+        described,
         json!({
             "file": file, "valid": true, "mode": "enforcing", "default": "deny", "version_label": "two operators",
             "contexts": 3, "nodes": 0, "rules": 24,
@@ -274,7 +279,7 @@ fn a_policy_with_warnings_is_still_valid() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("idle.xml");
     let text = fs::read_to_string(example("two-operators.xml")).unwrap();
-    let text = text.replacen(
+    let text = text.replacen("<DSP ", "<DSP files=\"open\" ", 1).replacen(
         "<contexts>",
         "<contexts><context ScID=\"40\" name=\"idle\"/>",
         1,
@@ -316,12 +321,12 @@ fn a_policy_with_warnings_is_still_valid() {
             .stderr
             .contains("no rule uses idle")
     );
-    assert!(
-        dsictl(&["policy", "validate", &example("two-operators.xml")])
-            .ends(0)
-            .stderr
-            .is_empty()
-    );
+    fs::write(
+        &file,
+        text.replace("<context ScID=\"40\" name=\"idle\"/>", ""),
+    )
+    .unwrap();
+    assert_eq!(dsictl(&["policy", "validate", &name]).ends(0).stderr, "");
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod cluster;
 mod common;
 mod containers;
 mod doctor;
+mod files;
 mod flows;
 mod foreign;
 mod hostile;

@@ -5,6 +5,7 @@
 //! Where a fact is unknown, the explanation says so.
 
 mod container;
+mod file;
 mod program;
 mod report;
 
@@ -66,13 +67,20 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
     let question = asked(&refusal, by.map(|asked| &asked.policy)).filter(|_| is_policy);
 
     let (decided_by, remark) = original_decision(&refusal, found, question.as_ref());
+    let today = When {
+        phase: policies.phases.get(&refusal.node_snid).copied(),
+        time: Some(policies.now),
+        ..When::default()
+    };
     let (now, allow, no_rule) = match (newest, &question) {
+        (Some(newest), None) if is_policy && refusal.is_file() => {
+            let (now, proposed) = file::advise(&refusal, newest, &today);
+            match proposed.transpose() {
+                Ok(allow) => (now, allow, None),
+                Err(why) => (now, None, Some(why)),
+            }
+        }
         (Some(newest), Some(asked)) => {
-            let today = When {
-                phase: policies.phases.get(&refusal.node_snid).copied(),
-                time: Some(policies.now),
-                ..When::default()
-            };
             let said = evaluate(newest, &asked.question, &today);
             match (!said.allowed).then(|| propose(newest, asked)) {
                 None => (Some(said), None, None),
@@ -147,7 +155,11 @@ fn original_decision(
                 .filter(|time| *time > 0),
             ..When::default()
         };
-        let said = question.map(|asked| evaluate(by, &asked.question, &then));
+        let of_file = crate::event::file::question(refusal).filter(|_| is_for_the_rules(refusal));
+        let said = match of_file {
+            Some(question) => file::evaluate(by, &question, &then),
+            None => question.map(|asked| evaluate(by, &asked.question, &then)),
+        };
         let odd = |said: &Decision| odd(refusal, said).filter(|_| !refusal.is_staged());
         remark = remark.or_else(|| said.as_ref().and_then(odd));
         decided_by = match said {
@@ -161,6 +173,7 @@ fn original_decision(
                 rule: by.rule(refusal.rule),
                 text: by.policy.rule_in_words(refusal.rule, &by.name),
                 is_reply: false,
+                is_audited: false,
             }),
             _ => None,
         };
@@ -177,9 +190,10 @@ fn propose(newest: &NamedPolicy, asked: &Query) -> Result<ProposedRules, String>
             remarks.extend(query::generalised(&question, &newest.policy));
             Ok(ProposedRules {
                 policy: newest.name.clone(),
+                zone: None,
                 rules: proposal.rules,
                 remarks,
-                warning: query::danger(&question),
+                warning: query::danger(&question).map(str::to_owned),
             })
         }
         Err(error) => Err(why_no_rule(newest, &asked.question, &error)),
@@ -215,6 +229,7 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
         &refusal.target_address,
         refusal.target_port,
         match refusal.class.as_str() {
+            _ if refusal.is_file() => file::relation(refusal),
             "socket" => "sockets of ",
             "process" => "processes of ",
             "transition" if refusal.cause() == Some(Reason::UnverifiedProgram) => "",
@@ -227,6 +242,9 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
     );
     if refusal.class == "system" {
         whom.context = Some("the machine".to_owned());
+    }
+    if refusal.is_file() && refusal.tscid == 0 {
+        whom.context = None;
     }
     whom.path = Some(refusal.path.clone()).filter(|path| !path.is_empty());
     if refusal.is_arrival() {
@@ -274,6 +292,7 @@ fn evaluate(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
         mode: asked.policy.document().mode.name(),
         allowed,
         is_reply,
+        is_audited: false,
         rule: finding.and_then(|finding| asked.rule(finding.rule)),
         text: finding.map_or_else(String::new, |finding| {
             asked.policy.in_words(question, &finding, &asked.name)
@@ -293,6 +312,9 @@ fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
         ("socket_sock_rcv_skb", _) => {
             "the socket and the process that owns it are in different zones, and the process's zone is not allowed \
              this access"
+        }
+        _ if refusal.is_file() => {
+            "a mount or a symbolic link gives the file another path, to which other rules apply"
         }
         ("local_out", 0) => {
             "several zones share the socket, so the packet's zone could not be determined"

@@ -67,16 +67,12 @@ impl NamedPolicy {
 
     /// The rule with this number, as JSON output shows it.
     pub fn rule(&self, id: u32) -> Option<RuleReport> {
-        self.policy.rule(id).map(|rule| RuleReport {
-            number: rule.id,
-            kind: rule.body.kind(),
-            id: rule.xml_id.clone(),
+        self.policy.names().rule(id).map(|rule| RuleReport {
+            number: id,
+            kind: self.policy.rule(id).map_or("files", |it| it.body.kind()),
+            id: rule.id.clone(),
             comment: rule.comment.clone(),
-            file: self
-                .policy
-                .document()
-                .part(rule)
-                .map(|part| part.name.clone()),
+            file: rule.file.clone(),
             line: rule.line,
         })
     }

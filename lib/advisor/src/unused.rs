@@ -2,14 +2,15 @@
 //! Finds the rules of the active policy that have decided nothing in a period.
 //!
 //! Nodes report a use by policy version and rule number. Numbers differ between versions, so rules are matched by their
-//! resolved content: zones, nodes, addresses, ports and permissions, but not `id`, comment or conditions.
+//! resolved content: zones, nodes, addresses, ports, paths and permissions, but not `id`, comment or conditions.
 
 use std::{
     collections::{BTreeSet, HashMap},
     io::{self, Write},
 };
 
-use dsp_schema::{Dsp, Rule, RuleBody};
+use dsi_engine::{Condition, image::FileRole};
+use dsp_schema::{Dsp, Rule, RuleBody, model::Files};
 use serde::Serialize;
 
 use crate::{
@@ -82,15 +83,25 @@ fn is_staged_deny(rule: &Rule) -> bool {
         }
 }
 
-/// A map key that is equal for equal rule bodies, which do not implement `Hash`.
-fn content(rule: &Rule) -> String {
-    format!("{:?}", rule.body)
+/// The number and condition of each rule, with a map key that is equal for equal contents, which do not implement `Hash`.
+fn contents<'d>(
+    (document, files): (&'d Dsp, &'d Files),
+    is_wanted: impl Fn(u32) -> bool + Copy + 'd,
+) -> impl Iterator<Item = (u32, Condition, String)> + 'd {
+    let rules = document.rules.iter().filter(move |rule| is_wanted(rule.id));
+    let of_files = files.rules.iter().filter(move |rule| is_wanted(rule.id));
+    let of_files = of_files.map(|rule| {
+        let paths = BTreeSet::from_iter(rule.paths.iter().map(|it| (it.role, &it.path)));
+        (rule.id, rule.condition, format!("{:?}", (rule.zone, paths)))
+    });
+    let rules = rules.map(|rule| (rule.id, rule.condition, format!("{:?}", rule.body)));
+    rules.chain(of_files)
 }
 
 /// Collects the uses and the ages of the active policy's rules.
 pub struct RuleUsage<'p> {
     active: &'p NamedPolicy,
-    by_content: HashMap<String, Vec<&'p Rule>>,
+    by_content: HashMap<String, Vec<(u32, Condition)>>,
     used: BTreeSet<u32>,
     /// For each active rule that an earlier policy version lacks, the time at which the next version was applied and
     /// added the rule.
@@ -103,9 +114,10 @@ pub struct RuleUsage<'p> {
 impl<'p> RuleUsage<'p> {
     /// Starts with the active policy, and the time at which it was applied.
     pub fn new(active: &'p NamedPolicy, applied_ms: i64) -> Self {
-        let mut by_content: HashMap<String, Vec<&Rule>> = HashMap::new();
-        for rule in &active.policy.document().rules {
-            by_content.entry(content(rule)).or_default().push(rule);
+        let mut by_content: HashMap<String, Vec<_>> = HashMap::new();
+        let rules = (active.policy.document(), active.policy.files());
+        for (id, condition, content) in contents(rules, |_| true) {
+            by_content.entry(content).or_default().push((id, condition));
         }
         Self {
             active,
@@ -120,28 +132,44 @@ impl<'p> RuleUsage<'p> {
     /// Notes that rules of some policy version have decided an access. `document` is `None` if that version cannot be
     /// read.
     pub fn note_uses(&mut self, version: u64, document: Option<&Dsp>, numbers: &BTreeSet<u32>) {
-        let Some(document) = document else {
+        let files = Files::default();
+        self.note_all_uses(version, document.map(|it| (it, &files)), numbers);
+    }
+
+    /// The same for a policy with its file rules.
+    pub fn note_all_uses(
+        &mut self,
+        version: u64,
+        rules: Option<(&Dsp, &Files)>,
+        numbers: &BTreeSet<u32>,
+    ) {
+        let Some(rules) = rules else {
             self.unreadable.insert(version);
             return;
         };
-        let rules = document.rules.iter();
-        for rule in rules.filter(|rule| numbers.contains(&rule.id)) {
+        for (_, condition, content) in contents(rules, |id| numbers.contains(&id)) {
             // Among active rules with equal content, mark the one with the same condition as used, or else the first.
-            let equal = self.by_content.get(&content(rule));
+            let equal = self.by_content.get(&content);
             let equal = equal.map_or(&[][..], Vec::as_slice);
-            let same = equal.iter().find(|it| it.condition == rule.condition);
-            self.used.extend(same.or(equal.first()).map(|it| it.id));
+            let same = equal.iter().find(|it| it.1 == condition);
+            self.used.extend(same.or(equal.first()).map(|it| it.0));
         }
     }
 
     /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
     pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
-        let rules = document.iter().flat_map(|document| &document.rules);
-        let present: BTreeSet<String> = rules.map(content).collect();
+        let files = Files::default();
+        self.note_whole_predecessor(document.map(|it| (it, &files)), applied_ms);
+    }
+
+    /// The same for a policy with its file rules.
+    pub fn note_whole_predecessor(&mut self, rules: Option<(&Dsp, &Files)>, applied_ms: i64) {
+        let rules = rules.into_iter().flat_map(|it| contents(it, |_| true));
+        let present: BTreeSet<String> = rules.map(|(.., content)| content).collect();
         let missing = self.by_content.iter();
         let missing = missing.filter(|(content, _)| !present.contains(*content));
-        for rule in missing.flat_map(|(_, rules)| rules) {
-            self.added_ms.entry(rule.id).or_insert(self.oldest_ms);
+        for (id, _) in missing.flat_map(|(_, rules)| rules) {
+            self.added_ms.entry(*id).or_insert(self.oldest_ms);
         }
         self.oldest_ms = applied_ms;
     }
@@ -154,14 +182,13 @@ impl<'p> RuleUsage<'p> {
             unused: Vec::new(),
             idle_zones: Vec::new(),
             used: (self.used.iter())
-                .filter_map(|id| self.active.policy.rule(*id))
-                .filter(|rule| !declares_zone(rule))
+                .filter(|id| !self.active.policy.rule(**id).is_some_and(declares_zone))
                 .count(),
             not_observable: 0,
             staged_deny_used: (self.used.iter())
                 .filter_map(|id| self.active.policy.rule(*id))
                 .any(is_staged_deny),
-            unreadable_versions: self.unreadable,
+            unreadable_versions: self.unreadable.clone(),
             gaps,
         };
         let rules = self.active.policy.document().rules.iter();
@@ -173,21 +200,35 @@ impl<'p> RuleUsage<'p> {
                 continue;
             } else if !is_observable(self.active.policy.document(), rule) {
                 report.not_observable += 1;
-            } else if let Some(place) = self.active.rule(rule.id) {
-                let added_ms = self.added_ms.get(&rule.id).copied();
-                let added_ms = added_ms.unwrap_or(self.oldest_ms);
-                let part = self.active.policy.document().part(rule);
-                let file = part.map_or_else(String::new, |part| format!("{} ", part.name));
-                report.unused.push(UnusedRule {
-                    rule: place,
-                    place: format!("{file}line {}", rule.line),
-                    text: texts.remove(&rule.id).unwrap_or_default(),
-                    younger_than_period: added_ms > since_ms,
-                    added: (added_ms > since_ms).then(|| moment_ms(added_ms)),
-                });
+            } else {
+                let text = texts.remove(&rule.id).unwrap_or_default();
+                report.unused.extend(self.unused(rule.id, text, since_ms));
             }
         }
+        let rules = self.active.policy.files().rules.iter();
+        for rule in rules.filter(|rule| !self.used.contains(&rule.id)) {
+            let text = texts.remove(&rule.id).unwrap_or_default();
+            let unused = self.unused(rule.id, text, since_ms);
+            let protects = rule.paths.iter().any(|it| it.role == FileRole::Private);
+            report
+                .unused
+                .extend(unused.map(|it| UnusedRule { protects, ..it }));
+        }
         report
+    }
+
+    fn unused(&self, id: u32, text: String, since_ms: i64) -> Option<UnusedRule> {
+        let name = self.active.policy.names().rule(id)?;
+        let file = name.file.as_ref().map(|file| format!("{file} "));
+        let added_ms = self.added_ms.get(&id).copied().unwrap_or(self.oldest_ms);
+        Some(UnusedRule {
+            rule: self.active.rule(id)?,
+            place: format!("{}line {}", file.unwrap_or_default(), name.line),
+            text,
+            protects: false,
+            younger_than_period: added_ms > since_ms,
+            added: (added_ms > since_ms).then(|| moment_ms(added_ms)),
+        })
     }
 }
 
@@ -198,6 +239,9 @@ struct UnusedRule {
     #[serde(skip)]
     place: String,
     text: String,
+    /// Whether the rule has private paths, which it keeps from other zones even while nobody uses them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    protects: bool,
     younger_than_period: bool,
     /// When the rule was added or last changed, in RFC 3339, if that was during the reported period.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -228,6 +272,12 @@ impl UnusedReport {
     pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         for rule in &self.unused {
             writeln!(out, "{}: {}", rule.place, rule.text)?;
+            if rule.protects {
+                writeln!(
+                    out,
+                    "    it still keeps other zones out of its private paths"
+                )?;
+            }
             if let Some(added) = &rule.added {
                 writeln!(out, "    younger than the period: added or changed {added}")?;
             }

@@ -8,8 +8,10 @@ use dsi_advisor::{
     policy::{NamedPolicy, RuleReport},
     text::replace_unprintable,
 };
+use dsi_engine::Reason;
 use dsp_schema::analysis::{
-    Answer, Case, Describer, Finding, Question, SetSummary, Space, Span, Step, When,
+    Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding, Question,
+    SetSummary, Space, Span, Step, When,
 };
 use serde::Serialize;
 
@@ -66,6 +68,12 @@ struct FindingReport {
     rule: Option<RuleReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     becomes: Option<u32>,
+    /// What decides an access to a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<FileCause>,
+    /// The zone that the file is private to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<u32>,
     #[serde(skip)]
     text: String,
 }
@@ -96,7 +104,7 @@ pub struct AnswerReport {
     pub(super) remedy: Option<String>,
     /// Why the proposed rule would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) warning: Option<&'static str>,
+    pub(super) warning: Option<String>,
 }
 
 impl AnswerReport {
@@ -122,6 +130,8 @@ impl AnswerReport {
                     reason: finding.reason.name(),
                     rule: asked.rule(finding.rule),
                     becomes: finding.becomes.map(|scid| scid.0),
+                    cause: None,
+                    owner: None,
                     text: asked.policy.in_words(question, finding, &asked.name),
                 })
                 .collect(),
@@ -152,8 +162,53 @@ impl AnswerReport {
             permission,
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
-            warning: danger(question).filter(|_| remedy.is_some()),
+            warning: danger(question)
+                .filter(|_| remedy.is_some())
+                .map(str::to_owned),
             remedy,
+        }
+    }
+
+    /// Answers a question about a file. `files` has the rules of `asked`.
+    pub fn of_file(
+        asked: &NamedPolicy,
+        files: &FileAnalysis<'_>,
+        question: &FileQuestion,
+        when: &When,
+    ) -> Self {
+        let answer = files.answer(question, when);
+        let words = Describer::of(asked.policy.names());
+        let case = |FileCase { space, finding, .. }: &FileCase| CaseReport {
+            allowed: finding.outcome.is_allowed(),
+            place: Where::of(&words, space, &answer.asked),
+            findings: vec![FindingReport {
+                step: Step::Permission.name(),
+                allowed: finding.outcome.is_allowed(),
+                reason: finding.reason.name(),
+                rule: asked.rule(finding.rule),
+                becomes: None,
+                cause: Some(finding.cause),
+                owner: finding.owner.map(|scid| scid.0),
+                text: files.in_words(question, finding, &asked.name),
+            }],
+            jobs: Vec::new(),
+            ends: (answer.cases.len() > 1)
+                .then(|| words.when(space, &answer.asked).trim_start().to_owned()),
+        };
+        let lacks_rule = |case: &FileCase| {
+            matches!(
+                case.finding.reason,
+                Reason::NoPermission | Reason::DeniedByRule
+            )
+        };
+        let helps = answer.cases.iter().all(lacks_rule);
+        Self {
+            class: "file",
+            permission: question.access.name(),
+            verdict: answer.verdict().name(),
+            cases: answer.cases.iter().map(case).collect(),
+            remedy: helps.then(|| question.rule()),
+            warning: question.warning().filter(|_| helps),
         }
     }
 
@@ -189,9 +244,14 @@ impl AnswerReport {
             writeln!(out, "{indent}and {more} more cases; --json shows all")?;
         }
         if let Some(rule) = &self.remedy {
-            writeln!(out, "{indent}this would allow it: {rule}")?;
+            let place = if self.class == "file" {
+                ", in the zone"
+            } else {
+                ""
+            };
+            writeln!(out, "{indent}this would allow it{place}: {rule}")?;
         }
-        match self.warning {
+        match &self.warning {
             Some(warning) => writeln!(out, "{indent}WARNING: {warning}"),
             None => Ok(()),
         }

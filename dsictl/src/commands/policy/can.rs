@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::text::replace_unprintable;
-use dsp_schema::analysis::{Answer, Question, Verdict};
+use dsp_schema::analysis::{FileAnalysis, Verdict};
 use serde::Serialize;
 
 use super::answer::{AnswerReport, note_mode};
@@ -26,7 +26,7 @@ pub struct PolicyCan {
     pub subject: String,
     /// The permission: PERMISSION or CLASS:PERMISSION
     pub permission: String,
-    /// The object: ZONE, ZONE@NODE or outside[:ADDRESS]
+    /// The object: ZONE, ZONE@NODE, outside[:ADDRESS], or for `read` and `write` a path
     pub object: Option<String>,
     /// Policy file to query. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]
@@ -93,11 +93,11 @@ impl Report for Can {
     }
 }
 
-/// Combines verdicts into one: the verdict that all of them share, or else `Depends`.
-fn together(verdicts: &[Verdict]) -> Verdict {
-    match verdicts {
-        [first, rest @ ..] if rest.iter().all(|verdict| verdict == first) => *first,
-        _ => Verdict::Depends,
+/// Combines the answers' verdicts into one: the verdict that all of them share, or else `Depends`.
+fn together(answers: &[AnswerReport]) -> &'static str {
+    match answers {
+        [first, rest @ ..] if rest.iter().all(|it| it.verdict == first.verdict) => first.verdict,
+        _ => Verdict::Depends.name(),
     }
 }
 
@@ -105,8 +105,16 @@ fn together(verdicts: &[Verdict]) -> Verdict {
 pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exit, Failure> {
     let asked = load_policy::open(arguments.policy.as_deref(), profile)?;
     let mut text = format!("{} {}", arguments.subject, arguments.permission);
+    // A question is split at spaces, which a path may have.
+    let object = arguments
+        .object
+        .as_ref()
+        .map(|it| match it.starts_with('/') {
+            true => it.replace(' ', r"\x20"),
+            false => it.clone(),
+        });
     let parts = [
-        ("", &arguments.object),
+        ("", &object),
         ("port ", &arguments.port),
         ("from port ", &arguments.from_port),
         ("becomes ", &arguments.becomes),
@@ -122,29 +130,30 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
             text += &format!(" {word}{value}");
         }
     }
-    let (questions, when) = asked
-        .policy
-        .questions("question", &text)
-        .map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    let answers: Vec<(Question, Answer)> = questions
-        .into_iter()
-        .map(|question| (question, asked.policy.answer_at(&question, &when)))
-        .collect();
-    let verdicts: Vec<Verdict> = answers.iter().map(|(_, answer)| answer.verdict()).collect();
-    let verdict = together(&verdicts);
+    let invalid = |faults| Failure::Questions(Box::new(faults));
+    let policy = &asked.policy;
+    let answers = match policy.file_question("question", &text).map_err(invalid)? {
+        Some((question, when)) => {
+            let files = FileAnalysis::new(policy);
+            vec![AnswerReport::of_file(&asked, &files, &question, &when)]
+        }
+        None => {
+            let (questions, when) = policy.questions("question", &text).map_err(invalid)?;
+            let report = |it| AnswerReport::of(&asked, it, &when, &policy.answer_at(it, &when));
+            questions.iter().map(report).collect()
+        }
+    };
+    let verdict = together(&answers);
     output.report(&Can {
         policy: asked.name.clone(),
         mode: asked.policy.document().mode.name(),
         question: text,
-        verdict: verdict.name(),
-        answers: answers
-            .iter()
-            .map(|(question, answer)| AnswerReport::of(&asked, question, &when, answer))
-            .collect(),
+        verdict,
+        answers,
     })?;
     note_mode(&asked, output);
-    Ok(match verdict {
-        Verdict::Allowed => Exit::Ok,
-        Verdict::Denied | Verdict::Depends => Exit::Failed,
+    Ok(match verdict == Verdict::Allowed.name() {
+        true => Exit::Ok,
+        false => Exit::Failed,
     })
 }

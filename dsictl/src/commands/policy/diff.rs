@@ -2,6 +2,7 @@
 //! `dsictl policy diff`: lists every decision in which two policies differ, with the deciding rules.
 
 mod compare;
+mod files;
 mod report;
 mod sentences;
 

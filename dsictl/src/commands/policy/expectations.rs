@@ -8,7 +8,10 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
-use dsp_schema::{MAX_SOURCE_LEN, analysis::Verdict};
+use dsp_schema::{
+    MAX_SOURCE_LEN,
+    analysis::{FileAnalysis, Verdict},
+};
 use serde::Serialize;
 
 use super::answer::{AnswerReport, note_mode};
@@ -97,26 +100,35 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
 fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure> {
     let text = input::read(file, MAX_SOURCE_LEN as u64 + 1)?;
     let name = input::name(file);
-    let expectations = asked
+    let (others, of_files) = asked
         .policy
-        .expectations(&name, &text)
+        .all_expectations(&name, &text)
         .map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    let held = expectations.into_iter().map(|expectation| {
-        let answer = asked
-            .policy
-            .answer_at(&expectation.question, &expectation.when);
-        let expected = if expectation.allowed {
+    let outcome = |line, expectation, allowed, answer: AnswerReport| {
+        let expected = if allowed {
             Verdict::Allowed
         } else {
             Verdict::Denied
         };
         Outcome {
             file: name.clone(),
-            line: expectation.line,
-            met: answer.verdict() == expected,
-            answer: AnswerReport::of(asked, &expectation.question, &expectation.when, &answer),
-            expectation: expectation.text,
+            line,
+            expectation,
+            met: answer.verdict == expected.name(),
+            answer,
         }
+    };
+    let others = others.into_iter().map(|it| {
+        let answer = asked.policy.answer_at(&it.question, &it.when);
+        let answer = AnswerReport::of(asked, &it.question, &it.when, &answer);
+        outcome(it.line, it.text, it.allowed, answer)
     });
-    Ok(held.collect())
+    let files = FileAnalysis::new(&asked.policy);
+    let of_files = of_files.into_iter().map(|it| {
+        let answer = AnswerReport::of_file(asked, &files, &it.question, &it.when);
+        outcome(it.line, it.text, it.allowed, answer)
+    });
+    let mut outcomes = Vec::from_iter(others.chain(of_files));
+    outcomes.sort_by_key(|outcome| outcome.line);
+    Ok(outcomes)
 }

@@ -14,7 +14,7 @@ use dsi_advisor::{
     unused::{RuleUsage, UnusedReport},
 };
 use dsi_api::v1;
-use dsp_schema::Dsp;
+use dsp_schema::{Document, Dsp, model::Files};
 use tonic::Code;
 
 use super::live;
@@ -94,7 +94,8 @@ async fn find(
     let active = load_policy::signed(active)?;
     let mut usage = RuleUsage::new(&active, info.applied_unix_ms);
     let numbers = uses.remove(&info.version).unwrap_or_default();
-    usage.note_uses(info.version, Some(active.policy.document()), &numbers);
+    let own = (active.policy.document(), active.policy.files());
+    usage.note_all_uses(info.version, Some(own), &numbers);
 
     // Walks back through the policy history to the version that was active when the examined period began.
     let mut reached_ms = info.applied_unix_ms;
@@ -106,19 +107,23 @@ async fn find(
             continue;
         }
         let document = document(session, client, earlier.version).await?;
-        usage.note_predecessor(document.as_ref(), earlier.applied_unix_ms);
+        usage.note_whole_predecessor(document.as_ref().map(rules), earlier.applied_unix_ms);
         if let Some(numbers) = uses.remove(&earlier.version) {
-            usage.note_uses(earlier.version, document.as_ref(), &numbers);
+            usage.note_all_uses(earlier.version, document.as_ref().map(rules), &numbers);
         }
         reached_ms = earlier.applied_unix_ms;
     }
     // Adds the rule uses under other policy versions: those of canaries, and of nodes that lag behind.
     for (version, numbers) in uses {
         let document = document(session, client, version).await?;
-        usage.note_uses(version, document.as_ref(), &numbers);
+        usage.note_all_uses(version, document.as_ref().map(rules), &numbers);
     }
     let gaps = Gaps::new(since_ms, answer.complete_since_unix_ms, &answer.losses);
     Ok(usage.report(since_ms, gaps))
+}
+
+fn rules(document: &Document) -> (&Dsp, &Files) {
+    (&document.dsp, &document.files)
 }
 
 /// The parsed document of a policy version; `None` if the server no longer has it, or this release cannot verify or
@@ -127,13 +132,9 @@ async fn document(
     session: &Session,
     client: &mut Client,
     version: u64,
-) -> Result<Option<Dsp>, Failure> {
+) -> Result<Option<Document>, Failure> {
     match fetch_former(session, client, Some(version)).await {
-        Ok((_, policy)) => Ok(
-            dsp_schema::Document::parse("policy", &policy.into_bundle().source)
-                .ok()
-                .map(|it| it.dsp),
-        ),
+        Ok((_, policy)) => Ok(Document::parse("policy", &policy.into_bundle().source).ok()),
         Err(Failure::Server { action, status }) if status.code() != Code::NotFound => {
             Err(Failure::Server { action, status })
         }

@@ -29,7 +29,7 @@ pub(super) struct End {
     /// The process's program, unit, container and user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<Process>,
-    /// The name of the AF_UNIX socket or the path of the program, with `\xNN` escapes.
+    /// The name of the AF_UNIX socket or the path of the program or file, with `\xNN` escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
     /// How to find the process, if its node has not reported it.
@@ -41,7 +41,7 @@ pub(super) struct End {
 }
 
 impl End {
-    fn text(&self, out: &mut dyn Write, path_kind: &str) -> io::Result<()> {
+    fn zone(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "{}", self.of)?;
         match &self.context {
             Some(name) if self.scid == ScId::OUTSIDE.0 => {
@@ -50,6 +50,25 @@ impl End {
             Some(name) => write!(out, "{} (ScID {})", replace_unprintable(name), self.scid)?,
             None => write!(out, "ScID {}", self.scid)?,
         }
+        Ok(())
+    }
+
+    /// Describes the object of an event about a file, which need not belong to a zone.
+    fn file(&self, out: &mut dyn Write, event: &Denial) -> io::Result<()> {
+        match &self.path {
+            Some(path) => write!(out, "file {}", replace_unprintable(path))?,
+            None if event.permission == "ipc" => write!(out, "a System V object")?,
+            None => write!(out, "a file")?,
+        }
+        if !self.of.is_empty() {
+            write!(out, ", ")?;
+            self.zone(out)?;
+        }
+        writeln!(out)
+    }
+
+    fn text(&self, out: &mut dyn Write, path_kind: &str) -> io::Result<()> {
+        self.zone(out)?;
         if let Some(node) = &self.node {
             write!(out, " on node {}", replace_unprintable(node))?;
         }
@@ -84,6 +103,9 @@ pub(super) struct Decision {
     /// Whether the access is allowed only as a reply to an allowed request.
     #[serde(skip)]
     pub(super) is_reply: bool,
+    /// Whether the access is not allowed, but goes ahead because of `files="audit"`.
+    #[serde(rename = "audited", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_audited: bool,
 }
 
 /// The reason that the kernel gave.
@@ -102,13 +124,16 @@ pub(super) struct Why {
 pub(super) struct ProposedRules {
     /// The policy to add the proposed rules to.
     pub(super) policy: String,
+    /// The zone to add them to, if they are file rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) zone: Option<String>,
     pub(super) rules: Vec<String>,
     /// The assumptions behind the proposed rules, and what else they allow because the policy language cannot be more
     /// specific.
     pub(super) remarks: Vec<&'static str>,
     /// Why the proposed rules would undo the zone's confinement.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) warning: Option<&'static str>,
+    pub(super) warning: Option<String>,
 }
 
 /// The explanation of one denial.
@@ -180,7 +205,10 @@ impl Explanation {
             protocol => writeln!(out, ", {}", replace_unprintable(protocol))?,
         }
         write!(out, "  whom   ")?;
-        self.whom.text(out, self.event.path_kind())?;
+        match self.event.is_file() {
+            true => self.whom.file(out, &self.event)?,
+            false => self.whom.text(out, self.event.path_kind())?,
+        }
         writeln!(
             out,
             "  why    {} [{}]",
@@ -199,6 +227,7 @@ impl Explanation {
         if let Some(said) = &self.now {
             let still = match (said.allowed, said.mode) {
                 (true, _) => "would allow it",
+                _ if said.is_audited => "would deny it with files=\"confined\"",
                 (false, "permissive") => "would deny it in enforcing mode",
                 (false, _) => "would still deny it",
             };
@@ -212,9 +241,13 @@ impl Explanation {
                 1 => ("this rule", "it names"),
                 _ => ("these rules", "they name"),
             };
+            let detail = match &allow.zone {
+                Some(zone) => format!("in <zone name=\"{zone}\">"),
+                None => format!("(verified to change only what {say})"),
+            };
             writeln!(
                 out,
-                "  allow  {} would allow it with {these} (verified to change only what {say}):",
+                "  allow  {} would allow it with {these} {detail}:",
                 allow.policy
             )?;
             for rule in &allow.rules {
@@ -223,7 +256,7 @@ impl Explanation {
             for remark in &allow.remarks {
                 writeln!(out, "         {remark}")?;
             }
-            if let Some(warning) = allow.warning {
+            if let Some(warning) = &allow.warning {
                 writeln!(out, "         WARNING: {warning}")?;
             }
         }

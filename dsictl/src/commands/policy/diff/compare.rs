@@ -10,6 +10,7 @@ use dsp_schema::analysis::{
 };
 
 use super::{
+    files,
     report::{About, ChangeReport, DiffReport, End, Group, Line, Summary, Zones},
     sentences::{Sentence, other, paths, protocol_name, verb, verdict},
 };
@@ -28,7 +29,7 @@ impl Pair<'_> {
         Describer::of_both(self.before.policy.names(), self.after.policy.names())
     }
 
-    fn end(&self, scid: ScId) -> End {
+    pub(super) fn end(&self, scid: ScId) -> End {
         let name = |asked: &NamedPolicy| asked.policy.names().context(scid.0).map(str::to_owned);
         End {
             scid: scid.0,
@@ -290,7 +291,7 @@ pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
 pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
     let words = pair.words();
     let changes = found.changes.iter().enumerate();
-    DiffReport {
+    let mut report = DiffReport {
         before: pair.before.name.clone(),
         after: pair.after.name.clone(),
         changes: changes
@@ -301,5 +302,7 @@ pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
         incomplete: found.incomplete,
         recorded: None,
         live_flows: None,
-    }
+    };
+    files::add(pair, &words, &mut report);
+    report
 }

@@ -100,6 +100,26 @@ pub enum About {
         /// Whether the program is `pinned` or `unpinned` in the new policy.
         now: &'static str,
     },
+    FileMode {
+        zone: End,
+        was: &'static str,
+        now: &'static str,
+    },
+    File {
+        /// Absent for the zones that have no rule for the paths.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        zone: Option<End>,
+        /// The modes of those zones; empty for all.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        modes: Vec<&'static str>,
+        permissions: Vec<&'static str>,
+        paths: Vec<String>,
+        #[serde(flatten)]
+        place: Box<Where>,
+        /// `None` if the zone's rules differ, but not its access to a new file.
+        was: Option<&'static str>,
+        now: Option<&'static str>,
+    },
     Container {
         selector: dsp_schema::model::ContainerSelector,
         /// The zone that had the container selector in the old policy, if any.
@@ -270,6 +290,7 @@ fn meaning(name: &str, after: &str) -> &'static str {
         ("encryption", _) => ": only rules can require the tunnel",
         ("perimeter", "closed") => ": non-members reach only what a rule for outside allows",
         ("perimeter", _) => ": packets from non-members reach the sockets' checks",
+        ("files", mode) => super::files::meaning(mode),
         ("container_start", "checked") => {
             ": a container starts only after smd has assigned its zone"
         }

@@ -30,13 +30,7 @@ impl Sentence {
                 target,
                 when,
             } => {
-                let (sign, may, note) = match outcomes {
-                    [_, Outcome::Denied] => ('-', "may no longer", ""),
-                    [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is logged"),
-                    [Outcome::Denied, _] => ('+', "may now", ""),
-                    [_, Outcome::Told] => ('~', "may still", ", which is now logged"),
-                    [..] => ('~', "may still", ", which is no longer logged"),
-                };
+                let (sign, may, note) = may(outcomes);
                 let object = match class {
                     "network" => format!(" to {target}"),
                     "socket" => format!(" sockets of {target}"),
@@ -49,6 +43,17 @@ impl Sentence {
                 )
             }
         }
+    }
+}
+
+/// The sign, verb and closing remark of a sentence about a changed outcome.
+pub const fn may(outcomes: [Outcome; 2]) -> (char, &'static str, &'static str) {
+    match outcomes {
+        [_, Outcome::Denied] => ('-', "may no longer", ""),
+        [Outcome::Denied, Outcome::Told] => ('+', "may now", ", which is logged"),
+        [Outcome::Denied, _] => ('+', "may now", ""),
+        [_, Outcome::Told] => ('~', "may still", ", which is now logged"),
+        [..] => ('~', "may still", ", which is no longer logged"),
     }
 }
 

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The part of an explanation that depends on the policy's file rules.
+
+use dsi_engine::{Reason, ScId, files::Access};
+use dsp_schema::analysis::{FileAnalysis, FileQuestion, When};
+
+use super::report::{Decision, ProposedRules};
+use crate::{
+    event::{
+        denial::Denial,
+        file::{Obstacle, obstacle, question},
+    },
+    policy::NamedPolicy,
+};
+
+/// Evaluates a question under a policy. What `files="audit"` only logs counts as denied, because it still needs a rule.
+pub(super) fn evaluate(
+    asked: &NamedPolicy,
+    question: &FileQuestion,
+    when: &When,
+) -> Option<Decision> {
+    let analysis = FileAnalysis::new(&asked.policy);
+    let mut cases = analysis.answer(question, when).cases;
+    cases.sort_by_key(|case| {
+        case.finding.reason == Reason::NoPermission || !case.finding.outcome.is_allowed()
+    });
+    let finding = cases.pop()?.finding;
+    let is_audited = finding.reason == Reason::NoPermission && finding.outcome.is_allowed();
+    Some(Decision {
+        policy: asked.name.clone(),
+        mode: asked.policy.document().mode.name(),
+        allowed: finding.outcome.is_allowed() && !is_audited,
+        rule: asked.rule(finding.rule),
+        text: analysis.in_words(question, &finding, &asked.name),
+        is_reply: false,
+        is_audited,
+    })
+}
+
+/// The decision of the newest policy, and the rule to add or why there is none.
+pub(super) fn advise(
+    denial: &Denial,
+    newest: &NamedPolicy,
+    today: &When,
+) -> (Option<Decision>, Option<Result<ProposedRules, String>>) {
+    let Some(question) = question(denial) else {
+        let why = match obstacle(denial) {
+            Some(_) => "the event has no path that a rule can name",
+            None => "no file rule grants this permission",
+        };
+        return (None, Some(Err(why.to_owned())));
+    };
+    let now = evaluate(newest, &question, today);
+    let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
+    (now, is_denied.then(|| propose(denial, newest, &question)))
+}
+
+fn propose(
+    denial: &Denial,
+    newest: &NamedPolicy,
+    question: &FileQuestion,
+) -> Result<ProposedRules, String> {
+    let (names, ScId(zone)) = (newest.policy.names(), question.zone);
+    let is_ipc = denial.permission == "ipc";
+    let remark = match obstacle(denial) {
+        Some(Obstacle::Unowned) => {
+            return Err("none is needed for what the zone creates itself".to_owned());
+        }
+        _ if !names.declares(zone) => {
+            return Err(format!(
+                "{} declares no zone with ScID {zone}; declare it first",
+                newest.name
+            ));
+        }
+        _ if is_ipc => "the rule opens all zones' shared memory and System V objects to this zone",
+        Some(Obstacle::Dsi) => "the rule must be in the main document",
+        Some(Obstacle::Private) => "the rule opens another zone's private data",
+        _ if question.access == Access::Read => "the rule also covers everything below the path",
+        _ => "if the program changes other files beside it, list their directory instead",
+    };
+    Ok(ProposedRules {
+        policy: newest.name.clone(),
+        zone: Some(names.spell_context(zone)),
+        rules: vec![question.rule()],
+        remarks: vec![remark],
+        warning: question.warning(),
+    })
+}
+
+/// The words between a file and the event's target zone; empty if the event names none.
+pub(super) fn relation(denial: &Denial) -> &'static str {
+    match denial.cause() {
+        _ if denial.tscid < ScId::DEFAULT.0 => "",
+        _ if denial.permission == "follow" => "writable by ",
+        Some(Reason::NoPermission) => "created by ",
+        _ => "private to ",
+    }
+}
