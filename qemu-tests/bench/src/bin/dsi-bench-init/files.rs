@@ -35,11 +35,15 @@ const FORBIDDEN: [(&str, &str); 3] = [
 /// Makes ext4 on a RAM disk the root, so that a file is as deep in its file system as on a real machine.
 pub fn switch_root() -> Result<(), Failure> {
     finit_module(File::open("/peers/brd.ko")?, c"rd_nr=1 rd_size=131072", 0)?;
-    let fixed = "lazy_itable_init=0,hash_seed=00000000-0000-4000-8000-000000000001";
-    tool(
-        "mke2fs",
-        &["-t", "ext4", "-b", "4096", "-E", fixed, "/dev/ram0"],
-    )?;
+    // Checksums would inflate the bare kernel's count, because the guest lacks the module that accelerates them.
+    let arguments = [
+        ["-t", "ext4"],
+        ["-b", "4096"],
+        ["-O", "^metadata_csum,^metadata_csum_seed"],
+        ["-E", "hash_seed=00000000-0000-4000-8000-000000000001"],
+        ["-q", "/dev/ram0"],
+    ];
+    tool("mke2fs", arguments.as_flattened())?;
     fs::create_dir("/disk")?;
     mount("/dev/ram0", "/disk", "ext4", MountFlags::empty(), None)?;
     std::env::set_current_dir("/disk")?;
