@@ -67,12 +67,11 @@ pub(crate) fn is_known_open(zone: ScId, (device, words): (u32, &[u64]), access: 
         return true;
     };
     let at = view.places.at(&view.rules.tree, device, words);
-    let decision = view.rules.tree.decide(&Request::new(zone, access, policy::moment()), &at, &Unchecked).decision;
-    let is_known = !decision.audit && view.is_current();
-    if is_known {
-        record(view, decision.rule);
+    match at.allows(Request::new(zone, access, policy::moment()), &Unchecked) {
+        Some(rule) if view.is_current() => record(view, rule),
+        _ => return false,
     }
-    is_known
+    true
 }
 
 /// May the process open a file?

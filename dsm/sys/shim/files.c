@@ -49,6 +49,14 @@ static noinline u64 *make_room(struct dsm_position *at, const u64 *first)
 	return memmove(at->words + DSM_POSITION_WORDS / 2, first, sizeof(at->words) / 2);
 }
 
+/* The first bytes of a name, fewer than eight. A table is faster than bytemask_from_count(). */
+static __always_inline u64 last_word(const unsigned char *name, unsigned int len)
+{
+	static const u64 masks[8] = { 0, 0xff, 0xffff, 0xffffff, 0xffffffff, 0xffffffffff, 0xffffffffffff, 0xffffffffffffff };
+
+	return read_word_at_a_time(name) & masks[len];
+}
+
 /* Returns 0, -EAGAIN if anything was renamed since `renames` was read, or -ESTALE if the file has no position. */
 static __always_inline int trace(const struct dentry *dentry, struct dsm_position *at, unsigned int renames)
 {
@@ -70,12 +78,13 @@ static __always_inline int trace(const struct dentry *dentry, struct dsm_positio
 		if (unlikely(word <= at->words + MAX_NAME / 8))
 			word = make_room(at, word);
 		if (likely(len < 8)) {
-			*--word = read_word_at_a_time(name) & bytemask_from_count(len);
+			*--word = last_word(name, len);
 		} else {
-			len = min(len, MAX_NAME);
-			*--word = read_word_at_a_time(name + round_down(len, 8)) & bytemask_from_count(len % 8);
-			for (len = round_down(len, 8); len; len -= 8)
-				*--word = get_unaligned((const u64 *)(name + len - 8));
+			size_t whole = min(len, MAX_NAME) / 8;
+
+			*--word = last_word(name + 8 * whole, len < MAX_NAME ? len % 8 : 0);
+			while (whole--)
+				*--word = get_unaligned((const u64 *)name + whole);
 		}
 		dentry = parent;
 	}

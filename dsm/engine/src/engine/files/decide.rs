@@ -10,7 +10,7 @@ use super::super::ids::ScId;
 use super::super::image::FileRole;
 use super::super::reason::Reason;
 use super::areas::Area;
-use super::path::names;
+use super::path::ends_name;
 use super::tree::{FileMode, Location, Mark, Tree, PRIVATE};
 use super::trie::Memory;
 
@@ -153,7 +153,14 @@ const SSH: u64 = u32::from_le_bytes(*b".ssh") as u64;
 
 #[inline(always)]
 pub(super) fn has_ssh(words: &[u64]) -> bool {
-    words.contains(&SSH) && names(words).any(|name| name == [SSH])
+    let mut begins_name = true;
+    for word in words {
+        if *word == SSH && begins_name {
+            return true;
+        }
+        begins_name = ends_name(*word);
+    }
+    false
 }
 
 impl<M: Memory> Tree<M> {
@@ -174,6 +181,19 @@ impl<M: Memory> Tree<M> {
             0 => enforced,
             rule => self.with_staged(enforced, rule, request, at, object),
         }
+    }
+
+    /// See [`Position::allows`](super::Position::allows).
+    #[inline(always)]
+    pub(super) fn allows(
+        &self,
+        request: &Request,
+        at: &impl Location,
+        object: &impl Object,
+    ) -> Option<u32> {
+        let ruling = self.ruling(request, at, false);
+        let decision = self.apply(&ruling, request, at.words(), object).decision;
+        (ruling.staged == 0 && !decision.audit).then_some(decision.rule)
     }
 
     /// An access that staged rules alone would decide otherwise goes ahead, and is logged.
@@ -219,48 +239,51 @@ impl<M: Memory> Tree<M> {
             }
             holds
         };
-        at.each_name(|name| {
-            let mut is_opened = false;
-            for (number, node) in self.nodes.upward(name.node) {
-                if !node.is_listed() {
-                    continue;
-                }
-                let rank = name.rank(node);
-                if node.has_grants {
-                    for (_, mark) in self.marks.children(number, request.zone.0.into()) {
-                        if !holds(mark) {
-                            continue;
-                        }
-                        is_opened = true;
-                        if node.depth >= name.point_depth {
-                            ruling.named = ruling.named.max(rank);
-                        }
-                        let writes = mark.role != FileRole::Read;
-                        if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
-                            ruling.grant = (rank, writes, mark.rule());
-                            // Nothing at or above this path can take anything away.
-                            if writes {
-                                return;
+        at.each_name(
+            #[inline(always)]
+            |name| {
+                let mut is_opened = false;
+                for (number, node) in self.nodes.upward(name.node) {
+                    if !node.is_listed() {
+                        continue;
+                    }
+                    let rank = name.rank(node);
+                    if node.has_grants {
+                        for (_, mark) in self.marks.children(number, request.zone.0.into()) {
+                            if !holds(mark) {
+                                continue;
+                            }
+                            is_opened = true;
+                            if node.depth >= name.point_depth {
+                                ruling.named = ruling.named.max(rank);
+                            }
+                            let writes = mark.role != FileRole::Read;
+                            if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
+                                ruling.grant = (rank, writes, mark.rule());
+                                // Nothing at or above this path can take anything away.
+                                if writes {
+                                    return;
+                                }
                             }
                         }
                     }
-                }
-                match name.area(node) {
-                    Some(Area::Dsi) => ruling.close((rank, ScId::MANAGEMENT.0, 0), is_opened),
-                    Some(area) if rank > ruling.area.0 => ruling.area = (rank, Some(area)),
-                    _ => {}
-                }
-                if node.is_private {
-                    let mut marks = self.marks.children(number, PRIVATE);
-                    if let Some((_, mark)) =
-                        marks.find(|(_, it)| it.zone != request.zone && holds(it))
-                    {
-                        ruling.close((rank, mark.zone.0, mark.rule()), is_opened);
-                        return;
+                    match name.area(node) {
+                        Some(Area::Dsi) => ruling.close((rank, ScId::MANAGEMENT.0, 0), is_opened),
+                        Some(area) if rank > ruling.area.0 => ruling.area = (rank, Some(area)),
+                        _ => {}
+                    }
+                    if node.is_private {
+                        let mut marks = self.marks.children(number, PRIVATE);
+                        if let Some((_, mark)) =
+                            marks.find(|(_, it)| it.zone != request.zone && holds(it))
+                        {
+                            ruling.close((rank, mark.zone.0, mark.rule()), is_opened);
+                            return;
+                        }
                     }
                 }
-            }
-        });
+            },
+        );
         Ruling { staged, ..ruling }
     }
 
@@ -287,7 +310,7 @@ impl<M: Memory> Tree<M> {
         if request.private_only {
             return allowed(0);
         }
-        let unless_confined = |is_implied: &dyn Fn() -> bool| match self.mode(zone) {
+        let unless_confined = move |is_implied: &dyn Fn() -> bool| match self.mode(zone) {
             FileMode::Open => allowed(0),
             _ if is_implied() => allowed(0),
             mode => self.denied(mode, Reason::NoPermission, 0, ScId::KERNEL),

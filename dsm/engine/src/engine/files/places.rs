@@ -3,6 +3,7 @@
 //! listed path. Its size depends on the number of mounts, and not on the policy's.
 
 use super::super::ids::ScId;
+use super::decide::{Object, Request};
 use super::mountinfo::{mounts, Mount};
 use super::path::{below, replaced, PathBuf, Words};
 use super::tree::{Location, Name, Tree};
@@ -184,15 +185,7 @@ impl<M: Memory> Location for Position<'_, M> {
             let mut more = spot.has_more.then(|| self.places.more_names(number));
             let mut next = spot.name.as_ref();
             while let Some(name) = next {
-                let (node, is_exact) = match name.is_exact {
-                    true => self.tree.descend(name.node, rest),
-                    false => (name.node, false),
-                };
-                each(&Name {
-                    node,
-                    is_exact,
-                    ..*name
-                });
+                each(&self.extend(name, rest));
                 next = more.as_mut().and_then(Iterator::next);
             }
         }
@@ -204,7 +197,61 @@ impl<M: Memory> Location for Position<'_, M> {
     }
 }
 
+/// A file that has at most one path which a rule can cover, and its words.
+struct Sole<'a>(Option<Name>, &'a [u64]);
+
+impl Location for Sole<'_> {
+    #[inline(always)]
+    fn each_name(&self, mut each: impl FnMut(&Name)) {
+        if let Some(name) = &self.0 {
+            each(name);
+        }
+    }
+
+    #[inline(always)]
+    fn words(&self) -> &[u64] {
+        self.1
+    }
+}
+
 impl<'a, M: Memory> Position<'a, M> {
+    /// The rule, or 0, by which a zone other than `default` gets an access that is not logged. `None` if only
+    /// [`Tree::decide`] can tell. Most files have one path, and the compiler makes much shorter code of that case.
+    #[inline(always)]
+    pub fn allows(&self, request: Request, object: &impl Object) -> Option<u32> {
+        let mut sole = None;
+        for (_, spot, rest) in self.spots() {
+            let Some(name) = &spot.name else { continue };
+            if sole.replace((name, rest)).is_some() || spot.has_more {
+                return self.beside(self.words).allows_by_all_paths(request, object);
+            }
+        }
+        let name = sole.map(
+            #[inline(always)]
+            |(name, rest)| self.extend(name, rest),
+        );
+        self.tree.allows(&request, &Sole(name, self.words), object)
+    }
+
+    #[inline(never)]
+    fn allows_by_all_paths(&self, request: Request, object: &impl Object) -> Option<u32> {
+        self.tree.allows(&request, self, object)
+    }
+
+    /// The path of a spot, followed by the words that lead from there to the file.
+    #[inline(always)]
+    fn extend(&self, name: &Name, rest: &[u64]) -> Name {
+        let (node, is_exact) = match name.is_exact {
+            true => self.tree.descend(name.node, rest),
+            false => (name.node, false),
+        };
+        Name {
+            node,
+            is_exact,
+            ..*name
+        }
+    }
+
     /// The spots on the way to the file, each with the words that are left.
     #[inline(always)]
     fn spots(&self) -> impl Iterator<Item = (u32, &'a Spot, &'a [u64])> {

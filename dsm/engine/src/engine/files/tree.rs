@@ -284,11 +284,12 @@ impl<M: Memory> Tree<M> {
     /// Follows words from a node. Returns the last node that they reach, and whether they end there.
     #[inline(always)]
     pub(super) fn descend(&self, mut node: u32, words: &[u64]) -> (u32, bool) {
-        let mut has_children = true;
-        for word in words {
-            match has_children.then(|| self.nodes.children(node, *word).next()) {
-                Some(Some((child, value))) => (node, has_children) = (child, value.has_children),
-                _ => return (node, false),
+        let mut rest = words.iter();
+        while let Some(word) = rest.next() {
+            match self.nodes.children(node, *word).next() {
+                Some((child, value)) if value.has_children => node = child,
+                Some((child, _)) => return (child, rest.next().is_none()),
+                None => return (node, false),
             }
         }
         (node, true)

@@ -62,10 +62,11 @@ impl<T: Copy + Send + Sync, M: Memory> Trie<T, M> {
         Some(Self { slots, used: 1 })
     }
 
+    /// Both halves of the product are used, so that every byte of the word reaches the low bits.
     #[inline(always)]
     fn home(parent: u32, word: u64) -> usize {
-        let key = word.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ u64::from(parent) << 32;
-        (key.wrapping_mul(0xD6E8_FEB8_6659_FD93) >> (u64::BITS - MAX_BITS)) as usize
+        let product = u128::from(word ^ u64::from(parent) << 32) * 0x9E37_79B9_7F4A_7C15;
+        (product >> 64) as usize ^ product as usize
     }
 
     /// The children of a node that are reached by a word.
@@ -92,7 +93,7 @@ impl<T: Copy + Send + Sync, M: Memory> Trie<T, M> {
         if 2 * self.used >= len {
             return Err(Full);
         }
-        let home = Self::home(parent, word);
+        let home = Self::home(parent, word) & (len - 1);
         for at in (home..home + len).map(|at| at & (len - 1)) {
             if let Some(slot) = self.slots.get_mut(at).filter(|it| it.parent == VACANT) {
                 *slot = Slot {

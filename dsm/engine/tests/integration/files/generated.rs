@@ -227,9 +227,19 @@ impl<'a> Module<'a> {
     fn decide(&self, zone: ScId, access: Access, place: &Place, file: &File) -> Decision {
         let (device, words) = position(place);
         let at = self.places.at(self.tree, device, words.as_slice());
-        self.tree
-            .decide(&Request::new(zone, access, NOW), &at, file)
-            .decision
+        let request = Request::new(zone, access, NOW);
+        let decision = self.tree.decide(&request, &at, file).decision;
+        if let Some(rule) = at
+            .allows(request, file)
+            .filter(|_| zone.0 > ScId::DEFAULT.0)
+        {
+            let expected = Decision {
+                rule,
+                ..Decision::PERMIT
+            };
+            assert_eq!(decision, expected, "the fast path allows more");
+        }
+        decision
     }
 
     /// What the hooks for links and renames would log against an operation, if anything.
