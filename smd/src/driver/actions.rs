@@ -35,7 +35,8 @@ impl<F: FnOnce()> Driver<F> {
             }
             Action::Connect(mut hello) => {
                 hello.has_relay = self.config.relay.is_some();
-                hello.image_format = self.image_format.load(Ordering::Relaxed);
+                self.announced_format = self.image_format.load(Ordering::Relaxed);
+                hello.image_format = self.announced_format;
                 hello
                     .contacts
                     .take_if(|_| !self.can_fetch.load(Ordering::Relaxed));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dsi_api::v1::{FromManager, PolicyBundle, Revocations, Roots, ToManager, to_manager::Body};
 use dsi_transport::address::ServerAddress;
@@ -54,6 +54,8 @@ pub(super) struct Driver<F> {
     pub(super) revoked: mpsc::Receiver<Revocations>,
     pub(super) kernel: KernelThread,
     pub(super) image_format: Arc<AtomicU32>,
+    /// Its value in the last `Hello`.
+    pub(super) announced_format: u32,
     pub(super) can_fetch: Arc<AtomicBool>,
     pub(super) scanner: Scanner,
     /// The boot guard's marker file, until it is created. That happens once the kernel has a policy.
@@ -111,6 +113,12 @@ impl<F: FnOnce()> Driver<F> {
         let lost = self.listener.take_lost();
         if lost > 0 {
             return Some(Event::NoticesLost(lost));
+        }
+        // Only a `Hello` tells the server which policies this node can enforce.
+        let format = self.image_format.load(Ordering::Relaxed);
+        if self.link.is_some() && format != self.announced_format {
+            let why = format!("the module now reads policy images up to version {format}");
+            return Some(Event::Disconnected(why));
         }
         let tick = self.machine.next_tick();
         let sleep = async {

@@ -264,6 +264,7 @@ impl Manager {
             revoked,
             kernel,
             image_format,
+            announced_format: 0,
             can_fetch,
             scanner,
             marker: self.marker.clone(),

@@ -196,7 +196,14 @@ impl Executor {
                 };
                 Outcome::Installed(policy, result)
             }
-            Operation::Poll => Outcome::Polled(self.with(|kernel| kernel.status())),
+            Operation::Poll => {
+                // A replacement of the module can change it.
+                if let Ok(format) = self.with(|kernel| kernel.image_format()) {
+                    self.image_format
+                        .store(format.min(FORMAT), Ordering::Relaxed);
+                }
+                Outcome::Polled(self.with(|kernel| kernel.status()))
+            }
         };
         if let Some(server) = &self.server {
             server.set_error(self.map.problems());

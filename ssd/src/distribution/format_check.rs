@@ -32,7 +32,7 @@ impl fmt::Display for TooNew {
         if !self.old.is_empty() {
             write!(
                 f,
-                "; these nodes cannot enforce it: {}; upgrade their dsi and dsi-module packages and reboot them, or \
+                "; these nodes cannot enforce it: {}; upgrade DSI's packages there, or \
                  quarantine them with `dsictl node quarantine`",
                 listed(&self.old, FORMATS)
             )?;

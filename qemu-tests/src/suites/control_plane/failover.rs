@@ -789,6 +789,11 @@ fn module_upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
         "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
     );
     node.sh(&script)?.ok()?;
+    until("the server to learn of the new module", || {
+        let listed = ask(cluster.node(life.at)?, &["node", "list"])?;
+        let mut nodes = listed["nodes"].as_array().into_iter().flatten();
+        Ok(nodes.any(|it| it["name"] == name && it["image_format"].as_u64() >= Some(10)))
+    })?;
     life.lost_nothing(cluster)
 }
 
