@@ -278,7 +278,11 @@ fn systemctl(arguments: &[&str]) -> Result<String, GuardError> {
         command: arguments.first().copied().unwrap_or_default().to_owned(),
         why,
     };
-    let output = Command::new("systemctl").args(arguments).output();
+    // On a busy machine, systemd can take longer than the default of 25 seconds.
+    let output = Command::new("systemctl")
+        .env("SYSTEMD_BUS_TIMEOUT", "90s")
+        .args(arguments)
+        .output();
     let output = output.map_err(|error| failed(error.to_string()))?;
     let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
     match output.status.success() {
