@@ -196,6 +196,28 @@ impl<M: Memory> Tree<M> {
         (ruling.staged == 0 && !decision.audit).then_some(decision.rule)
     }
 
+    /// The same for a file whose only path ends at or below `node`, in the two cases that need no ranks: the closest
+    /// thing that matters is an unconditional grant to write, or nothing keeps the zone from reading.
+    #[inline(always)]
+    pub(super) fn allows_plainly(
+        &self,
+        request: &Request,
+        node: u32,
+        words: &[u64],
+    ) -> Option<u32> {
+        let reads = request.access == Access::Read;
+        for (number, node) in self.nodes.upward(node).filter(|(_, it)| it.is_listed()) {
+            match self.marks.children(number, request.zone.0.into()).next() {
+                Some((_, mark)) if mark.rule & CONDITIONAL == 0 && mark.role != FileRole::Read => {
+                    return (reads || !words.contains(&SSH)).then_some(mark.rule);
+                }
+                None if !node.is_private && node.area.is_none() => {}
+                _ => return None,
+            }
+        }
+        reads.then_some(0)
+    }
+
     /// An access that staged rules alone would decide otherwise goes ahead, and is logged.
     #[cold]
     fn with_staged(

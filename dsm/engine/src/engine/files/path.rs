@@ -50,21 +50,27 @@ pub(super) fn names(words: &[u64]) -> impl Iterator<Item = &[u64]> {
     words.split_inclusive(|word| ends_name(*word))
 }
 
-/// If the last name is `NAME.PID.tmp` or `NAME.PID.bak`: the index and the value of the last word of `NAME`. Programs
-/// such as HAProxy replace a file through these names, which no policy can list.
+/// If the last name is `NAME.PID.tmp`, `NAME.PID.bak` or `NAME.oldbin`: the index and the value of the last word of
+/// `NAME`. Programs replace a file through these names. No policy can list HAProxy's, and nginx uses its own only when
+/// its package is upgraded, long after `learn` has run.
 pub(super) fn replaced(words: &[u64]) -> Option<(usize, u64)> {
     let (last, before) = words.split_last()?;
     let start = before.iter().rposition(|word| ends_name(*word));
     let start = start.map_or(0, |index| 8 * index + 8);
     let end = 8 * words.len() - last.leading_zeros() as usize / 8;
     let byte = |at: usize| words.get(at / 8).map_or(0, |it| (it >> (at % 8 * 8)) as u8);
-    let suffix = end.checked_sub(4)?;
-    if !matches!(&[0, 1, 2, 3].map(|it| byte(suffix + it)), b".tmp" | b".bak") {
-        return None;
-    }
-    let dot = (start..suffix).rfind(|at| !byte(*at).is_ascii_digit())?;
+    let find = |suffix: &[u8]| {
+        let at = end.checked_sub(suffix.len())?;
+        (at..end).map(byte).eq(suffix.iter().copied()).then_some(at)
+    };
+    let dot = match find(b".tmp").or_else(|| find(b".bak")) {
+        Some(suffix) => (start..suffix)
+            .rfind(|at| !byte(*at).is_ascii_digit())
+            .filter(|dot| byte(*dot) == b'.' && dot + 1 < suffix)?,
+        None => find(b".oldbin")?,
+    };
     let kept = words.get(dot / 8)? & ((1 << (dot % 8 * 8)) - 1);
-    (byte(dot) == b'.' && start < dot && dot + 1 < suffix).then_some((dot / 8, kept))
+    (start < dot).then_some((dot / 8, kept))
 }
 
 /// The first words of a path.

@@ -7,7 +7,7 @@ use super::decide::{Object, Request};
 use super::mountinfo::{mounts, Mount};
 use super::path::{below, replaced, PathBuf, Words};
 use super::tree::{Location, Name, Tree};
-use super::trie::{with_room, Full, Memory, Trie, ROOT};
+use super::trie::{with_room, Full, Memory, Trie, NO_PARENT, ROOT};
 
 /// A device, or a directory on the way from its root to the root of a mount.
 #[derive(Clone, Copy, Default)]
@@ -197,26 +197,9 @@ impl<M: Memory> Location for Position<'_, M> {
     }
 }
 
-/// A file that has at most one path which a rule can cover, and its words.
-struct Sole<'a>(Option<Name>, &'a [u64]);
-
-impl Location for Sole<'_> {
-    #[inline(always)]
-    fn each_name(&self, mut each: impl FnMut(&Name)) {
-        if let Some(name) = &self.0 {
-            each(name);
-        }
-    }
-
-    #[inline(always)]
-    fn words(&self) -> &[u64] {
-        self.1
-    }
-}
-
 impl<'a, M: Memory> Position<'a, M> {
     /// The rule, or 0, by which a zone other than `default` gets an access that is not logged. `None` if only
-    /// [`Tree::decide`] can tell. Most files have one path, and the compiler makes much shorter code of that case.
+    /// [`Tree::decide`] can tell. Most files have at most one path that a rule can cover.
     #[inline(always)]
     pub fn allows(&self, request: Request, object: &impl Object) -> Option<u32> {
         let mut sole = None;
@@ -226,11 +209,14 @@ impl<'a, M: Memory> Position<'a, M> {
                 return self.beside(self.words).allows_by_all_paths(request, object);
             }
         }
-        let name = sole.map(
-            #[inline(always)]
-            |(name, rest)| self.extend(name, rest),
-        );
-        self.tree.allows(&request, &Sole(name, self.words), object)
+        let node = match sole {
+            Some((name, rest)) => self.extend(name, rest).node,
+            None => NO_PARENT,
+        };
+        match self.tree.allows_plainly(&request, node, self.words) {
+            None => self.beside(self.words).allows_by_all_paths(request, object),
+            rule => rule,
+        }
     }
 
     #[inline(never)]

@@ -15,7 +15,7 @@ pub trait Memory {
 /// The node that has no parent.
 pub(super) const ROOT: u32 = 0;
 /// The parent of the root.
-const NO_PARENT: u32 = u32::MAX - 1;
+pub(super) const NO_PARENT: u32 = u32::MAX - 1;
 /// The parent in a slot that is not in use.
 const VACANT: u32 = u32::MAX;
 /// The logarithm of the most slots in a table.

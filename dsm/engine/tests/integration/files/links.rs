@@ -173,6 +173,7 @@ fn a_temporary_name_counts_as_the_file_that_it_replaces() {
         ("/run/web.sock.4711.tmp", true),
         ("/run/web.sock.7.bak", true),
         ("/run/a.1.tmp", true),
+        ("/run/a.oldbin", true),
         ("/srv/dump.2.bak", true),
         ("/srv/dump.1.bak", false),
         ("/run/web.sock.tmp", false),
