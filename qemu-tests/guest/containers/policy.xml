@@ -1,10 +1,16 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `containers`. The suite replaces its two digests with the ID and the manifest digest of `pinned`. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" refusal="reject">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="confined" refusal="reject">
   <!-- Two tenants with one image. The longer pattern wins. -->
-  <zone name="north" ScID="10"><workload container="north-*" image="registry.example/team/shop"/></zone>
+  <zone name="north" ScID="10">
+    <workload container="north-*" image="registry.example/team/shop"/>
+    <files private="/srv/north" write="/run/jobs"/>
+  </zone>
   <zone name="north-db" ScID="11"><workload container="north-db*" image="registry.example/team/shop"/></zone>
-  <zone name="south" ScID="20"><workload container="south-*" image="registry.example/team/shop"/></zone>
+  <zone name="south" ScID="20">
+    <workload container="south-*" image="registry.example/team/shop"/>
+    <files write="/run/jobs"/>
+  </zone>
   <zone name="south-db" ScID="21"><workload container="south-db*" image="registry.example/team/shop"/></zone>
   <allow id="north-queries" from="north" to="north-db" tcp="5432" udp="5432"/>
   <allow id="south-queries" from="south" to="south-db" tcp="5432" udp="5432"/>

@@ -1,9 +1,9 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `services`. 10.77.0.3 is the name, DHCP and time server outside the cluster. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" refusal="reject" kernel_sockets="default">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="audit" refusal="reject" kernel_sockets="default">
   <!-- The tests run clients in these two. -->
-  <zone name="client" ScID="10"/>
-  <zone name="intruder" ScID="11"/>
+  <zone name="client" ScID="10" files="open"/>
+  <zone name="intruder" ScID="11" files="confined"/>
 
   <!-- Debian's services. -->
   <zone name="web" ScID="20"><workload unit="nginx.service"/></zone>
@@ -32,7 +32,7 @@
   <zone name="by-cgroup" ScID="47"><workload cgroup="/batch.slice"/></zone>
   <zone name="by-path" ScID="48"><workload path="/usr/local/libexec/httpd"/></zone>
   <zone name="by-script" ScID="49"><workload path="/usr/local/bin/serve"/></zone>
-  <zone name="report" ScID="50"><workload unit="report.service"/></zone>
+  <zone name="report" ScID="50"><workload unit="report.service"/><files private="/srv/ledger"/></zone>
 
   <allow from="client balancer report" to="web" tcp="80"/>
   <allow from="client web" to="cgi" unix="/run/fcgiwrap.socket"/>
@@ -51,6 +51,8 @@
   <allow from="client" to="dynamic-user private-users root-directory no-new-privileges site by-user by-cgroup by-path by-script"
          tcp="8001-8009"/>
   <allow from="exporter" to="default" unix="/run/dbus/system_bus_socket" comment="its systemd collector"/>
+  <allow from="default" to="time" unix="/run/chrony/chronyd.sock" comment="logrotate runs chronyc"/>
+  <allow from="time" to="default" unix="/run/chrony/*"/>
   <allow id="metrics" from="client" to="default" tcp="7432"/>
 
   <allow id="dns" from="client default" to="resolver" udp="53" tcp="53"/>

@@ -153,8 +153,8 @@ fn printed_by(script: &str, args: &[&str]) -> Result<Vec<PathBuf>, Fault> {
     Ok(paths)
 }
 
-/// The same for one that prints one path.
-fn made_by(script: &str, args: &[&str]) -> Result<PathBuf, Fault> {
+/// Runs a script of `scripts/` that makes something, and returns the path that it prints.
+pub fn made_by(script: &str, args: &[&str]) -> Result<PathBuf, Fault> {
     let path = printed_by(script, args)?.pop();
     path.ok_or_else(|| prepare_fault(script, "it printed no path"))
 }

@@ -19,7 +19,7 @@ pub const NODES: &[NodeSpec] = &[MUNSTER, COLBY];
 pub const NEEDS: &[Need] = &[Need::Packages, Need::Machine];
 
 const POLICY: &str = "web-and-database.xml";
-const MAX_POLICY_LINES: usize = 15;
+const MAX_POLICY_LINES: usize = 16;
 const WEB: u64 = 10;
 const DB: u64 = 11;
 const PAGE: &[&str] = &["curl", "--silent", "--show-error", "http://munster/price"];
@@ -30,7 +30,8 @@ pub fn tell(cluster: &Cluster, teller: Teller) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     unconfined(munster, colby, teller)?;
     confined(munster, colby, teller)?;
-    explained(munster, colby, teller)
+    explained(munster, colby, teller)?;
+    files(munster, teller)
 }
 
 fn unconfined(munster: &Node, colby: &Node, teller: Teller) -> TestResult {
@@ -92,6 +93,27 @@ fn explained(munster: &Node, colby: &Node, teller: Teller) -> TestResult {
     teller.seen(
         "root on the web server's machine no longer reaches the database, and DSI says why",
         &format!("colby's kernel denied the connection; {rule} would allow it"),
+    );
+    Ok(())
+}
+
+fn files(munster: &Node, teller: Teller) -> TestResult {
+    teller.step("i", "Root in a zone cannot leave it through files");
+    let zone = WEB.to_string();
+    let as_web = |script| {
+        let run = ["dsictl", "run", "--scid", &zone, "--", "sh", "-c", script];
+        typed(teller, munster, &run)
+    };
+    as_web("echo note >>/var/log/nginx/error.log")?.ok()?;
+    for script in [
+        "echo '* * * * * root sh /tmp/x' >/etc/cron.d/way-out",
+        "ls /etc/dsi/admin",
+    ] {
+        as_web(script)?.says("Permission denied")?;
+    }
+    teller.seen(
+        "root in the web server's zone writes only its own paths",
+        "it wrote to its log, and could neither add a cron job nor read the signing key",
     );
     Ok(())
 }

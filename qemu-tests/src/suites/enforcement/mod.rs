@@ -4,6 +4,7 @@ pub mod calls;
 pub mod conditions;
 pub mod contained;
 pub mod devices;
+pub mod files;
 pub mod flows;
 pub mod handshake;
 pub mod ipv6;

@@ -9,6 +9,7 @@ mod selection;
 pub mod starts;
 mod tools;
 mod trust;
+mod volumes;
 
 use super::services::denials;
 use crate::support::machines::{COLBY, MUNSTER, apply, form_cluster, in_parallel, provisioning};
@@ -32,6 +33,7 @@ pub const SUITE: Suite = Suite {
         "names-without-a-rule-denied-with-port-53-ok" => networks::names,
         "host-network-other-tenant-denied-own-ok" => |c| networks::audited(c, networks::host_network),
         "compose-project-other-tenant-denied-own-ok" => |c| networks::audited(c, networks::compose),
+        "volume-of-another-tenant-denied-own-ok" => volumes::volumes,
         "name-image-tag-and-digest-select-ok" => |c| audited(c, selection::selectors),
         "selectors-that-tie-refused-each-alone-ok" => selection::tie,
         "runtimes-and-security-options-keep-the-zone-ok" => |c| audited(c, selection::options),

@@ -9,6 +9,7 @@ mod activation;
 mod alarms;
 mod catalogue;
 pub(super) mod denials;
+mod files;
 mod lifecycle;
 mod system;
 
@@ -32,6 +33,7 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "services-older-than-the-policy-are-moved-or-named-ok" => lifecycle::older_than_the_policy,
+        "file-rules-from-infer-and-one-learn-ok" => |c| audited(c, files::infer_and_learn),
         "nfs-mount-older-than-the-module-serves-a-zone-ok" => |c| audited(c, system::older_mount),
         "debian-services-serve-an-allowed-zone-ok" => |c| audited(c, |c| catalogue::serve(c, DEBIAN)),
         "debian-services-to-another-zone-denied" => |c| audited(c, |c| catalogue::refuse(c, DEBIAN)),
@@ -53,6 +55,9 @@ pub const SUITE: Suite = Suite {
         "ntp-ok" => |c| audited(c, system::ntp),
         "policy-that-cuts-off-dhcp-and-ntp-warns-ok" => |c| audited(c, system::warnings),
         "policy-with-sshd-in-a-zone-refused" => |c| audited(c, system::login_service),
+        "log-rotation-ok" => |c| audited(c, files::rotation),
+        "escape-through-files-denied-in-an-open-zone-ok" => |c| audited(c, files::escapes),
+        "escape-by-a-link-for-logrotate-denied-directory-ok" => |c| audited_except(c, files::PLANTED, files::planted_link),
         "workloads-with-other-names-of-units-are-reported-ok" => lifecycle::other_names,
         "after-a-reinstall-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reinstall),
         "file-label-under-hardening-and-across-a-reinstall-ok" => |c| audited(c, lifecycle::file_label),
@@ -68,6 +73,9 @@ const CLIENT: u64 = 10;
 /// The zone from which it allows none.
 const INTRUDER: u64 = 11;
 
+/// The suite's policy on munster.
+const POLICY: &str = "/root/policy.xml";
+
 /// munster and colby.
 fn machines(cluster: &Cluster) -> Result<[&Node; 2], Failure> {
     Ok([cluster.node("munster")?, cluster.node("colby")?])
@@ -79,15 +87,10 @@ fn in_zone(node: &Node, zone: u64, script: &str) -> Result<Output, Failure> {
     Ok(node.run(&["dsictl", "run", "--scid", &zone, "--", "sh", "-ec", script])?)
 }
 
-/// The suite's policy in the guest.
-fn policy() -> String {
-    format!("{GUEST_SERVICES}/policy.xml")
-}
-
 /// Writes the suite's policy as a `sed` script changes it, and returns the file's name.
 fn policy_with(munster: &Node, change: &str) -> Result<&'static str, Failure> {
     const CHANGED: &str = "/root/changed.xml";
-    let changed = munster.run(&["sed", change, &policy()])?.ok()?;
+    let changed = munster.run(&["sed", change, POLICY])?.ok()?;
     munster.write(CHANGED, changed.stdout)?;
     Ok(CHANGED)
 }
@@ -110,7 +113,10 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     ])?;
     munster.sh(system::OLDER_MOUNT)?.ok()?;
     form_cluster([munster, colby], "dsi.shop.example")?;
-    let applied = apply(munster, &policy())?;
+    munster
+        .sh(&format!("cp {GUEST_SERVICES}/policy.xml {POLICY}"))?
+        .ok()?;
+    let applied = apply(munster, POLICY)?;
     cluster.kept = Some(Box::new(applied));
     Ok(())
 }

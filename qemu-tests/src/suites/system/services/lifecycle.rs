@@ -1,7 +1,7 @@
 //! Tests that services are in their zones after the first policy, a package reinstall and a reboot.
 
 use super::catalogue::{self, DEBIAN, OWN, REDIS};
-use super::{denials, machines, policy, policy_with, system};
+use super::{POLICY, denials, machines, policy_with, system};
 use crate::support::deployment::wait_connected;
 use crate::support::machines::{DEFAULT, Processes, SETTLE, apply, in_parallel};
 use crate::support::packages::show;
@@ -56,7 +56,7 @@ pub fn other_names(cluster: &mut Cluster) -> TestResult {
             .poll(&["sh", "-c", "dsictl status; true"], unit)?
             .says("another name")?;
     }
-    apply(munster, &policy())?;
+    apply(munster, POLICY)?;
     in_parallel(&[(colby, restart)])?;
     REDIS.is_confined(&Processes::of(colby)?)
 }
@@ -124,7 +124,7 @@ pub fn file_label(cluster: &mut Cluster) -> TestResult {
     REDIS.refuses(cluster)?;
 
     colby.run(&["dsictl", "label", "rm", PROGRAM])?.ok()?;
-    apply(munster, &policy()).map(drop)
+    apply(munster, POLICY).map(drop)
 }
 
 /// Both machines shut down and boot, and every service starts under the policy.

@@ -1,7 +1,7 @@
 //! Tests that the system around the zones' services keeps working under `default="deny"`.
 
 use super::denials::denied;
-use super::{CLIENT, INTRUDER, in_zone, machines, policy, policy_with};
+use super::{CLIENT, INTRUDER, POLICY, in_zone, machines, policy_with};
 use crate::support::deployment::wait_connected;
 use crate::support::machines::{DEFAULT, Processes, apply};
 use crate::support::packages::show;
@@ -108,7 +108,7 @@ pub fn local_resolver(cluster: &mut Cluster) -> TestResult {
     colby.run(&["systemctl", "restart", "smd"])?.ok()?;
     wait_connected(munster, "colby")?;
     // It returns when colby has the new version.
-    apply(munster, &policy()).map(drop)
+    apply(munster, POLICY).map(drop)
 }
 
 /// colby renews the leases of the addresses by which it is a node.
@@ -147,7 +147,7 @@ pub fn warnings(cluster: &mut Cluster) -> TestResult {
         munster,
         policy_with(munster, r#"/id="dhcp/d; /id="ntp"/d"#)?,
     );
-    apply(munster, &policy())?;
+    apply(munster, POLICY)?;
     colby.run(&["systemctl", "start", "chrony"])?.ok()?;
     let applied = applied?.says("[cuts-off-dhcp]")?;
     applied
