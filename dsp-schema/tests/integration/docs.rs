@@ -4,13 +4,14 @@
 
 use dsi_engine::image::Image;
 use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Document};
 
 #[test]
 fn every_policy_of_the_documentation_compiles() {
     let pages = [
         include_str!("../../../docs/policy/long-form.md"),
         include_str!("../../../docs/policy/zones.md"),
+        include_str!("../../../docs/policy/files.md"),
         include_str!("../../../docs/policy/recipes.md"),
         include_str!("../../../docs/integrations/containers.md"),
         include_str!("../../../docs/integrations/spiffe.md"),
@@ -37,16 +38,13 @@ fn every_policy_of_the_documentation_compiles() {
                  <rules>{block}</rules></DSP>"
             )
         };
-        let dsp = parse("docs/policy/long-form.md", text.as_bytes())
+        let document = Document::parse("the manual", text.as_bytes())
             .unwrap_or_else(|faults| panic!("{faults}\nin\n{block}"));
-        let image = compile(
-            &dsp,
-            &CompileInput {
-                cluster_uuid: [1; 16],
-                version: 1,
-            },
-        )
-        .unwrap();
+        let input = CompileInput {
+            cluster_uuid: [1; 16],
+            version: 1,
+        };
+        let image = document.compile(&input).unwrap();
         Image::validate(&image).unwrap();
         blocks += 1;
     }
@@ -62,6 +60,19 @@ fn the_manual_lists_every_socket_that_a_zone_implies() {
 }
 
 #[test]
+fn the_manual_lists_the_built_in_paths() {
+    use dsi_engine::files::{AREAS, Area};
+    let page = include_str!("../../../docs/policy/files.md");
+    for (path, _) in AREAS.iter().filter(|(_, area)| *area != Area::Engine) {
+        // The page names these in groups.
+        let groups = ["/etc/ssh", "/etc/shadow", "/etc/gshadow"];
+        let group = groups.iter().find(|group| path.starts_with(**group));
+        let name = format!("`{}`", group.unwrap_or(path));
+        assert!(page.contains(&name), "{path}");
+    }
+}
+
+#[test]
 fn the_expectations_of_the_documentation_are_met() {
     let page = include_str!("../../../docs/policy/test-and-compare.md");
     let block = page
@@ -72,7 +83,7 @@ fn the_expectations_of_the_documentation_are_met() {
         .next()
         .unwrap();
     let example = include_bytes!("../../examples/outside.xml");
-    let policy = Compiled::new(parse("outside.xml", example).unwrap()).unwrap();
+    let policy = Compiled::new(Document::parse("outside.xml", example).unwrap()).unwrap();
     let expectations = policy
         .expectations("docs/policy/test-and-compare.md", block.as_bytes())
         .unwrap_or_else(|faults| panic!("{faults}"));
