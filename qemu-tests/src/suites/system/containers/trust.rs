@@ -123,7 +123,7 @@ pub fn older(node: &Node) -> TestResult {
     }
     enforce(
         node,
-        "<zone name='late' ScID='50'><workload container='late-*'/></zone>\
+        "<zone name='late' ScID='50'><workload container='late-*'/><files write='/run/jobs'/></zone>\
          <allow from='late' to='witness' tcp='5998'/>",
     )?;
     for Engine { name: engine, .. } in ENGINES {
