@@ -102,17 +102,22 @@ fn compare(cluster: &mut Cluster, kind: &str) -> TestResult {
     let (same, differing): (Vec<&String>, Vec<&String>) = bare
         .keys()
         .partition(|name| passed(&bare, name) == passed(&confined, name));
-    // Each test that differs must have stopped at one of those denials.
+    // Each test that differs must have stopped at one of those denials, or at a mount, which needs `sys_admin`. Those
+    // of mknod print the failed call instead of its error.
+    let is_denied = |result: &String| {
+        let signs = ["EACCES", "failed: mknod(", "mount: "];
+        signs.iter().any(|sign| result.contains(sign))
+    };
     let unexplained = differing
         .iter()
-        .filter(|name| !confined.get(**name).is_some_and(|it| it.contains("EACCES")));
+        .filter(|name| !confined.get(**name).is_some_and(is_denied));
     let unexplained: Vec<String> = unexplained
         .map(|name| format!("{name}: {:?}", confined.get(*name)))
         .collect();
     check!(unexplained.is_empty(), "{}", unexplained.join("\n"));
     let passing = same.iter().filter(|name| passed(&confined, name)).count();
     println!(
-        "{kind}: of {} tests, {passing} pass in both runs, and {} need a device or a set-id bit",
+        "{kind}: of {} tests, {passing} pass in both runs, and {} need a device, a set-id bit or a mount",
         bare.len(),
         differing.len()
     );
