@@ -164,7 +164,7 @@ pub(crate) enum Acting<'a> {
     Itself,
     /// The kernel's, which reads a file for its own use.
     Kernel,
-    /// Those of whoever has mounted an overlay, for example.
+    /// Those of the process that mounted an overlay, for example.
     Lent(CredRef<'a>),
 }
 

@@ -122,7 +122,7 @@ fn check_signing_key(profile: &Path, this: &mut Subject<'_>) {
     if text.is_ok_and(|it| !str::from_utf8(&it).is_ok_and(is_token)) {
         this.warning(
             "signing-key-on-node",
-            format!("{} signs policies, so whoever takes over this node controls every node", key.display()),
+            format!("{} signs policies, so an attacker with root on this node controls all nodes", key.display()),
             "move the profile to a machine that runs no services, or keep the key in a PKCS #11 token",
         );
     }

@@ -148,7 +148,7 @@ impl Ruling {
     }
 }
 
-/// The name `.ssh`. sshd lets in whoever's key is written there.
+/// The name `.ssh`. sshd accepts any key that is written there.
 const SSH: u64 = u32::from_le_bytes(*b".ssh") as u64;
 
 #[inline(always)]

@@ -111,7 +111,7 @@ fn follow_first<M: Memory>(
     (!next.is_cut()).then(|| *path = next)
 }
 
-/// Whether the target of a link is a place that the link's `writers` may change anyway, so that whoever follows it
+/// Whether the target of a link is a place that the link's `writers` may change anyway, so that following it
 /// lends them nothing. Without writers, as in a shared place, it must be below the link's directory.
 #[inline(never)] // The paths take room on the stack.
 pub fn leads_within<M: Memory>(link: &Position<'_, M>, writers: Writers, target: &[u8]) -> bool {

@@ -272,7 +272,7 @@ impl<'a> Module<'a> {
         }
     }
 
-    /// The inodes of which every name is private to somebody else.
+    /// The inodes of which every name is private to another zone.
     fn closed(&self, machine: &Machine, zone: ScId) -> BTreeSet<usize> {
         let (closed, open): (Vec<_>, Vec<_>) = machine.files.iter().partition(|(place, file)| {
             self.decide(zone, Access::Read, place, file).reason == Reason::DeniedByRule
