@@ -136,7 +136,7 @@ fn arguments() -> Result<Arguments, Fault> {
             .remove(name)
             .ok_or_else(|| Fault::Usage(USAGE.into()))
     };
-    let configs = take("--config").unwrap_or_else(|_| EVERYTHING.into());
+    let named = take("--config").ok();
     let chosen = (take("--profile").ok(), take("--mode").ok());
     let mut plugin = || {
         Ok::<_, Fault>(Plugin {
@@ -158,7 +158,7 @@ fn arguments() -> Result<Arguments, Fault> {
         (None, Some("programs")) => Mode::Programs,
         _ => return Err(Fault::Usage(USAGE.into())),
     };
-    let arguments = Arguments {
+    let mut arguments = Arguments {
         guest: Guest {
             kernel: take("--kernel")?.into(),
             module: take("--module")?.into(),
@@ -170,16 +170,39 @@ fn arguments() -> Result<Arguments, Fault> {
         out: take("--out")?.into(),
         release: take("--release")?,
         revision: take("--revision")?,
-        configs: configs
+        configs: named
+            .as_deref()
+            .unwrap_or(EVERYTHING)
             .split(',')
             .map(outcome::configs)
             .collect::<Result<Vec<_>, _>>()?
             .concat(),
     };
+    check_cipso(&mut arguments, named.is_some())?;
     match values.keys().next() {
         None => Ok(arguments),
         Some(unknown) => Err(Fault::Usage(format!("{unknown} is unknown; {USAGE}"))),
     }
+}
+
+/// `scripts/bench-peers` cannot make an SELinux policy for every kernel. Without one, `cipso` is an error if the command
+/// line names it, and is left out otherwise.
+fn check_cipso(arguments: &mut Arguments, is_named: bool) -> Result<(), Fault> {
+    let peers = arguments.guest.peers.as_ref();
+    let has_policy = peers.is_some_and(|it| it.join("policy.selinux").exists());
+    if has_policy || !arguments.configs.contains(&Config::Cipso) {
+        return Ok(());
+    }
+    let why = format!(
+        "its SELinux policy is made from a kernel's prepared source, which {} lacks; set KERNEL=newest",
+        arguments.release
+    );
+    if is_named {
+        return Err(Fault::Usage(format!("cipso cannot run: {why}")));
+    }
+    eprintln!("note: cipso is left out: {why}");
+    arguments.configs.retain(|it| *it != Config::Cipso);
+    Ok(())
 }
 
 fn known(operation: String, names: impl Iterator<Item = &'static str>) -> Result<String, Fault> {

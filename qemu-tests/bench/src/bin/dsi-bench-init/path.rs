@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 
-use crate::peers::{load, tool};
+use crate::peers::{load, load_all, tool};
 use crate::twin::{Failure, expect};
 use crate::veth::ip;
 
@@ -96,11 +96,4 @@ fn wireguard() -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Loads the kernel modules of a list that `scripts/bench-peers` has written.
-fn load_all(list: &str) -> Result<(), Failure> {
-    fs::read_to_string(format!("/peers/{list}.modules"))?
-        .lines()
-        .try_for_each(load)
 }

@@ -43,7 +43,7 @@ pub enum Peer {
 impl Peer {
     /// Loads the rules with the verdict map.
     pub fn nft_map() -> Result<Self, Failure> {
-        load("nf_tables")?;
+        load_all("nft")?;
         let arguments = ["-f", "/peers/verdicts.nft"];
         tool("nft", &arguments)?;
         crate::veth::far_tool("nft", &arguments)?;
@@ -132,6 +132,13 @@ impl Peer {
 pub fn load(name: &str) -> Result<(), Failure> {
     let module = File::open(format!("/peers/{name}.ko"))?;
     Ok(finit_module(&module, c"", 0).map_err(|e| format!("{name}.ko was not loaded: {e}"))?)
+}
+
+/// Loads the kernel modules of a list that `scripts/bench-peers` has written.
+pub fn load_all(list: &str) -> Result<(), Failure> {
+    fs::read_to_string(format!("/peers/{list}.modules"))?
+        .lines()
+        .try_for_each(load)
 }
 
 /// What stands before the path of one of Debian's programs.
