@@ -38,6 +38,8 @@ static void pass_turn(void)
 
 void take_turns(const char *what, void (*op)(void))
 {
+	if (!is_selected(what))
+		return;
 	for (int i = -WARM_UP; i < RECORDED; i++) {
 		await_turn();
 		if (cpu == 0 && i == 0)

@@ -26,7 +26,7 @@
 // "near" to the device "far" of the name space FAR. Then it measures the operations of shapes.c.
 // With dsi_bench_path=nat or =wireguard in its environment it measures three network operations and nothing else: as
 // service_NAME and masq_NAME, or as wg_NAME. dsi-bench-init's path.rs sets up these networks.
-// With dsi_bench_only=NAME in its environment it measures that operation alone.
+// With dsi_bench_only=NAME,NAME... in its environment it measures only those operations.
 
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -58,7 +58,7 @@
 enum { CLIENTS = 16, BATCHES = 21, PORT_HOLD = 4005, PORT_OLD = 4006 };
 
 static const char *self;
-static const char *only; // name of the one operation to measure; NULL: all
+static const char *only; // the operations to measure, separated by commas; NULL: all
 
 #define FAR "/run/netns/far"
 #define CONTAINER "/run/netns/container"
@@ -76,9 +76,22 @@ void die(const char *what)
 	exit(2);
 }
 
+// Whether the name of a selected operation begins with `text`, and with `is_whole` also ends there.
+static bool selects(const char *text, bool is_whole)
+{
+	size_t n = strlen(text);
+
+	for (const char *name = only; name && *name; name += strcspn(name, ",")) {
+		name += *name == ',';
+		if (strncmp(name, text, n) == 0 && (!is_whole || strcspn(name, ",") == n))
+			return true;
+	}
+	return !only;
+}
+
 bool is_selected(const char *what)
 {
-	return !only || strcmp(only, what) == 0;
+	return selects(what, true);
 }
 
 void say_ready(void)
@@ -411,7 +424,8 @@ static void measure_bulk(const char *what)
 	long before[] = { frames(), delivered() };
 
 	measure(what, 50, BULK / 1024, tcp_bulk);
-	printf("fact %s%s %ld frames came up as %ld\n", way.prefix, what, frames() - before[0], delivered() - before[1]);
+	if (frames() > before[0])
+		printf("fact %s%s %ld frames came up as %ld\n", way.prefix, what, frames() - before[0], delivered() - before[1]);
 }
 
 static void offload(int s, const char *device, int which, int on)
@@ -550,13 +564,15 @@ static void measure_all(void)
 	measure("fork_exit", 200, 1, fork_exit);
 	measure_exec();
 
-	if (getenv("dsi_bench_veth")) {
+	if (!getenv("dsi_bench_veth"))
+		return;
+	if (selects("veth_", false)) {
 		way = (struct way){ "veth_", inet_network("10.9.0.1"), inet_network("10.9.0.2"),
 				    must(open("/proc/self/ns/net", O_RDONLY)), must(open(FAR, O_RDONLY)) };
 		measure_network();
 		way.prefix = "";
-		measure_shapes();
 	}
+	measure_shapes();
 }
 
 static __attribute__((noreturn)) void echo(int port)

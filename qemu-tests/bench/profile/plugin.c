@@ -3,7 +3,8 @@
 // A plugin of QEMU's TCG that counts executed instructions by address, between two marks in the workload
 // (see api.h). It observes only; with it the guest's count of instructions is the same as without.
 //
-// The output gets a line "ADDRESS INSTRUCTIONS EXECUTIONS" for each translated block that ran.
+// For each pair of marks, the output gets a line "window", and then a line "ADDRESS INSTRUCTIONS EXECUTIONS" for each
+// translated block that ran.
 
 #include "api.h"
 
@@ -14,16 +15,34 @@ struct block {
 
 static struct block *blocks;
 static bool counting;
+static FILE *file;
+
+static void write_window(void)
+{
+	fprintf(file, "window\n");
+	for (struct block *b = blocks; b; b = b->next) {
+		if (b->executions)
+			fprintf(file, "%016" PRIx64 " %" PRIu64 " %" PRIu64 "\n", b->address,
+				b->instructions * b->executions, b->executions);
+		b->executions = 0;
+	}
+	if (fflush(file) || ferror(file)) {
+		perror(out);
+		abort();
+	}
+}
 
 static void ran(unsigned int vcpu, void *data)
 {
 	struct block *block = data;
 
 	(void)vcpu;
-	if (block->address == begin)
+	if (block->address == begin) {
 		counting = true;
-	else if (block->address == end)
+	} else if (block->address == end && counting) {
 		counting = false;
+		write_window();
+	}
 	block->executions += counting;
 }
 
@@ -40,30 +59,16 @@ static void translated(qemu_plugin_id_t id, struct qemu_plugin_tb *tb)
 	qemu_plugin_register_vcpu_tb_exec_cb(tb, ran, QEMU_PLUGIN_CB_NO_REGS, block);
 }
 
-static void finished(qemu_plugin_id_t id, void *data)
-{
-	FILE *file = fopen(out, "w");
-
-	(void)id;
-	(void)data;
-	if (!file) {
-		perror(out);
-		return;
-	}
-	for (const struct block *b = blocks; b; b = b->next)
-		if (b->executions)
-			fprintf(file, "%016" PRIx64 " %" PRIu64 " %" PRIu64 "\n", b->address,
-				b->instructions * b->executions, b->executions);
-	if (fclose(file))
-		perror(out);
-}
-
 EXPORT int qemu_plugin_install(qemu_plugin_id_t id, const struct qemu_info *info, int argc, char **argv)
 {
 	(void)info;
 	if (!parse_arguments(argc, argv))
 		return -1;
+	file = fopen(out, "w");
+	if (!file) {
+		perror(out);
+		return -1;
+	}
 	qemu_plugin_register_vcpu_tb_trans_cb(id, translated);
-	qemu_plugin_register_atexit_cb(id, finished, NULL);
 	return 0;
 }

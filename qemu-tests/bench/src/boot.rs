@@ -28,20 +28,22 @@ pub struct Guest {
     pub peers: Option<PathBuf>,
     /// What the guest measures.
     pub mode: Mode,
+    /// The operations, loads or workloads that it measures; all if this is empty.
+    pub only: Vec<String>,
 }
 
 /// What a run measures.
 pub enum Mode {
     /// The instructions of every operation.
     Operations,
-    /// The instructions of this operation by address (`profile/plugin.c`).
-    Profile(String, Plugin),
+    /// The instructions of each operation by address (`profile/plugin.c`).
+    Profile(Plugin),
     /// The cache lines that several CPUs write (`profile/writes.c`).
     SharedWrites(Plugin),
     /// The instructions of requests to real servers.
     Programs,
-    /// The instructions of a request of this load by address.
-    ProgramProfile(String, Plugin),
+    /// The instructions of a request of each load by address.
+    ProgramProfile(Plugin),
 }
 
 /// A plugin of QEMU that observes the guest.
@@ -107,11 +109,11 @@ impl Guest {
         }
         let answer = read(&answer)?;
         match &self.mode {
-            Mode::Operations => Outcome::parse(config, None, &answer),
-            Mode::Profile(operation, _) => Outcome::parse(config, Some(operation), &answer),
+            Mode::Operations | Mode::Profile(_) => Outcome::parse(config, &self.only, &answer),
             Mode::SharedWrites(_) => Outcome::read(config, &answer),
-            Mode::Programs => programs::parse(config, None, &answer),
-            Mode::ProgramProfile(load, _) => programs::parse(config, Some(load), &answer),
+            Mode::Programs | Mode::ProgramProfile(_) => {
+                programs::parse(config, &self.only, &answer)
+            }
         }
         .map_err(complaint)
     }
@@ -154,14 +156,15 @@ impl Guest {
             config.order(),
             config.tables()
         );
+        if !self.only.is_empty() {
+            line += &format!(" dsi_bench_only={}", self.only.join(","));
+        }
         let mut qemu = Command::new("qemu-system-x86_64");
         match &self.mode {
             Mode::Operations => {}
             Mode::Programs => line += " dsi_bench_mode=programs",
-            Mode::ProgramProfile(load, _) => {
-                line += &format!(" dsi_bench_mode=programs dsi_bench_only={load}");
-            }
-            Mode::Profile(operation, _) => line += &format!(" dsi_bench_only={operation}"),
+            Mode::ProgramProfile(_) => line += " dsi_bench_mode=programs dsi_bench_profile=1",
+            Mode::Profile(_) => line += " dsi_bench_profile=1",
             Mode::SharedWrites(_) => {
                 line += " dsi_bench_mode=shared-writes";
                 qemu.args(numa_nodes(config.memory()));
@@ -190,9 +193,8 @@ impl Guest {
         .arg("-initrd")
         .arg(place(out, config, "cpio"))
         .args(["-append", &line]);
-        if let Mode::Profile(_, plugin)
-        | Mode::ProgramProfile(_, plugin)
-        | Mode::SharedWrites(plugin) = &self.mode
+        if let Mode::Profile(plugin) | Mode::ProgramProfile(plugin) | Mode::SharedWrites(plugin) =
+            &self.mode
         {
             let (begin, end) = plugin.marks;
             let plugin = plugin.path.display();

@@ -5,11 +5,13 @@
 //! in a guest's answer ends the whole run with a message and exit code 2. Exit code 1 means that the search for
 //! shared writes has found a hot cache line.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 mod boot;
 mod cpio;
+mod demangle;
 mod outcome;
 mod profile;
 mod programs;
@@ -24,10 +26,13 @@ use shared_writes::Report;
 const USAGE: &str = "usage: dsi-bench --kernel VMLINUZ --module DSM.KO --init PROGRAM --workload PROGRAM \
 [--peers DIRECTORY] --out DIRECTORY --release RELEASE --revision REVISION \
 [--config bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory,files,nginx] \
-[--profile OPERATION] [--mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
+[--only OPERATION,... | --profile OPERATION,...] [--mode shared-writes|programs] [--plugin SHARED-OBJECT --marks BEGIN,END]";
 
 /// What is measured where nothing is asked for.
 const EVERYTHING: &str = "bare,hooks,dsm,ports,nft_map,bpf_lsm,cipso,nat,wireguard,scale,memory";
+
+/// With `--only` or `--profile`, those of these that measure one of the operations.
+const FOR_SELECTION: &str = "bare,ports,nat,wireguard";
 
 /// What the command line asks for.
 struct Arguments {
@@ -66,15 +71,19 @@ fn run(arguments: &Arguments) -> Result<ExitCode, Fault> {
             } else {
                 "kernel.json"
             };
-            write(out.join(name), &table.json(release, revision))?;
+            if arguments.guest.only.is_empty() {
+                write(out.join(name), &table.json(release, revision))?;
+            }
         }
-        Mode::Profile(operation, _) | Mode::ProgramProfile(operation, _) => {
-            print!("{}", profile::text(&outcomes, operation, out)?);
+        Mode::Profile(_) | Mode::ProgramProfile(_) => {
+            print!("{}", profile::text(&outcomes, &arguments.guest.only, out)?);
         }
         Mode::SharedWrites(_) => return report_shared_writes(arguments, &outcomes),
         Mode::Programs => {
             print!("{}", programs::text(&outcomes));
-            write_json(arguments, "programs.json", &programs::json(&outcomes))?;
+            if arguments.guest.only.is_empty() {
+                write_json(arguments, "programs.json", &programs::json(&outcomes))?;
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -88,7 +97,9 @@ fn report_shared_writes(arguments: &Arguments, outcomes: &[Outcome]) -> Result<E
         configs.push(report.json());
         defects.extend(report.defects());
     }
-    write_json(arguments, "shared-writes.json", &configs)?;
+    if arguments.guest.only.is_empty() {
+        write_json(arguments, "shared-writes.json", &configs)?;
+    }
     for defect in &defects {
         eprintln!("error: hot cache line in {defect}");
     }
@@ -137,25 +148,34 @@ fn arguments() -> Result<Arguments, Fault> {
             .ok_or_else(|| Fault::Usage(USAGE.into()))
     };
     let named = take("--config").ok();
-    let chosen = (take("--profile").ok(), take("--mode").ok());
+    let (profile, mode) = (take("--profile").ok(), take("--mode").ok());
+    let is_profile = profile.is_some();
+    let only: Vec<String> = match (profile, take("--only").ok()) {
+        (Some(_), Some(_)) => {
+            return Err(Fault::Usage(
+                "--profile already selects operations; leave out --only".into(),
+            ));
+        }
+        (Some(list), None) | (None, Some(list)) => list.split(',').map(String::from).collect(),
+        (None, None) => Vec::new(),
+    };
+    let default = if only.is_empty() {
+        EVERYTHING
+    } else {
+        FOR_SELECTION
+    };
     let mut plugin = || {
         Ok::<_, Fault>(Plugin {
             path: take("--plugin")?.into(),
             marks: marks(&take("--marks")?)?,
         })
     };
-    let mode = match (chosen.0, chosen.1.as_deref()) {
-        (None, None) => Mode::Operations,
-        (Some(operation), None) => {
-            let operations = outcome::operations().chain(outcome::group_operations());
-            let names = operations.map(|(name, _)| name);
-            Mode::Profile(known(operation, names)?, plugin()?)
-        }
-        (Some(load), Some("programs")) => {
-            Mode::ProgramProfile(known(load, programs::names())?, plugin()?)
-        }
-        (None, Some("shared-writes")) => Mode::SharedWrites(plugin()?),
-        (None, Some("programs")) => Mode::Programs,
+    let mode = match (is_profile, mode.as_deref()) {
+        (false, None) => Mode::Operations,
+        (true, None) => Mode::Profile(plugin()?),
+        (true, Some("programs")) => Mode::ProgramProfile(plugin()?),
+        (false, Some("shared-writes")) => Mode::SharedWrites(plugin()?),
+        (false, Some("programs")) => Mode::Programs,
         _ => return Err(Fault::Usage(USAGE.into())),
     };
     let mut arguments = Arguments {
@@ -166,19 +186,21 @@ fn arguments() -> Result<Arguments, Fault> {
             workload: take("--workload")?.into(),
             peers: take("--peers").ok().map(PathBuf::from),
             mode,
+            only,
         },
         out: take("--out")?.into(),
         release: take("--release")?,
         revision: take("--revision")?,
         configs: named
             .as_deref()
-            .unwrap_or(EVERYTHING)
+            .unwrap_or(default)
             .split(',')
             .map(outcome::configs)
             .collect::<Result<Vec<_>, _>>()?
             .concat(),
     };
     check_cipso(&mut arguments, named.is_some())?;
+    check_selection(&mut arguments)?;
     match values.keys().next() {
         None => Ok(arguments),
         Some(unknown) => Err(Fault::Usage(format!("{unknown} is unknown; {USAGE}"))),
@@ -205,16 +227,26 @@ fn check_cipso(arguments: &mut Arguments, is_named: bool) -> Result<(), Fault> {
     Ok(())
 }
 
-fn known(operation: String, names: impl Iterator<Item = &'static str>) -> Result<String, Fault> {
-    let names: Vec<_> = names.collect();
-    if names.contains(&operation.as_str()) {
-        Ok(operation)
-    } else {
-        Err(Fault::Usage(format!(
-            "operation '{operation}' is none of {}",
-            names.join(", ")
-        )))
+/// Checks that each selected operation is measured, and leaves out the configurations that measure none of them.
+fn check_selection(arguments: &mut Arguments) -> Result<(), Fault> {
+    let Guest { mode, only, .. } = &arguments.guest;
+    let names = |config: &Config| match mode {
+        Mode::Operations | Mode::Profile(_) => config.operations(),
+        Mode::Programs | Mode::ProgramProfile(_) => programs::names().collect(),
+        Mode::SharedWrites(_) => shared_writes::WORKLOADS.to_vec(),
+    };
+    let known: BTreeSet<_> = arguments.configs.iter().flat_map(names).collect();
+    if let Some(unknown) = only.iter().find(|it| !known.contains(it.as_str())) {
+        return Err(Fault::Usage(format!(
+            "these configurations do not measure '{unknown}', but: {}",
+            Vec::from_iter(known).join(", ")
+        )));
     }
+    let is_needed = |config: &Config| only.iter().any(|it| names(config).contains(&it.as_str()));
+    arguments
+        .configs
+        .retain(|it| only.is_empty() || is_needed(it));
+    Ok(())
 }
 
 /// "BEGIN,END" in hexadecimal, as nm prints them.

@@ -184,6 +184,17 @@ impl Config {
         GROUPS.into_iter().find(|g| g.configs.contains(&self))
     }
 
+    /// The names of the operations that it measures.
+    pub fn operations(self) -> Vec<&'static str> {
+        let all = match self.group() {
+            Some(group) => group.operations.to_vec(),
+            None if Self::ALL.contains(&self) => operations().collect(),
+            None if matches!(self, Self::Memory | Self::BareMemory) => Vec::new(),
+            None => OPERATIONS.to_vec(),
+        };
+        all.into_iter().map(|(name, _)| name).collect()
+    }
+
     /// The configuration's name in the table and in the JSON.
     pub fn name(self) -> String {
         match self {
@@ -308,6 +319,8 @@ pub struct Outcome {
     pub config: Config,
     /// Cost by the operation's name.
     pub costs: BTreeMap<String, Cost>,
+    /// The names of [`Self::costs`] in the order of measurement, which is that of a profile's windows.
+    pub order: Vec<String>,
     /// Growth of memory by kind.
     pub growths: BTreeMap<String, Growth>,
     /// What the guest says of its own set-up: module parameters, counters that moved.
@@ -417,6 +430,7 @@ impl Outcome {
         let mut outcome = Self {
             config,
             costs: BTreeMap::new(),
+            order: Vec::new(),
             growths: BTreeMap::new(),
             facts: BTreeMap::new(),
             symbols: BTreeMap::new(),
@@ -432,6 +446,7 @@ impl Outcome {
             match kind {
                 "op" => {
                     let (name, cost) = cost(rest).ok_or_else(|| format!("cannot read '{line}'"))?;
+                    outcome.order.push(name.clone());
                     outcome.costs.insert(name, cost);
                 }
                 "mem" => {
@@ -466,8 +481,8 @@ impl Outcome {
     }
 
     /// As [`Self::read`], and checks that the answer has all of the configuration's figures.
-    /// With `only`, the guest measured that operation and no other.
-    pub fn parse(config: Config, only: Option<&str>, answer: &str) -> Result<Self, String> {
+    /// Unless `only` is empty, the guest measured no other operations than those.
+    pub fn parse(config: Config, only: &[String], answer: &str) -> Result<Self, String> {
         let outcome = Self::read(config, answer)?;
         let kinds = match config {
             Config::Memory => &MEMORY[..],
@@ -479,23 +494,21 @@ impl Outcome {
                 return Err(format!("the guest measured no memory of the kind {kind}"));
             }
         }
-        if !kinds.is_empty() {
-            return Ok(outcome);
+        outcome.with_costs_of(config.operations(), only)
+    }
+
+    /// Checks that there is a figure for each of `names` that `only` selects.
+    pub fn with_costs_of(
+        self,
+        names: impl IntoIterator<Item = &'static str>,
+        only: &[String],
+    ) -> Result<Self, String> {
+        let is_selected = |name: &&str| only.is_empty() || only.iter().any(|it| it == name);
+        let mut expected = names.into_iter().filter(is_selected);
+        match expected.find(|name| !self.costs.contains_key(*name)) {
+            Some(name) => Err(format!("the guest measured no {name}")),
+            None => Ok(self),
         }
-        let expected = match config.group() {
-            Some(group) => group.operations.to_vec(),
-            None if Config::ALL.contains(&config) => operations().collect(),
-            None => OPERATIONS.to_vec(),
-        };
-        if let Some(only) = only.filter(|only| expected.iter().all(|(name, _)| name != only)) {
-            return Err(format!("this configuration does not measure {only}"));
-        }
-        for (name, _) in expected {
-            if only.is_none_or(|o| o == name) && !outcome.costs.contains_key(name) {
-                return Err(format!("the guest measured no {name}"));
-            }
-        }
-        Ok(outcome)
     }
 }
 
@@ -543,7 +556,7 @@ mod tests {
 
     #[test]
     fn a_complete_answer_is_taken() {
-        let outcome = Outcome::parse(Config::Bare, None, &complete()).unwrap();
+        let outcome = Outcome::parse(Config::Bare, &[], &complete()).unwrap();
         assert_eq!(outcome.costs.len(), operations().count());
         assert_eq!(outcome.facts["rules"], "7");
     }
@@ -552,7 +565,7 @@ mod tests {
     fn an_answer_that_breaks_off_is_refused() {
         let answer = complete().replace("done\n", "");
         assert!(
-            Outcome::parse(Config::Bare, None, &answer)
+            Outcome::parse(Config::Bare, &[], &answer)
                 .unwrap_err()
                 .contains("ended before")
         );
@@ -562,17 +575,30 @@ mod tests {
     fn an_answer_without_one_of_the_operations_is_refused() {
         let answer = complete().replace("op execve 10.5 10.0 11.0 7\n", "");
         assert!(
-            Outcome::parse(Config::Bare, None, &answer)
+            Outcome::parse(Config::Bare, &[], &answer)
                 .unwrap_err()
                 .contains("execve")
         );
     }
 
     #[test]
+    fn only_the_selected_operations_are_required() {
+        let parse = |only: [&str; 2]| {
+            Outcome::parse(
+                Config::Bare,
+                &only.map(String::from),
+                "op tcp_pp 1 1 1 1\ndone\n",
+            )
+        };
+        assert!(parse(["tcp_pp", "masq_tcp_pp"]).is_ok());
+        assert!(parse(["tcp_pp", "execve"]).unwrap_err().contains("execve"));
+    }
+
+    #[test]
     fn a_fault_of_the_guest_is_refused_whatever_follows() {
         let answer = format!("fault nothing was verified\n{}", complete());
         assert_eq!(
-            Outcome::parse(Config::Dsm, None, &answer).unwrap_err(),
+            Outcome::parse(Config::Dsm, &[], &answer).unwrap_err(),
             "nothing was verified"
         );
     }
@@ -580,6 +606,6 @@ mod tests {
     #[test]
     fn a_cost_of_nothing_is_refused() {
         let answer = complete().replace("op execve 10.5", "op execve 0.0");
-        assert!(Outcome::parse(Config::Bare, None, &answer).is_err());
+        assert!(Outcome::parse(Config::Bare, &[], &answer).is_err());
     }
 }

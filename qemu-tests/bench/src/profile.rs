@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::boot::place;
+use crate::demangle::demangle;
 use crate::outcome::{Fault, Outcome};
 
 /// Functions below this many instructions in every configuration are summed up in one line.
@@ -13,15 +14,35 @@ const SMALL: f64 = 4.0;
 /// Instructions of one operation by function.
 type ByFunction = BTreeMap<String, f64>;
 
-/// The table for `operation`, the functions that differ most between the first and the last outcome first.
-pub fn text(outcomes: &[Outcome], operation: &str, out: &Path) -> Result<String, Fault> {
-    let columns = outcomes
-        .iter()
-        .map(|outcome| by_function(outcome, operation, out))
-        .collect::<Result<Vec<ByFunction>, Fault>>()?;
+/// One table for each of `operations`, with a column for each configuration that measures it.
+pub fn text(outcomes: &[Outcome], operations: &[String], out: &Path) -> Result<String, Fault> {
+    let mut profiles = Vec::new();
+    for outcome in outcomes {
+        let path = place(out, outcome.config, "counts");
+        let counts =
+            std::fs::read_to_string(&path).map_err(|source| Fault::File { path, source })?;
+        profiles.push(by_operation(outcome, &counts).map_err(|what| Fault::Guest {
+            config: outcome.config,
+            what,
+            console: place(out, outcome.config, "console"),
+        })?);
+    }
+    let table = |operation: &String| {
+        let (names, columns): (Vec<_>, Vec<_>) = outcomes
+            .iter()
+            .zip(&profiles)
+            .filter_map(|(outcome, profile)| Some((outcome.config.name(), profile.get(operation)?)))
+            .unzip();
+        table(operation, &names, &columns)
+    };
+    Ok(operations.iter().map(table).collect::<Vec<_>>().join("\n"))
+}
+
+/// The functions that differ most between the first and the last column come first.
+fn table(operation: &str, names: &[String], columns: &[&ByFunction]) -> String {
     let mut rows: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
     for (index, column) in columns.iter().enumerate() {
-        for (function, instructions) in column {
+        for (function, instructions) in *column {
             let kept = columns
                 .iter()
                 .any(|c| c.get(function).is_some_and(|n| *n >= SMALL));
@@ -40,8 +61,8 @@ pub fn text(outcomes: &[Outcome], operation: &str, out: &Path) -> Result<String,
     rows.push(("all", columns.iter().map(|c| c.values().sum()).collect()));
 
     let mut text = format!("Instructions of one {operation} by function\n\n");
-    for outcome in outcomes {
-        text += &format!(" {:>9}", outcome.config.name());
+    for name in names {
+        text += &format!(" {name:>9}");
     }
     text += "     added  function\n";
     for (function, row) in rows {
@@ -50,12 +71,25 @@ pub fn text(outcomes: &[Outcome], operation: &str, out: &Path) -> Result<String,
         }
         text += &format!("{:>10.1}  {function}\n", added(&row));
     }
-    Ok(text)
+    text
 }
 
-fn by_function(outcome: &Outcome, operation: &str, out: &Path) -> Result<ByFunction, Fault> {
-    let path = place(out, outcome.config, "counts");
-    let counts = std::fs::read_to_string(&path).map_err(|source| Fault::File { path, source })?;
+/// Pairs the plugin's windows with the guest's operations.
+fn by_operation(outcome: &Outcome, counts: &str) -> Result<BTreeMap<String, ByFunction>, String> {
+    let windows: Vec<_> = counts.split("window\n").skip(1).collect();
+    if windows.len() != outcome.order.len() {
+        return Err(format!(
+            "the guest measured {} operations, and the plugin recorded {}",
+            outcome.order.len(),
+            windows.len()
+        ));
+    }
+    let profile =
+        |(name, counts): (&String, &str)| Ok((name.clone(), by_function(outcome, name, counts)?));
+    outcome.order.iter().zip(windows).map(profile).collect()
+}
+
+fn by_function(outcome: &Outcome, operation: &str, counts: &str) -> Result<ByFunction, String> {
     let times = outcome.costs[operation].times;
     let mut sums = ByFunction::new();
     for line in counts.lines() {
@@ -68,7 +102,12 @@ fn by_function(outcome: &Outcome, operation: &str, out: &Path) -> Result<ByFunct
                 .or_default() += instructions / times;
         }
     }
-    Ok(sums)
+    // Instances of a generic function may have the same name.
+    let mut demangled = ByFunction::new();
+    for (name, instructions) in demangle(sums.keys())?.into_iter().zip(sums.values()) {
+        *demangled.entry(name).or_default() += instructions;
+    }
+    Ok(demangled)
 }
 
 /// The function that an address lies in; user space is one line of its own.
@@ -82,4 +121,23 @@ fn function(outcome: &Outcome, address: u64) -> &str {
         .range(..=address)
         .next_back()
         .map_or("(unknown)", |(_, name)| name.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::by_operation;
+    use crate::outcome::{Config, Outcome};
+
+    #[test]
+    fn each_operation_gets_its_own_window() {
+        let answer = "op udp 1 1 1 10\nop tcp 1 1 1 2\nsymbol ffffffff81000000 kfree\ndone\n";
+        let outcome = Outcome::read(Config::Bare, answer).unwrap();
+        let window = |instructions| format!("window\nffffffff81000010 {instructions} 1\n");
+        let profile = by_operation(&outcome, &(window(50) + &window(40))).unwrap();
+        assert_eq!(
+            (profile["udp"]["kfree"], profile["tcp"]["kfree"]),
+            (5.0, 20.0)
+        );
+        assert!(by_operation(&outcome, &window(50)).is_err());
+    }
 }

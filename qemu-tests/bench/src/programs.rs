@@ -18,13 +18,8 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// Reads a guest's answer, which must have a figure for every load, or for `only`.
-pub fn parse(config: Config, only: Option<&str>, answer: &str) -> Result<Outcome, String> {
-    let outcome = Outcome::read(config, answer)?;
-    let mut expected = names().filter(|name| only.is_none_or(|only| only == *name));
-    match expected.find(|name| !outcome.costs.contains_key(*name)) {
-        Some(name) => Err(format!("the guest measured no {name}")),
-        None => Ok(outcome),
-    }
+pub fn parse(config: Config, only: &[String], answer: &str) -> Result<Outcome, String> {
+    Outcome::read(config, answer)?.with_costs_of(names(), only)
 }
 
 /// The table for a terminal.
@@ -36,7 +31,10 @@ pub fn text(outcomes: &[Outcome]) -> String {
     );
     for (name, meaning, goal) in LOADS {
         for outcome in outcomes {
-            let (config, cost) = (outcome.config.name(), outcome.costs[name]);
+            let Some(cost) = outcome.costs.get(name) else {
+                continue;
+            };
+            let config = outcome.config.name();
             text += &format!(
                 "{meaning:<32}{config:>8}{:>10}{:>14.0}",
                 cost.times, cost.median
@@ -94,7 +92,7 @@ mod tests {
     #[test]
     fn each_ratio_is_compared_with_its_own_goal() {
         let outcomes = [(Config::Bare, 1000), (Config::Dsm, 1040)]
-            .map(|(config, instructions)| parse(config, None, &answer(instructions)).unwrap());
+            .map(|(config, instructions)| parse(config, &[], &answer(instructions)).unwrap());
         let text = text(&outcomes);
         assert!(text.contains("1.040  1.03 missed") && text.contains("1.040  1.06 met"));
     }
@@ -102,10 +100,10 @@ mod tests {
     #[test]
     fn an_answer_without_one_of_the_loads_is_refused() {
         let answer = answer(1000).replace("op redis", "op other");
-        for only in [None, Some("redis")] {
+        for only in [&[][..], &["redis".into()]] {
             let error = parse(Config::Bare, only, &answer).unwrap_err();
             assert!(error.contains("redis"));
         }
-        assert!(parse(Config::Bare, Some("unbound"), &answer).is_ok());
+        assert!(parse(Config::Bare, &["unbound".into()], &answer).is_ok());
     }
 }

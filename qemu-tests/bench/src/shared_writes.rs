@@ -4,15 +4,27 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::boot::place;
+use crate::demangle::demangle;
 use crate::outcome::{Fault, Outcome};
 
 /// CPUs of the guest.
 pub const CPUS: u32 = 4;
+
+/// The guest's workloads.
+pub const WORKLOADS: &[&str] = &[
+    "udp_conn",
+    "udp_2k_peers",
+    "udp_stub",
+    "tcp_pp",
+    "tcp_crc",
+    "unix_pp",
+    "fork_exit",
+    "fork_execve",
+];
 
 /// A line is hot if every CPU writes it, and its writer changes at least this often in 1,000 operations. Two CPUs that
 /// meet in a hashed table miss the first condition, and a large table that all CPUs fill misses the second.
@@ -239,21 +251,11 @@ fn by_symbol(lines: &[Line], symbols: &Symbols) -> Vec<Symbol> {
     found
 }
 
-/// Demangles with `c++filt`, which also knows Rust's names.
 fn demangled(symbols: &Symbols) -> Result<Symbols, String> {
     if !symbols.keys().any(|address| MODULES.contains(address)) {
         return Err("the module is not at the addresses that the plugin watches".into());
     }
-    let run = Command::new("c++filt")
-        .args(["--no-verbose", "--"])
-        .args(symbols.values())
-        .output()
-        .map_err(|e| format!("c++filt cannot be started: {e}; install it with: make setup"))?;
-    let names = String::from_utf8_lossy(&run.stdout);
-    if !run.status.success() || names.lines().count() != symbols.len() {
-        return Err(format!("c++filt failed ({})", run.status));
-    }
-    let names = names.lines().map(str::to_owned);
+    let names = demangle(symbols.values())?;
     Ok(symbols.keys().copied().zip(names).collect())
 }
 

@@ -41,6 +41,9 @@ impl<'a> Table<'a> {
             text += &format!("{:>18}", outcome.config.name());
         }
         for &(name, meaning) in operations {
+            if !columns().all(|o| o.costs.contains_key(name)) {
+                continue;
+            }
             text += &format!("\n{meaning:<44}");
             for outcome in columns() {
                 let instructions = outcome.costs[name].median;
@@ -216,13 +219,13 @@ mod tests {
             .map(line)
             .collect::<String>()
             + "done\n";
-        Outcome::parse(config, None, &answer).unwrap()
+        Outcome::parse(config, &[], &answer).unwrap()
     }
 
     fn measured(config: Config, bytes: u32) -> Outcome {
         let line = |(kind, _)| format!("mem {kind} 10 kmalloc-64 {bytes}\n");
         let answer: String = MEMORY.map(line).concat() + "done\n";
-        Outcome::parse(config, None, &answer).unwrap()
+        Outcome::parse(config, &[], &answer).unwrap()
     }
 
     #[test]

@@ -181,7 +181,11 @@ impl Full {
             ("out-bare", segments),
             ("in-bare", segments),
         ];
-        let expected: Vec<_> = expected.into_iter().chain(resealed).collect();
+        let mut expected: Vec<_> = expected.into_iter().chain(resealed).collect();
+        // These minimums are those of all operations together.
+        if crate::is_set("dsi_bench_only") {
+            expected.iter_mut().for_each(|(_, least)| *least = 0);
+        }
         self.prove_traffic(answer, "", &expected)?;
         self.prove_by_twin(answer)
     }

@@ -69,7 +69,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     // A UDP socket that has received keeps a page reserved. At the default limit, one of 100,000 would lose its datagram.
     std::fs::write("/proc/sys/net/ipv4/udp_mem", "400000 400000 400000")?;
     let mode = std::env::var("dsi_bench_mode").ok();
-    if mode.is_none() && std::env::var_os("dsi_bench_veth").is_some() {
+    if mode.is_none() && is_set("dsi_bench_veth") && selects(|it| it.starts_with("veth_")) {
         veth::make()?;
     }
     if matches!(mode.as_deref(), Some("files" | "nginx")) {
@@ -120,10 +120,10 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         }
         (Some(mode), _) => return Err(format!("{config} does not support {mode}").into()),
     }
-    if std::env::var_os("dsi_bench_only").is_some() {
-        return tell_symbols(answer);
+    if is_set("dsi_bench_profile") {
+        tell_symbols(answer)?;
     }
-    if let Some(path) = path {
+    if let Some(path) = path.filter(|_| !is_set("dsi_bench_only")) {
         path.prove(answer)?;
     }
     if let Some(full) = &mut full {
@@ -132,6 +132,16 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         peer.prove(answer)?;
     }
     Ok(())
+}
+
+/// Whether the kernel's command line has this setting.
+fn is_set(name: &str) -> bool {
+    std::env::var_os(name).is_some()
+}
+
+/// Whether any operation that the run measures has such a name. A run without `dsi_bench_only` measures all.
+fn selects(matches: impl Fn(&str) -> bool) -> bool {
+    std::env::var("dsi_bench_only").map_or(true, |only| only.split(',').any(matches))
 }
 
 /// A number from the kernel's command line, if it is there.
@@ -144,13 +154,15 @@ fn number(name: &str) -> Result<Option<u32>, Failure> {
     }
 }
 
-/// Where each function of the kernel and its modules lies, for the profile of a single operation.
+/// Where each function of the kernel and its modules lies, for a profile.
 fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
     let mut lines = String::new();
     for symbol in std::fs::read_to_string("/proc/kallsyms")?.lines() {
         let mut words = symbol.split_whitespace();
         if let (Some(address), Some("t" | "T" | "w" | "W"), Some(name)) =
             (words.next(), words.next(), words.next())
+            // The padding before each function never runs, and the serial port is slow.
+            && !name.starts_with("__pfx_")
         {
             lines += &format!("symbol {address} {name}{}\n", words.next().unwrap_or(""));
         }

@@ -46,7 +46,9 @@ impl Peer {
         load_all("nft")?;
         let arguments = ["-f", "/peers/verdicts.nft"];
         tool("nft", &arguments)?;
-        crate::veth::far_tool("nft", &arguments)?;
+        for namespace in crate::veth::namespaces() {
+            crate::veth::tool_in(namespace, "nft", &arguments)?;
+        }
         Ok(Self::NftMap)
     }
 

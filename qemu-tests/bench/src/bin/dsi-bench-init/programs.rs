@@ -75,20 +75,20 @@ pub const LOADS: [Load; 4] = [
     },
 ];
 
-/// Measures the loads, or profiles the one in `dsi_bench_only`.
+/// Measures or profiles the selected loads.
 /// With `full`, also checks that the policy was enforced on each.
 pub fn run(answer: &mut File, mut full: Option<&mut Full>, loads: &[Load]) -> Result<(), Failure> {
     prepare(answer)?;
-    let only = std::env::var("dsi_bench_only").ok();
-    let is_selected = |load: &&Load| only.as_ref().is_none_or(|name| name == load.name);
+    let is_profiled = crate::is_set("dsi_bench_profile");
+    let is_selected = |load: &&Load| crate::selects(|name| name == load.name);
     for load in loads.iter().filter(is_selected) {
-        let served = load.serve(answer, full.as_deref_mut(), only.is_some());
+        let served = load.serve(answer, full.as_deref_mut(), is_profiled);
         served.map_err(|e| {
             let log = fs::read_to_string(LOG).unwrap_or_default();
             format!("{}: {e}; the server's log: {log}", load.name)
         })?;
     }
-    if only.is_some() {
+    if is_profiled {
         crate::tell_symbols(answer)?;
     }
     Ok(())

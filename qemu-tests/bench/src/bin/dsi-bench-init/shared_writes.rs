@@ -15,7 +15,12 @@ pub fn run(answer: &mut File, full: &mut Full) -> Result<(), Failure> {
     })?;
     keep_objects_on_their_nodes()?;
     crate::run_workload(answer, "turns")?;
-    full.prove_traffic(answer, "", &[("out-labelled", 1), ("flow-bound", 1)])?;
+    let least = u64::from(!crate::is_set("dsi_bench_only"));
+    full.prove_traffic(
+        answer,
+        "",
+        &[("out-labelled", least), ("flow-bound", least)],
+    )?;
     full.prove_by_twin(answer)?;
     let mut lines = String::new();
     for symbol in fs::read_to_string("/proc/kallsyms")?.lines() {

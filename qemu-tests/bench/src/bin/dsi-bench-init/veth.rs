@@ -32,11 +32,17 @@ pub fn ip(lines: &[&str]) -> Result<(), Failure> {
         .try_for_each(|line| tool("ip", &line.split(' ').collect::<Vec<_>>()))
 }
 
-/// As [`tool`], in the servers' name space.
-pub fn far_tool(name: &str, arguments: &[&str]) -> Result<(), Failure> {
+/// The namespaces of this file that the run has made.
+pub fn namespaces() -> impl Iterator<Item = &'static str> {
+    let exists = |name: &&str| std::path::Path::new("/run/netns").join(name).exists();
+    ["far"].into_iter().filter(exists)
+}
+
+/// As [`tool`], in a network namespace.
+pub fn tool_in(namespace: &str, name: &str, arguments: &[&str]) -> Result<(), Failure> {
     let program = format!("/peers/{name}");
     let words = [
-        &["netns", "exec", "far"][..],
+        &["netns", "exec", namespace][..],
         &LOADER,
         &[&program],
         arguments,
