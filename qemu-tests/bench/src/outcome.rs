@@ -10,9 +10,9 @@ pub enum Config {
     Bare,
     /// The module with `hooks_only=1`: every hook claimed, each lets everything pass.
     Hooks,
-    /// The module with node map, keys and an enforcing policy; every packet labelled and verified.
+    /// The module with node map, keys and an enforcing long-form policy; every packet labelled and verified.
     Dsm,
-    /// As [`Config::Dsm`], but the workload is allowed by a rule with ports, and its UDP answers as replies.
+    /// The same under a short-form policy, whose rules have ports and allow UDP answers as replies. The main column.
     Ports,
     /// An nftables verdict map by the sender's address.
     NftMap,
@@ -30,11 +30,11 @@ pub enum Config {
     Memory,
     /// The same without the module.
     BareMemory,
-    /// As [`Config::Dsm`], through a translated service address and from a masqueraded container.
+    /// As [`Config::Ports`], through a translated service address and from a masqueraded container.
     Nat,
     /// The same without the module.
     BareNat,
-    /// As [`Config::Dsm`], through a WireGuard tunnel.
+    /// As [`Config::Ports`], through a WireGuard tunnel.
     WireGuard,
     /// The same under a policy that requires encryption.
     Encrypted,
@@ -156,9 +156,9 @@ impl Config {
     /// All that the table is of, in its order.
     pub const ALL: [Self; 7] = [
         Self::Bare,
+        Self::Ports,
         Self::Hooks,
         Self::Dsm,
-        Self::Ports,
         Self::NftMap,
         Self::BpfLsm,
         Self::Cipso,
@@ -233,9 +233,9 @@ impl Config {
             Self::Sockets(n) => format!("dsi_bench=dsm dsi_bench_sockets={n}"),
             Self::BareSockets(n) => format!("dsi_bench=bare dsi_bench_sockets={n}"),
             Self::Memory | Self::BareMemory => format!("dsi_bench={}", self.name()),
-            Self::Nat => "dsi_bench=dsm dsi_bench_path=nat".into(),
+            Self::Nat => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_path=nat".into(),
             Self::BareNat => "dsi_bench=bare dsi_bench_path=nat".into(),
-            Self::WireGuard => "dsi_bench=dsm dsi_bench_path=wireguard".into(),
+            Self::WireGuard => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_path=wireguard".into(),
             Self::Encrypted => Self::WireGuard.order() + " dsi_bench_encryption=1",
             Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
             Self::BareFiles => "dsi_bench=bare dsi_bench_mode=files".into(),

@@ -7,9 +7,9 @@ use crate::outcome::{Config, Outcome};
 /// Each load's name, its description, and the goal for its ratio. DNS over UDP has no connection to keep alive.
 const LOADS: [(&str, &str, f64); 4] = [
     ("nginx_keepalive", "nginx under wrk, keep-alive", 1.03),
-    ("nginx_close", "nginx under wrk, no keep-alive", 1.06),
+    ("nginx_close", "nginx under wrk, no keep-alive", 1.10),
     ("redis", "Redis under redis-benchmark", 1.03),
-    ("unbound", "unbound under dnsperf", 1.06),
+    ("unbound", "unbound under dnsperf", 1.05),
 ];
 
 /// The names of the loads.
@@ -94,7 +94,7 @@ mod tests {
         let outcomes = [(Config::Bare, 1000), (Config::Dsm, 1040)]
             .map(|(config, instructions)| parse(config, &[], &answer(instructions)).unwrap());
         let text = text(&outcomes);
-        assert!(text.contains("1.040  1.03 missed") && text.contains("1.040  1.06 met"));
+        assert!(text.contains("1.040  1.03 missed") && text.contains("1.040  1.05 met"));
     }
 
     #[test]

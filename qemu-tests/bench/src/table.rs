@@ -20,19 +20,23 @@ impl<'a> Table<'a> {
         Self { outcomes }
     }
 
+    fn of(&self, config: Config) -> Option<&'a Outcome> {
+        self.outcomes.iter().find(|o| o.config == config)
+    }
+
     /// The ratio to the bare kernel or to the first of its group, if the run has measured that.
     fn ratio(&self, outcome: &Outcome, operation: &str) -> Option<f64> {
         let base = outcome
             .config
             .group()
             .map_or(Config::Bare, |g| g.configs[0]);
-        let base = self.outcomes.iter().find(|o| o.config == base)?;
+        let base = self.of(base)?;
         Some(outcome.costs.get(operation)?.median / base.costs.get(operation)?.median)
     }
 
     /// One column for each of `configs` that was run; nothing if none was.
     fn columns(&self, configs: &[Config], operations: &[(&str, &str)]) -> String {
-        let columns = || self.outcomes.iter().filter(|o| configs.contains(&o.config));
+        let columns = || configs.iter().filter_map(|config| self.of(*config));
         if columns().next().is_none() {
             return String::new();
         }
@@ -80,8 +84,7 @@ impl<'a> Table<'a> {
     fn scales(&self) -> String {
         let mut text = String::new();
         for scale in SCALES {
-            let of = |config| self.outcomes.iter().find(|o| o.config == config);
-            let outcomes: Vec<_> = scale.iter().filter_map(|config| of(*config)).collect();
+            let outcomes: Vec<_> = scale.iter().filter_map(|config| self.of(*config)).collect();
             let [first, _, ..] = outcomes[..] else {
                 continue;
             };
@@ -107,11 +110,10 @@ impl<'a> Table<'a> {
 
     /// Bytes that the module adds to one of each kind, by place.
     fn added(&self) -> Vec<(&'static str, &'static str, u32, BTreeMap<&str, f64>)> {
-        let of = |config| self.outcomes.iter().find(|o| o.config == config);
-        let Some(with) = of(Config::Memory) else {
+        let Some(with) = self.of(Config::Memory) else {
             return Vec::new();
         };
-        let without = of(Config::BareMemory);
+        let without = self.of(Config::BareMemory);
         let bytes = |growth: Option<&Growth>, place: &str| {
             growth
                 .and_then(|growth| growth.bytes.get(place))

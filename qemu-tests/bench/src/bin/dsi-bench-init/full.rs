@@ -8,14 +8,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use dsi_bundle::signature::{self, Signer};
-use dsi_engine::ScId;
 use dsi_netlink::{Mode, Netlink, Status, TxKey};
-use dsp_schema::model::{Ends, Permissions, ProcessFilter, Rule, RuleBody};
-use dsp_schema::{CompileInput, Document, Nodes, Zones};
 use rustix::fs::{XattrFlags, setxattr};
 
 use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
-use crate::{files, path};
+use crate::{path, policy};
 
 /// ScID of the workload, of its ports and of its binary.
 pub const OURS: &str = "10";
@@ -29,17 +26,14 @@ pub const SERVER: &str = "/server";
 const LABEL: &str = "security.dsi";
 /// The workload under the label of the other zone.
 const STRANGER: &str = "/stranger";
-/// Rules that have nothing to do with the workload, so that a look-up is one among many: as many as there are where
-/// no number is asked for.
-const BYSTANDERS: u32 = 1000;
 /// Port at which the proof takes place; the policy names it.
-const PORT: &str = "4010";
+pub const PORT: &str = "4010";
 
 /// The counter that a packet of the other zone advances.
 const REFUSAL: &str = "refused-no-permission";
 
 const SNID: u32 = 1;
-const CLUSTER: [u8; 16] = *b"dsi-bench-kernel";
+pub const CLUSTER: [u8; 16] = *b"dsi-bench-kernel";
 const EPOCH: u32 = 1;
 const SECRET: [u8; 16] = *b"of this run only";
 
@@ -50,10 +44,6 @@ const SEGMENTS: u64 = 22 * 1000 * 2;
 /// Flows that it opens at the least: 22 batches of 100 TCP connections, each seen at both ends. A flow's first
 /// packet is verified; the following ones are compared with it.
 const FLOWS: u64 = 22 * 100 * 2;
-/// A bystander's ScID and above.
-const BYSTANDER: u32 = 1000;
-/// Zones that a given number of bystanders is about, in all pairs: 1,000,000 rules are of 1,000 zones.
-const ZONES: u32 = 1000;
 
 /// The module with everything in force.
 pub struct Full {
@@ -94,7 +84,7 @@ impl Full {
         writeln!(
             answer,
             "fact policy enforcing, {} rules of others, image of {bytes} bytes",
-            rules.unwrap_or(BYSTANDERS),
+            rules.unwrap_or(policy::BYSTANDERS),
         )?;
         Ok(full)
     }
@@ -102,7 +92,7 @@ impl Full {
     /// Installs the policy with so many rules of others, and tells what that takes: all, and what a policy takes that nobody
     /// has signed, which is as good as copying it. The bytes of its image.
     fn time_install(&mut self, answer: &mut File, rules: Option<u32>) -> Result<usize, Failure> {
-        let image = policy(rules, 1)?;
+        let image = policy::image(rules, 1)?;
         let signature = signature::sign_detached(&self.signer, &image)?;
         let mut time = |signature: &[u8]| {
             let begin = Instant::now();
@@ -125,7 +115,7 @@ impl Full {
 
     /// Signs and installs the policy with so many rules of others. The bytes of its image.
     pub fn install(&mut self, rules: Option<u32>, version: u64) -> Result<usize, Failure> {
-        let image = policy(rules, version)?;
+        let image = policy::image(rules, version)?;
         let signature = signature::sign_detached(&self.signer, &image)?;
         self.netlink.policy_install(&image, &signature)?;
         Ok(image.len())
@@ -250,146 +240,6 @@ impl Full {
             "the client of another zone was not counted as refused".into()
         })
     }
-}
-
-/// The image of a policy in which the workload's zone may do what the workload does, and the other zone may use
-/// its own sockets; the bystanders' rules come beside.
-fn policy(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
-    let mut policy = document(if bystanders.is_none() { BYSTANDERS } else { 0 })?;
-    // A million rules are more XML than a document may have: they are added to what became of the document.
-    for index in 0..bystanders.unwrap_or(0) {
-        let place = policy.dsp.rules.len();
-        policy.dsp.rules.push(Rule {
-            id: u32::try_from(place)? + 1,
-            part: 0,
-            xml_id: None,
-            comment: None,
-            line: 0,
-            column: 0,
-            span: 0..0,
-            condition: dsi_engine::Condition::NONE,
-            encrypted: false,
-            body: bystander(index),
-        });
-    }
-    let input = CompileInput {
-        cluster_uuid: CLUSTER,
-        version,
-    };
-    Ok(policy.compile(&input)?)
-}
-
-/// A rule between two of the bystanders' zones; half of them are network permissions, which each packet asks for.
-fn bystander(index: u32) -> RuleBody {
-    let (from, to) = (
-        ScId(BYSTANDER + index % ZONES),
-        ScId(BYSTANDER + index / ZONES),
-    );
-    let (source, target) = (Zones::one(from), Zones::one(to));
-    let source_nodes = Nodes::any();
-    let permissions = Permissions { grant: 7, deny: 0 };
-    match index % 8 {
-        0..=3 => RuleBody::NetworkPermission {
-            ends: Ends {
-                source,
-                source_nodes,
-                target,
-                target_nodes: Nodes::any(),
-            },
-            place: None,
-            permissions,
-        },
-        4 | 5 => RuleBody::SocketPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        },
-        6 => RuleBody::ProcessPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        },
-        _ => RuleBody::Transition {
-            parent: source,
-            binary: target,
-            new: to,
-            whose: ProcessFilter::ANY,
-        },
-    }
-}
-
-/// The policy of the workload's zone and the other one, with so many network permissions of others in the document.
-fn document(bystanders: u32) -> Result<Document, Failure> {
-    let mut rules = String::new();
-    let own = [OURS, THEIRS, SERVERS];
-    let (zones, mut contexts) = match crate::number("dsi_bench_paths")? {
-        Some(paths) => (own.map(|it| files::zone(it, paths)).concat(), String::new()),
-        None => (String::new(), own.map(context).concat()),
-    };
-    for scid in BYSTANDER..=BYSTANDER + bystanders {
-        contexts += &context(&scid.to_string());
-    }
-    for scid in BYSTANDER..BYSTANDER + bystanders {
-        rules += &network_permission(
-            &scid.to_string(),
-            &(scid + 1).to_string(),
-            "send receive connect",
-        );
-    }
-    for (protocol, port) in [
-        ("udp", "4001"),
-        ("udp", "4002"),
-        ("tcp", "4003"),
-        ("udp", PORT),
-    ] {
-        rules += &format!(
-            "<socket_label><protocol>{protocol}</protocol><port>{port}</port><new_ScID>{OURS}</new_ScID></socket_label>"
-        );
-    }
-    for zone in own {
-        rules += &format!(
-            "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
-             <grant>create bind connect listen accept send receive</grant></socket_permission>\
-             <system_permission><source_ScID>{zone}</source_ScID><grant>net_admin sys_admin</grant></system_permission>\
-             <transition><parent_ScID>2</parent_ScID><binary_ScID>{zone}</binary_ScID><new_ScID>{zone}</new_ScID></transition>"
-        );
-    }
-    rules += &format!(
-        "<transition><parent_ScID>{OURS}</parent_ScID><binary_ScID>{SERVERS}</binary_ScID><new_ScID>{SERVERS}</new_ScID></transition>\
-         <process_permission><source_ScID>{OURS}</source_ScID><target_ScID>{SERVERS}</target_ScID><grant>unix_connect</grant></process_permission>"
-    );
-    let mut by_ports = String::new();
-    if std::env::var_os("dsi_bench_ports").is_some() {
-        by_ports = format!(
-            r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>"#
-        );
-    } else {
-        for (source, target) in [(OURS, OURS), (OURS, SERVERS), (SERVERS, OURS)] {
-            rules += &network_permission(source, target, "send receive connect");
-        }
-    }
-    let encryption = match std::env::var_os("dsi_bench_encryption") {
-        Some(_) => r#" encryption="required""#,
-        None => "",
-    };
-    let document = format!(
-        "<DSP xmlns=\"{}\" mode=\"enforcing\" default=\"deny\" unload=\"permit\"{encryption}><contexts>{contexts}</contexts><rules>{rules}</rules>{zones}{by_ports}</DSP>",
-        dsp_schema::NAMESPACE
-    );
-    Ok(Document::parse("dsi-bench", document.as_bytes())?)
-}
-
-fn context(scid: &str) -> String {
-    format!("<context ScID=\"{scid}\" name=\"zone-{scid}\"/>")
-}
-
-fn network_permission(source: &str, target: &str, grant: &str) -> String {
-    format!(
-        "<network_permission><source_ScID>{source}</source_ScID><target_ScID>{target}</target_ScID>\
-         <grant>{grant}</grant></network_permission>"
-    )
 }
 
 /// Puts a program into a zone.

@@ -23,6 +23,7 @@ mod full;
 mod memory;
 mod path;
 mod peers;
+mod policy;
 mod programs;
 mod shared_writes;
 mod twin;

@@ -1,0 +1,200 @@
+//! The benchmark's policy, in the short form with ports or in the long form.
+
+use dsi_engine::ScId;
+use dsp_schema::model::{Ends, Permissions, ProcessFilter, Rule, RuleBody};
+use dsp_schema::{CompileInput, Document, Nodes, Zones};
+
+use crate::full::{CLUSTER, OURS, PORT, SERVERS, THEIRS};
+use crate::twin::Failure;
+use crate::{files, is_set};
+
+/// Rules that have nothing to do with the workload, so that a look-up is one among many: as many as there are where
+/// no number is asked for.
+pub const BYSTANDERS: u32 = 1000;
+/// A bystander's ScID and above.
+const BYSTANDER: u32 = 1000;
+/// Zones that a given number of bystanders is about, in all pairs: 1,000,000 rules are of 1,000 zones.
+const ZONES: u32 = 1000;
+
+/// The image of a policy in which the workload's zone may do what the workload does, and the other zone may use
+/// its own sockets; the bystanders' rules come beside.
+pub fn image(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
+    let mut policy = document(if bystanders.is_none() { BYSTANDERS } else { 0 })?;
+    // A million rules are more XML than a document may have: they are added to what became of the document.
+    for index in 0..bystanders.unwrap_or(0) {
+        let place = policy.dsp.rules.len();
+        policy.dsp.rules.push(Rule {
+            id: u32::try_from(place)? + 1,
+            part: 0,
+            xml_id: None,
+            comment: None,
+            line: 0,
+            column: 0,
+            span: 0..0,
+            condition: dsi_engine::Condition::NONE,
+            encrypted: false,
+            body: bystander(index),
+        });
+    }
+    let input = CompileInput {
+        cluster_uuid: CLUSTER,
+        version,
+    };
+    Ok(policy.compile(&input)?)
+}
+
+/// A rule between two of the bystanders' zones; half of them are network permissions, which each packet asks for.
+fn bystander(index: u32) -> RuleBody {
+    let (from, to) = (
+        ScId(BYSTANDER + index % ZONES),
+        ScId(BYSTANDER + index / ZONES),
+    );
+    let (source, target) = (Zones::one(from), Zones::one(to));
+    let source_nodes = Nodes::any();
+    let permissions = Permissions { grant: 7, deny: 0 };
+    match index % 8 {
+        0..=3 => RuleBody::NetworkPermission {
+            ends: Ends {
+                source,
+                source_nodes,
+                target,
+                target_nodes: Nodes::any(),
+            },
+            place: None,
+            permissions,
+        },
+        4 | 5 => RuleBody::SocketPermission {
+            source,
+            source_nodes,
+            target,
+            permissions,
+        },
+        6 => RuleBody::ProcessPermission {
+            source,
+            source_nodes,
+            target,
+            permissions,
+        },
+        _ => RuleBody::Transition {
+            parent: source,
+            binary: target,
+            new: to,
+            whose: ProcessFilter::ANY,
+        },
+    }
+}
+
+/// The policy of the workload's zones, with so many network rules of others in the document.
+fn document(bystanders: u32) -> Result<Document, Failure> {
+    let body = match is_set("dsi_bench_ports") {
+        true => short_form(bystanders),
+        false => long_form(bystanders)?,
+    };
+    let encryption = match is_set("dsi_bench_encryption") {
+        true => r#" encryption="required""#,
+        false => "",
+    };
+    let document = format!(
+        r#"<DSP xmlns="{}" mode="enforcing" default="deny" unload="permit"{encryption}>{body}</DSP>"#,
+        dsp_schema::NAMESPACE
+    );
+    Ok(Document::parse("dsi-bench", document.as_bytes())?)
+}
+
+/// Zones, and `<allow>` rules with ports.
+///
+/// Most operations have both ends in one process. A `<zone>` may talk to itself without a rule, so there the workload's
+/// zone is a `<context>`, and the rule with ports decides.
+fn short_form(bystanders: u32) -> String {
+    let zone = |scid: &str| format!(r#"<zone ScID="{scid}" name="zone-{scid}"/>"#);
+    let mut text = match std::env::var("dsi_bench_mode").as_deref() {
+        Ok("programs") => format!("<rules>{}</rules>{}", entry(), zone(OURS)),
+        _ => format!(
+            "<contexts>{}</contexts><rules>{}{}</rules>",
+            context(OURS),
+            entry(),
+            own_sockets(OURS)
+        ),
+    };
+    text += &(zone(THEIRS) + &zone(SERVERS));
+    for scid in BYSTANDER..=BYSTANDER + bystanders {
+        text += &zone(&scid.to_string());
+    }
+    for scid in BYSTANDER..BYSTANDER + bystanders {
+        text += &format!(r#"<allow from="{scid}" to="{}" tcp="{scid}"/>"#, scid + 1);
+    }
+    text + &format!(
+        r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>
+           <allow from="{OURS}" to="{SERVERS}" unix="@bench-0-4008"/>"#
+    )
+}
+
+/// Contexts, and permissions without ports.
+fn long_form(bystanders: u32) -> Result<String, Failure> {
+    let own = [OURS, THEIRS, SERVERS];
+    let (zones, mut contexts) = match crate::number("dsi_bench_paths")? {
+        Some(paths) => (own.map(|it| files::zone(it, paths)).concat(), String::new()),
+        None => (String::new(), own.map(context).concat()),
+    };
+    for scid in BYSTANDER..=BYSTANDER + bystanders {
+        contexts += &context(&scid.to_string());
+    }
+    let mut rules = String::new();
+    for scid in BYSTANDER..BYSTANDER + bystanders {
+        rules += &network_permission(&scid.to_string(), &(scid + 1).to_string());
+    }
+    for (protocol, port) in [
+        ("udp", "4001"),
+        ("udp", "4002"),
+        ("tcp", "4003"),
+        ("udp", PORT),
+    ] {
+        rules += &format!(
+            "<socket_label><protocol>{protocol}</protocol><port>{port}</port><new_ScID>{OURS}</new_ScID></socket_label>"
+        );
+    }
+    rules += &(own.map(own_sockets).concat() + &entry());
+    rules += &format!(
+        "<process_permission><source_ScID>{OURS}</source_ScID><target_ScID>{SERVERS}</target_ScID><grant>unix_connect</grant></process_permission>"
+    );
+    for (source, target) in [(OURS, OURS), (OURS, SERVERS), (SERVERS, OURS)] {
+        rules += &network_permission(source, target);
+    }
+    Ok(format!(
+        "<contexts>{contexts}</contexts><rules>{rules}</rules>{zones}"
+    ))
+}
+
+/// How programs enter their zones, by their labels, and the workload's right to set up devices and change namespaces.
+/// A `<workload>` cannot replace these, because the workload starts its servers from its own zone.
+fn entry() -> String {
+    let transition = |(parent, zone): (&str, &str)| {
+        format!(
+            "<transition><parent_ScID>{parent}</parent_ScID><binary_ScID>{zone}</binary_ScID><new_ScID>{zone}</new_ScID></transition>"
+        )
+    };
+    [("2", OURS), ("2", THEIRS), ("2", SERVERS), (OURS, SERVERS)]
+        .map(transition)
+        .concat()
+        + &format!(
+            "<system_permission><source_ScID>{OURS}</source_ScID><grant>net_admin sys_admin</grant></system_permission>"
+        )
+}
+
+fn own_sockets(zone: &str) -> String {
+    format!(
+        "<socket_permission><source_ScID>{zone}</source_ScID><target_ScID>{zone}</target_ScID>\
+         <grant>create bind connect listen accept send receive</grant></socket_permission>"
+    )
+}
+
+fn context(scid: &str) -> String {
+    format!("<context ScID=\"{scid}\" name=\"zone-{scid}\"/>")
+}
+
+fn network_permission(source: &str, target: &str) -> String {
+    format!(
+        "<network_permission><source_ScID>{source}</source_ScID><target_ScID>{target}</target_ScID>\
+         <grant>send receive connect</grant></network_permission>"
+    )
+}
