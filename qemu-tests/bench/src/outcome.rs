@@ -14,6 +14,8 @@ pub enum Config {
     Dsm,
     /// The same under a short-form policy, whose rules have ports and allow UDP answers as replies. The main column.
     Ports,
+    /// As [`Config::Ports`], but permissive and without the workload's rules, so that every flow is a would-deny.
+    Permissive,
     /// An nftables verdict map by the sender's address.
     NftMap,
     /// BPF programs in the hooks, each of which asks a hash map.
@@ -32,6 +34,8 @@ pub enum Config {
     BareMemory,
     /// As [`Config::Ports`], through a translated service address and from a masqueraded container.
     Nat,
+    /// The same under the policy of [`Config::Permissive`].
+    PermissiveNat,
     /// The same without the module.
     BareNat,
     /// As [`Config::Ports`], through a WireGuard tunnel.
@@ -66,7 +70,7 @@ pub struct Group {
 
 /// Through NAT.
 pub const NAT: Group = Group {
-    configs: &[Config::BareNat, Config::Nat],
+    configs: &[Config::BareNat, Config::Nat, Config::PermissiveNat],
     operations: &[
         ("service_udp_conn", "service address: UDP round trip"),
         ("service_tcp_pp", "service address: TCP round trip"),
@@ -154,9 +158,10 @@ pub const SCALES: [&[Config]; 3] = [
 
 impl Config {
     /// All that the table is of, in its order.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Bare,
         Self::Ports,
+        Self::Permissive,
         Self::Hooks,
         Self::Dsm,
         Self::NftMap,
@@ -177,6 +182,15 @@ impl Config {
     /// Whether it belongs to `make bench-files`.
     pub fn is_of_files(self) -> bool {
         FILES.configs.contains(&self) || NGINX.configs.contains(&self)
+    }
+
+    /// For a permissive configuration, the enforcing one that it is compared with.
+    pub fn enforcing(self) -> Option<Self> {
+        match self {
+            Self::Permissive => Some(Self::Ports),
+            Self::PermissiveNat => Some(Self::Nat),
+            _ => None,
+        }
     }
 
     /// Its group, if it has operations of its own.
@@ -202,6 +216,7 @@ impl Config {
             Self::Hooks => "hooks".into(),
             Self::Dsm => "dsm".into(),
             Self::Ports => "ports".into(),
+            Self::Permissive => "permissive".into(),
             Self::NftMap => "nft_map".into(),
             Self::BpfLsm => "bpf_lsm".into(),
             Self::Cipso => "cipso".into(),
@@ -211,6 +226,7 @@ impl Config {
             Self::Memory => "memory".into(),
             Self::BareMemory => "bare_memory".into(),
             Self::Nat => "dsm_nat".into(),
+            Self::PermissiveNat => "permissive_nat".into(),
             Self::BareNat => "bare_nat".into(),
             Self::WireGuard => "dsm_wg".into(),
             Self::Encrypted => "encrypted".into(),
@@ -229,6 +245,8 @@ impl Config {
     pub fn order(self) -> String {
         match self {
             Self::Ports => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_veth=1".into(),
+            Self::Permissive => Self::Ports.order() + " dsi_bench_permissive=1",
+            Self::PermissiveNat => Self::Nat.order() + " dsi_bench_permissive=1",
             Self::Rules(n) => format!("dsi_bench=dsm dsi_bench_rules={n}"),
             Self::Sockets(n) => format!("dsi_bench=dsm dsi_bench_sockets={n}"),
             Self::BareSockets(n) => format!("dsi_bench=bare dsi_bench_sockets={n}"),
@@ -510,6 +528,17 @@ impl Outcome {
             None => Ok(self),
         }
     }
+}
+
+/// By how much a permissive configuration's ratio exceeds the enforcing one's, if the run has measured both ratios.
+pub fn above_enforcing(
+    outcomes: &[Outcome],
+    outcome: &Outcome,
+    ratio: impl Fn(&Outcome) -> Option<f64>,
+) -> Option<f64> {
+    let enforcing = outcome.config.enforcing()?;
+    let enforcing = outcomes.iter().find(|o| o.config == enforcing)?;
+    Some(ratio(outcome)? - ratio(enforcing)?)
 }
 
 fn growth(text: &str) -> Option<(String, u32, String, i64)> {

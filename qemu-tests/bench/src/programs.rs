@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::outcome::{Config, Outcome};
+use crate::outcome::{Config, Outcome, above_enforcing};
 
 /// Each load's name, its description, and the goal for its ratio. DNS over UDP has no connection to keep alive.
 const LOADS: [(&str, &str, f64); 4] = [
@@ -26,7 +26,7 @@ pub fn parse(config: Config, only: &[String], answer: &str) -> Result<Outcome, S
 pub fn text(outcomes: &[Outcome]) -> String {
     let mut text = format!(
         "Instructions per request in client, server and kernel, and ratio to the bare kernel\n\n\
-         {:<32}{:>8}{:>10}{:>14}{:>8}{:>6}\n",
+         {:<32}{:>11}{:>10}{:>14}{:>8}{:>6}\n",
         "", "", "requests", "instructions", "ratio", "goal"
     );
     for (name, meaning, goal) in LOADS {
@@ -36,10 +36,18 @@ pub fn text(outcomes: &[Outcome]) -> String {
             };
             let config = outcome.config.name();
             text += &format!(
-                "{meaning:<32}{config:>8}{:>10}{:>14.0}",
+                "{meaning:<32}{config:>11}{:>10}{:>14.0}",
                 cost.times, cost.median
             );
             if let Some(ratio) = ratio(outcomes, outcome, name) {
+                if outcome.config.enforcing().is_some() {
+                    text += &format!("{ratio:>8.3}");
+                    if let Some(above) = above(outcomes, outcome, name) {
+                        text += &format!(" {above:+.3} above enforcing");
+                    }
+                    text += "\n";
+                    continue;
+                }
                 let verdict = if ratio <= goal { "met" } else { "missed" };
                 text += &format!("{ratio:>8.3}{goal:>6.2} {verdict}");
             }
@@ -60,12 +68,15 @@ pub fn json(outcomes: &[Outcome]) -> Vec<Value> {
     let config = |outcome: &Outcome| {
         let load = |(name, _, goal): (&str, &str, f64)| {
             let cost = outcome.costs[name];
-            let figures = json!({
+            let mut figures = json!({
                 "instructions": cost.median,
                 "requests": cost.times as u64,
                 "ratio": ratio(outcomes, outcome, name),
                 "goal": goal,
             });
+            if let Some(above) = above(outcomes, outcome, name) {
+                figures["above_enforcing"] = json!(above);
+            }
             (name.to_owned(), figures)
         };
         let loads: Map<_, _> = LOADS.into_iter().map(load).collect();
@@ -78,6 +89,10 @@ pub fn json(outcomes: &[Outcome]) -> Vec<Value> {
 fn ratio(outcomes: &[Outcome], outcome: &Outcome, load: &str) -> Option<f64> {
     let bare = outcomes.iter().find(|o| o.config == Config::Bare)?;
     (outcome.config != Config::Bare).then(|| outcome.costs[load].median / bare.costs[load].median)
+}
+
+fn above(outcomes: &[Outcome], outcome: &Outcome, load: &str) -> Option<f64> {
+    above_enforcing(outcomes, outcome, |it| ratio(outcomes, it, load))
 }
 
 #[cfg(test)]

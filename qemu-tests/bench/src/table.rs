@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use crate::outcome::{
-    Config, GROUPS, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES, group_operations,
-    operations,
+    Config, GROUPS, Growth, MEMORY, OLD_OPERATIONS, OPERATIONS, Outcome, SCALES, above_enforcing,
+    group_operations, operations,
 };
 
 /// All outcomes of one run.
@@ -34,6 +34,10 @@ impl<'a> Table<'a> {
         Some(outcome.costs.get(operation)?.median / base.costs.get(operation)?.median)
     }
 
+    fn above_enforcing(&self, outcome: &Outcome, operation: &str) -> Option<f64> {
+        above_enforcing(self.outcomes, outcome, |it| self.ratio(it, operation))
+    }
+
     /// One column for each of `configs` that was run; nothing if none was.
     fn columns(&self, configs: &[Config], operations: &[(&str, &str)]) -> String {
         let columns = || configs.iter().filter_map(|config| self.of(*config));
@@ -43,6 +47,12 @@ impl<'a> Table<'a> {
         let mut text = format!("{:<44}", "");
         for outcome in columns() {
             text += &format!("{:>18}", outcome.config.name());
+            if operations
+                .iter()
+                .any(|(name, _)| self.above_enforcing(outcome, name).is_some())
+            {
+                text += " above enforcing";
+            }
         }
         for &(name, meaning) in operations {
             if !columns().all(|o| o.costs.contains_key(name)) {
@@ -55,6 +65,9 @@ impl<'a> Table<'a> {
                     Some(ratio) => format!("{instructions:>11.0} {ratio:>6.3}"),
                     None => format!("{instructions:>18.0}"),
                 };
+                if let Some(above) = self.above_enforcing(outcome, name) {
+                    text += &format!("{above:>+16.3}");
+                }
             }
         }
         text + "\n\n"
@@ -179,6 +192,9 @@ impl<'a> Table<'a> {
                 if let Some(ratio) = self.ratio(outcome, name) {
                     entry["ratio"] = json!((ratio * 1e4).round() / 1e4);
                 }
+                if let Some(above) = self.above_enforcing(outcome, name) {
+                    entry["above_enforcing"] = json!((above * 1e4).round() / 1e4);
+                }
                 configs.insert(outcome.config.name(), entry);
             }
             if !configs.is_empty() {
@@ -244,6 +260,28 @@ mod tests {
         let encrypted = &json["ops"]["wg_tcp_pp"]["encrypted"];
         assert_eq!(encrypted["instructions"], 400.0);
         assert!(encrypted["ratio"].is_null());
+    }
+
+    #[test]
+    fn a_permissive_column_follows_the_enforcing_one_and_shows_the_difference() {
+        let outcomes = [
+            counted(Config::Permissive, 1120),
+            counted(Config::Dsm, 1050),
+            counted(Config::Ports, 1100),
+            counted(Config::Bare, 1000),
+        ];
+        let table = Table::new(&outcomes);
+        let text = table.text("7", "abc");
+        let row = text
+            .lines()
+            .find(|line| line.starts_with("execve"))
+            .unwrap();
+        assert_eq!(
+            row.split_whitespace().collect::<Vec<_>>().join(" "),
+            "execve 1000 1.000 1100 1.100 1120 1.120 +0.020 1050 1.050"
+        );
+        let json: serde_json::Value = serde_json::from_str(&table.json("7", "abc")).unwrap();
+        assert_eq!(json["ops"]["execve"]["permissive"]["above_enforcing"], 0.02);
     }
 
     #[test]

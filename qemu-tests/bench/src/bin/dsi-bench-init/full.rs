@@ -11,6 +11,7 @@ use dsi_bundle::signature::{self, Signer};
 use dsi_netlink::{Mode, Netlink, Status, TxKey};
 use rustix::fs::{XattrFlags, setxattr};
 
+use crate::counters::{REFUSAL, Risen, WOULD_REFUSE};
 use crate::twin::{Companion, Failure, PERMITTED, expect, reach};
 use crate::{path, policy};
 
@@ -28,9 +29,6 @@ const LABEL: &str = "security.dsi";
 const STRANGER: &str = "/stranger";
 /// Port at which the proof takes place; the policy names it.
 pub const PORT: &str = "4010";
-
-/// The counter that a packet of the other zone advances.
-const REFUSAL: &str = "refused-no-permission";
 
 const SNID: u32 = 1;
 pub const CLUSTER: [u8; 16] = *b"dsi-bench-kernel";
@@ -75,7 +73,11 @@ impl Full {
         let bytes = full.time_install(answer, rules)?;
         full.before = full.netlink.status()?;
         let before = &full.before;
-        expect(before.mode == Mode::Enforcing, || {
+        let (mode, word) = match policy::is_permissive() {
+            true => (Mode::Permissive, "permissive"),
+            false => (Mode::Enforcing, "enforcing"),
+        };
+        expect(before.mode == mode, || {
             format!("the module is {:?}", before.mode)
         })?;
         expect(before.snid == SNID && before.key_epoch == EPOCH, || {
@@ -83,7 +85,7 @@ impl Full {
         })?;
         writeln!(
             answer,
-            "fact policy enforcing, {} rules of others, image of {bytes} bytes",
+            "fact policy {word}, {} rules of others, image of {bytes} bytes",
             rules.unwrap_or(policy::BYSTANDERS),
         )?;
         Ok(full)
@@ -188,30 +190,31 @@ impl Full {
 
     /// Checks that each of these counters has risen by at least its number, and that nothing was refused or left without
     /// a label. Reports the counters with `prefix` before their names.
+    ///
+    /// Under the permissive policy, it checks for would-denies instead of any label.
     pub fn prove_traffic(
         &mut self,
         answer: &mut File,
         prefix: &str,
         expected: &[(&str, u64)],
     ) -> Result<(), Failure> {
-        let after = self.netlink.status()?;
-        let moved =
-            |name: &str| Ok::<u64, Failure>(value(&after, name)? - value(&self.before, name)?);
+        let risen = self.risen()?;
         for &(name, least) in expected {
-            let moved = moved(name)?;
-            writeln!(answer, "fact {prefix}{name} {moved}")?;
-            expect(moved >= least, || {
-                format!("{name} rose by {moved}, expected at least {least}")
-            })?;
+            writeln!(answer, "fact {prefix}{name} {}", risen.of(name)?)?;
+            if !policy::is_permissive() {
+                risen.expect_at_least(name, least)?;
+            }
         }
-        for name in ["in-unlabelled", "out-no-key", "out-no-room", "socket-lost"] {
-            let moved = moved(name)?;
-            expect(moved == 0, || format!("{name} rose by {moved}, expected 0"))?;
+        if !policy::is_permissive() {
+            risen.expect_none(&["in-unlabelled", "out-no-key", "out-no-room"])?;
         }
-        let refused = refusals(&after) - refusals(&self.before);
-        expect(refused == 0, || {
-            format!("{refused} acts or packets of the workload were refused")
-        })
+        risen.expect_none(&["socket-lost"])?;
+        risen.prove_verdicts(answer, prefix)
+    }
+
+    /// How much the counters have risen since the baseline.
+    pub fn risen(&mut self) -> Result<Risen, Failure> {
+        Ok(Risen::between(&self.before, &self.netlink.status()?))
     }
 
     /// Whether a packet of the other zone is refused where one of the workload's own is delivered.
@@ -220,25 +223,28 @@ impl Full {
         expect(reach("/workload", PORT, &PERMITTED)?, || {
             "a datagram of the workload's own zone was not answered".into()
         })?;
-        self.prove_refusal(|| reach(STRANGER, PORT, &PERMITTED))?;
+        let verdict = self.prove_refusal(|| reach(STRANGER, PORT, &PERMITTED))?;
         echo.stop()?;
-        writeln!(answer, "fact twin own zone answered, other zone refused")?;
+        writeln!(answer, "fact twin own zone answered, other zone {verdict}")?;
         Ok(())
     }
 
-    /// Checks that a client of the other zone gets no answer, and that the module counts a refusal meanwhile.
+    /// Checks that a client of the other zone gets no answer, and that the module counts a refusal meanwhile. Under the
+    /// permissive policy, it must get an answer and be counted as a would-deny. Returns which it was.
     pub fn prove_refusal(
         &mut self,
         is_answered: impl FnOnce() -> Result<bool, Failure>,
-    ) -> Result<(), Failure> {
-        let before = value(&self.netlink.status()?, REFUSAL)?;
-        expect(!is_answered()?, || {
-            "a client of another zone was answered".into()
+    ) -> Result<&'static str, Failure> {
+        let (counter, verdict) = match policy::is_permissive() {
+            true => (WOULD_REFUSE, "answered as a would-deny"),
+            false => (REFUSAL, "refused"),
+        };
+        self.reset_baseline()?;
+        expect(is_answered()? == policy::is_permissive(), || {
+            format!("a client of another zone was not {verdict}")
         })?;
-        let refused = value(&self.netlink.status()?, REFUSAL)? - before;
-        expect(refused > 0, || {
-            "the client of another zone was not counted as refused".into()
-        })
+        self.risen()?.expect_at_least(counter, 1)?;
+        Ok(verdict)
     }
 }
 
@@ -250,25 +256,4 @@ pub fn label(program: impl AsRef<Path>, scid: &str) -> Result<(), Failure> {
         scid.as_bytes(),
         XattrFlags::empty(),
     )?)
-}
-
-fn value(status: &Status, name: &str) -> Result<u64, Failure> {
-    status
-        .counters
-        .iter()
-        .find(|counter| counter.name == name)
-        .map(|counter| counter.value)
-        .ok_or_else(|| format!("the module has no counter '{name}'").into())
-}
-
-/// All refusals, enforced or not.
-fn refusals(status: &Status) -> u64 {
-    status
-        .counters
-        .iter()
-        .filter(|counter| {
-            counter.name.starts_with("refused-") || counter.name.starts_with("would-refuse-")
-        })
-        .map(|counter| counter.value)
-        .sum()
 }

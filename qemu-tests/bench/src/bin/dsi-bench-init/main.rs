@@ -18,6 +18,7 @@ use rustix::system::{RebootCommand, finit_module, reboot};
 use twin::Failure;
 
 mod clients;
+mod counters;
 mod files;
 mod full;
 mod memory;

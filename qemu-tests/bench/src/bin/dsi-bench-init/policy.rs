@@ -16,6 +16,11 @@ const BYSTANDER: u32 = 1000;
 /// Zones that a given number of bystanders is about, in all pairs: 1,000,000 rules are of 1,000 zones.
 const ZONES: u32 = 1000;
 
+/// Whether the policy is permissive and lacks the workload's `<allow>` rules, so that each of its flows is a would-deny.
+pub fn is_permissive() -> bool {
+    is_set("dsi_bench_permissive")
+}
+
 /// The image of a policy in which the workload's zone may do what the workload does, and the other zone may use
 /// its own sockets; the bystanders' rules come beside.
 pub fn image(bystanders: Option<u32>, version: u64) -> Result<Vec<u8>, Failure> {
@@ -90,12 +95,17 @@ fn document(bystanders: u32) -> Result<Document, Failure> {
         true => short_form(bystanders),
         false => long_form(bystanders)?,
     };
+    let mode = if is_permissive() {
+        "permissive"
+    } else {
+        "enforcing"
+    };
     let encryption = match is_set("dsi_bench_encryption") {
         true => r#" encryption="required""#,
         false => "",
     };
     let document = format!(
-        r#"<DSP xmlns="{}" mode="enforcing" default="deny" unload="permit"{encryption}>{body}</DSP>"#,
+        r#"<DSP xmlns="{}" mode="{mode}" default="deny" unload="permit"{encryption}>{body}</DSP>"#,
         dsp_schema::NAMESPACE
     );
     Ok(Document::parse("dsi-bench", document.as_bytes())?)
@@ -122,6 +132,9 @@ fn short_form(bystanders: u32) -> String {
     }
     for scid in BYSTANDER..BYSTANDER + bystanders {
         text += &format!(r#"<allow from="{scid}" to="{}" tcp="{scid}"/>"#, scid + 1);
+    }
+    if is_permissive() {
+        return text;
     }
     text + &format!(
         r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>

@@ -146,10 +146,10 @@ impl Load {
             let least = |&(name, each): &(&'static str, u64)| (name, each * requests);
             let expected: Vec<_> = self.counters.iter().map(least).collect();
             full.prove_traffic(answer, &format!("{}.", self.name), &expected)?;
-            full.prove_refusal(|| Ok((self.run)(FORBIDDEN, SHORT).is_ok()))?;
+            let verdict = full.prove_refusal(|| Ok((self.run)(FORBIDDEN, SHORT).is_ok()))?;
             writeln!(
                 answer,
-                "fact {}.twin the same client in another zone was refused",
+                "fact {}.twin the same client in another zone was {verdict}",
                 self.name
             )?;
         }
