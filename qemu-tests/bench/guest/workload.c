@@ -6,6 +6,7 @@
 // It must never know of DSI: it is the same program in every configuration.
 //
 // usage: workload measure            every operation; one line "op NAME INSTRUCTIONS LOWEST HIGHEST TIMES" each
+//        workload udp_outside        only a UDP round trip between the namespaces OUTSIDE; nat_udp_outside is the same
 //        workload reach PORT FROM USER   exit 0 if a datagram to 127.0.0.1:PORT, sent by this user from this local
 //                                    address, comes back; 3 if nothing arrives, or it may not be sent
 //        workload echo PORT          answers datagrams at 127.0.0.1:PORT until it is killed
@@ -61,6 +62,7 @@ static const char *self;
 static const char *only; // the operations to measure, separated by commas; NULL: all
 
 #define FAR "/run/netns/far"
+#define OUTSIDE "/run/netns/outside"
 #define CONTAINER "/run/netns/container"
 
 // The way between clients and servers: what its operations' names begin with, the two addresses, and the two name spaces.
@@ -238,20 +240,27 @@ static void udp_unconnected(void)
 	exactly(recvfrom(a, buffer, PAYLOAD, 0, (struct sockaddr *)&from, &len), PAYLOAD);
 }
 
+// A round trip from a connected client to a server that is not connected.
+static inline __attribute__((always_inline)) void udp_query(void)
+{
+	struct sockaddr_in from;
+	socklen_t len = sizeof(from);
+
+	exactly(send(a, buffer, PAYLOAD, 0), PAYLOAD);
+	exactly(recvfrom(b, buffer, PAYLOAD, 0, (struct sockaddr *)&from, &len), PAYLOAD);
+	exactly(sendto(b, buffer, PAYLOAD, 0, (struct sockaddr *)&from, len), PAYLOAD);
+	exactly(recv(a, buffer, PAYLOAD, 0), PAYLOAD);
+}
+
 // A server that never hears the same client twice in a row: what is remembered of the last packet is of no use.
 static int clients[CLIENTS];
 
 static void udp_fan_in(void)
 {
 	static int turn;
-	struct sockaddr_in from;
-	socklen_t len = sizeof(from);
 
 	a = clients[turn++ % CLIENTS];
-	exactly(send(a, buffer, PAYLOAD, 0), PAYLOAD);
-	exactly(recvfrom(b, buffer, PAYLOAD, 0, (struct sockaddr *)&from, &len), PAYLOAD);
-	exactly(sendto(b, buffer, PAYLOAD, 0, (struct sockaddr *)&from, len), PAYLOAD);
-	exactly(recv(a, buffer, PAYLOAD, 0), PAYLOAD);
+	udp_query();
 }
 
 static void tcp_there_and_back(void)
@@ -499,6 +508,18 @@ static void measure_paths(const char *path)
 	measure_path("masq_", "10.9.0.2");
 }
 
+static void measure_outside(const char *name)
+{
+	way.far = inet_network("192.0.2.2");
+	way.near_net = must(open(OUTSIDE "1", O_RDONLY));
+	way.far_net = must(open(OUTSIDE "2", O_RDONLY));
+	b = bound(SOCK_DGRAM, PORT_B);
+	addr_b = local(PORT_B);
+	a = must(socket(AF_INET, SOCK_DGRAM, 0));
+	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
+	measure(name, 400, 1, udp_query);
+}
+
 static void measure_network(void)
 {
 	int first;
@@ -704,6 +725,10 @@ int main(int argc, char **argv)
 		measure_all();
 		return 0;
 	}
+	if (argc == 2 && strstr(argv[1], "udp_outside")) {
+		measure_outside(argv[1]);
+		return 0;
+	}
 	if (argc == 2 && strcmp(argv[1], "turns") == 0) {
 		on_each_cpu(work_in_turns);
 		return 0;
@@ -720,6 +745,6 @@ int main(int argc, char **argv)
 		hold_udp(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | turns | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | udp_outside | turns | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

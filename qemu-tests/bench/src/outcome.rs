@@ -78,6 +78,10 @@ pub const NAT: Group = Group {
         ("masq_udp_conn", "masqueraded: UDP round trip"),
         ("masq_tcp_pp", "masqueraded: TCP round trip"),
         ("masq_tcp_crc", "masqueraded: TCP open and close"),
+        (
+            "nat_udp_outside",
+            "untranslated: UDP round trip, peer outside",
+        ),
     ],
 };
 
@@ -362,7 +366,8 @@ pub const OPERATIONS: [(&str, &str); 8] = [
 ];
 
 /// Operations between two name spaces, which are measured in [`Config::ALL`].
-pub const VETH_OPERATIONS: [(&str, &str); 7] = [
+pub const VETH_OPERATIONS: [(&str, &str); 8] = [
+    ("udp_outside", "UDP round trip with a peer outside"),
     ("veth_udp_conn", "veth: UDP there and back, connected"),
     ("veth_udp_unconn", "veth: UDP there and back, unconnected"),
     ("veth_udp_fan_in", "veth: UDP there and back, 16 clients"),

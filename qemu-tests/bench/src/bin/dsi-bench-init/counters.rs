@@ -50,8 +50,14 @@ impl Risen {
         })
     }
 
-    /// Checks that nothing was refused, and that there were would-denies under the permissive policy and only there.
-    pub fn prove_verdicts(&self, answer: &mut File, prefix: &str) -> Result<(), Failure> {
+    /// Checks that nothing was refused, and that only the permissive policy had would-denies. With `has_flows`, it must
+    /// have had some.
+    pub fn prove_verdicts(
+        &self,
+        answer: &mut File,
+        prefix: &str,
+        has_flows: bool,
+    ) -> Result<(), Failure> {
         let is_forbidden = |name: &&str| {
             name.starts_with("refused-") || name.starts_with("would-refuse-") && !is_permissive()
         };
@@ -62,8 +68,7 @@ impl Risen {
             .filter(is_forbidden)
             .collect();
         self.expect_none(&forbidden)?;
-        let has_flows = |name: &str| !["exec", "fork", "unix"].iter().any(|it| name.contains(it));
-        if is_permissive() && crate::selects(has_flows) {
+        if is_permissive() && has_flows {
             writeln!(
                 answer,
                 "fact {prefix}{WOULD_REFUSE} {}",

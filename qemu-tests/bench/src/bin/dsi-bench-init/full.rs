@@ -209,7 +209,28 @@ impl Full {
             risen.expect_none(&["in-unlabelled", "out-no-key", "out-no-room"])?;
         }
         risen.expect_none(&["socket-lost"])?;
-        risen.prove_verdicts(answer, prefix)
+        // The row with a peer outside has a proof of its own.
+        let has_flows = |name: &str| {
+            !["exec", "fork", "unix", "outside"]
+                .iter()
+                .any(|it| name.contains(it))
+        };
+        risen.prove_verdicts(answer, prefix, crate::selects(has_flows))
+    }
+
+    /// Checks that the traffic of this operation had no labels and was not refused, and resets the baseline.
+    pub fn prove_unlabelled(&mut self, answer: &mut File, name: &str) -> Result<(), Failure> {
+        let risen = self.risen()?;
+        let unlabelled = risen.of("in-unlabelled")?;
+        // The module need not count a would-deny as a received packet.
+        risen.expect_at_least("in-unlabelled", u64::from(!policy::is_permissive()))?;
+        risen.expect_none(&["out-labelled", "in-labelled", "unmapped"])?;
+        writeln!(
+            answer,
+            "fact {name}.labels none sent or received, in-unlabelled {unlabelled}"
+        )?;
+        risen.prove_verdicts(answer, &format!("{name}."), true)?;
+        self.reset_baseline()
     }
 
     /// How much the counters have risen since the baseline.

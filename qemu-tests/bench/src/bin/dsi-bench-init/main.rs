@@ -79,6 +79,19 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     }
     std::fs::copy("/workload", full::SERVER)?;
     let path = Path::make()?;
+    let outside = match path {
+        None if mode.is_none() && is_set("dsi_bench_veth") => Some("udp_outside"),
+        Some(Path::Nat) => Some("nat_udp_outside"),
+        _ => None,
+    };
+    let outside = outside.filter(|name| selects(|it| it == *name));
+    if outside.is_some() {
+        veth::make_outside()?;
+        // Connection tracking runs only in a namespace that has NAT rules. None of them matches this traffic.
+        for namespace in veth::OUTSIDE.into_iter().filter(|_| path.is_some()) {
+            veth::tool_in(namespace, "nft", &["-f", "/peers/nat.nft"])?;
+        }
+    }
     match config.as_str() {
         "bare" => {}
         "bare_memory" => return memory::measure(answer, None),
@@ -104,7 +117,16 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     }
     std::thread::sleep(SETTLE);
     match (mode.as_deref(), &mut full) {
-        (None, _) => run_workload(answer, "measure")?,
+        (None, full) => {
+            // First and apart, because the proof of the other operations allows no unlabelled packet.
+            if let Some(name) = outside {
+                run_workload(answer, name)?;
+                if let Some(full) = full {
+                    full.prove_unlabelled(answer, name)?;
+                }
+            }
+            run_workload(answer, "measure")?;
+        }
         (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
         (Some("programs"), full) => return programs::run(answer, full.as_mut(), &programs::LOADS),
         (Some("nginx"), full) => {

@@ -138,7 +138,9 @@ fn short_form(bystanders: u32) -> String {
     }
     text + &format!(
         r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>
-           <allow from="{OURS}" to="{SERVERS}" unix="@bench-0-4008"/>"#
+           <allow from="{OURS}" to="{SERVERS}" unix="@bench-0-4008"/>
+           <allow from="{OURS}" to="outside" udp="4002"/>
+           <allow from="outside" to="{OURS}" udp="4002"/>"#
     )
 }
 
@@ -170,7 +172,13 @@ fn long_form(bystanders: u32) -> Result<String, Failure> {
     rules += &format!(
         "<process_permission><source_ScID>{OURS}</source_ScID><target_ScID>{SERVERS}</target_ScID><grant>unix_connect</grant></process_permission>"
     );
-    for (source, target) in [(OURS, OURS), (OURS, SERVERS), (SERVERS, OURS)] {
+    for (source, target) in [
+        (OURS, OURS),
+        (OURS, SERVERS),
+        (SERVERS, OURS),
+        (OURS, "outside"),
+        ("outside", OURS),
+    ] {
         rules += &network_permission(source, target);
     }
     Ok(format!(
