@@ -5,6 +5,7 @@
 
 #define _GNU_SOURCE
 #include <arpa/inet.h>
+#include <errno.h>
 #include <netinet/tcp.h>
 #include <netinet/udp.h>
 #include <stdio.h>
@@ -17,6 +18,9 @@
 #include "workload.h"
 
 enum { BATCH = 16, SEGMENT = 1200, PORT_SERVER = 4008 };
+
+// Nothing is bound to the first, nftables drops the second, and no rule of a policy with ports allows the third.
+enum { PORT_CLOSED = 4007, PORT_FILTERED = 4009, PORT_DENIED = 4011 };
 
 // The same program, which DSI runs in another zone.
 #define SERVER "/server"
@@ -287,9 +291,39 @@ void shapes_in_turns(int cpu)
 	server_address = local(AF_INET, PORT_B);
 	server = bound(SOCK_DGRAM, server_address);
 	with_peers("udp_2k_peers", 2048);
+	with_peers("udp_10k_peers", 10000);
 	take_turns("udp_stub", stub_query);
 	close(server);
 
 	on_stream("tcp_pp", "tcp_crc", AF_INET);
 	on_stream("unix_pp", NULL, AF_UNIX);
+}
+
+// A datagram that must not be delivered. The sender may or may not be told.
+static void flood(void)
+{
+	if (sendto(client, buffer, PAYLOAD, 0, &server_address.any, server_address.len) < 0 && errno != EPERM)
+		die("sendto");
+	if (server >= 0 && recv(server, buffer, PAYLOAD, MSG_DONTWAIT) >= 0) {
+		errno = 0;
+		die("a datagram of a flood was delivered");
+	}
+}
+
+void stress_in_turns(int cpu, const char *name)
+{
+	int port = strcmp(name, "udp_denied") == 0 ? PORT_DENIED : strcmp(name, "udp_filtered") == 0 ? PORT_FILTERED : PORT_CLOSED;
+
+	is_worker = true;
+	worker = cpu;
+	if (strcmp(name, "tcp_near_limit") == 0) {
+		server_address = local(AF_INET, PORT_TCP);
+		listener = bound(SOCK_STREAM, server_address);
+		take_turns(name, open_close);
+		return;
+	}
+	server_address = local(AF_INET, port);
+	server = port == PORT_CLOSED ? -1 : bound(SOCK_DGRAM, server_address);
+	client = must(socket(AF_INET, SOCK_DGRAM, 0));
+	take_turns(name, flood);
 }

@@ -12,9 +12,11 @@
 //        workload echo PORT          answers datagrams at 127.0.0.1:PORT until it is killed
 //        workload hold N             opens N/2 TCP connections to itself, prints "ready" and keeps both ends of each
 //        workload hold_udp N         as hold, with N UDP sockets, each of which has sent a datagram
+//        workload hold_unused N      as hold, with N sockets that are never used
 //        workload hold_processes N   as hold, with N processes
 //        workload serve KIND         the server of shapes.c for udp, tcp or unix
 //        workload turns              some operations on all CPUs in turn (turns.c); one line "window NAME OPERATIONS" each
+//        workload stress NAME        the same for one of the floods of shapes.c, or for tcp_near_limit
 //        workload files              the operations of files.c; one line "op ..." each
 //        workload open FILE ACCESS   exit 0 if the file can be opened to "read" or "write"; 3 if that is denied
 //        workload loopback           only brings the loopback device up
@@ -317,6 +319,13 @@ static void work_in_turns(int cpu)
 	shapes_in_turns(cpu);
 	take_turns("fork_exit", fork_exit);
 	take_turns("fork_execve", fork_exec);
+}
+
+static const char *stress_name;
+
+static void stress(int cpu)
+{
+	stress_in_turns(cpu, stress_name);
 }
 
 static void exec_step(int left, const char *all, const char *t0)
@@ -653,6 +662,13 @@ static __attribute__((noreturn)) void hold_udp(int sockets)
 	stay();
 }
 
+static __attribute__((noreturn)) void hold_unused(int sockets)
+{
+	for (int i = 0; i < sockets; i++)
+		must(socket(AF_INET, SOCK_STREAM, 0));
+	stay();
+}
+
 static __attribute__((noreturn)) void hold_processes(int processes)
 {
 	for (int i = 0; i < processes; i++) {
@@ -733,6 +749,11 @@ int main(int argc, char **argv)
 		on_each_cpu(work_in_turns);
 		return 0;
 	}
+	if (argc == 3 && strcmp(argv[1], "stress") == 0) {
+		stress_name = argv[2];
+		on_each_cpu(stress);
+		return 0;
+	}
 	if (argc == 5 && strcmp(argv[1], "reach") == 0)
 		return reach(atoi(argv[2]), argv[3], atoi(argv[4]));
 	if (argc == 3 && strcmp(argv[1], "echo") == 0)
@@ -743,8 +764,10 @@ int main(int argc, char **argv)
 		hold(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_udp") == 0)
 		hold_udp(atoi(argv[2]));
+	if (argc == 3 && strcmp(argv[1], "hold_unused") == 0)
+		hold_unused(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | udp_outside | turns | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | udp_outside | turns | stress NAME | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_unused N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

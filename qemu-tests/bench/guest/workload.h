@@ -25,6 +25,7 @@ void profile_end(void);
 // shapes.c
 void measure_shapes(void);
 void shapes_in_turns(int cpu);
+void stress_in_turns(int cpu, const char *name);
 __attribute__((noreturn)) void serve(const char *kind);
 
 // files.c

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
 //
 // A plugin of QEMU's TCG that finds the cache lines that several CPUs write between the workload's two marks. It
-// records the stores of module code to any address, and the stores of any kernel code to a module's data. The guest
-// must have loaded only the module under test, and QEMU must run all CPUs in one thread, as it does with -icount.
+// records the stores of module code to any address, and the stores of any kernel code to a module's data. The report
+// leaves out other modules than dsm.ko. QEMU must run all CPUs in one thread, as it does with -icount.
 //
 // For each pair of marks, the output (see api.h) gets these lines, with all numbers in hexadecimal:
 //   window CPUS                       the mask of the CPUs that made a recorded store

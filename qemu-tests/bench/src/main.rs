@@ -234,7 +234,7 @@ fn check_selection(arguments: &mut Arguments) -> Result<(), Fault> {
     let names = |config: &Config| match mode {
         Mode::Operations | Mode::Profile(_) => config.operations(),
         Mode::Programs | Mode::ProgramProfile(_) => programs::names().collect(),
-        Mode::SharedWrites(_) => shared_writes::WORKLOADS.to_vec(),
+        Mode::SharedWrites(_) => shared_writes::names(*config),
     };
     let known: BTreeSet<_> = arguments.configs.iter().flat_map(names).collect();
     if let Some(unknown) = only.iter().find(|it| !known.contains(it.as_str())) {

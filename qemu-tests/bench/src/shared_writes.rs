@@ -9,21 +9,26 @@ use serde_json::{Value, json};
 
 use crate::boot::place;
 use crate::demangle::demangle;
-use crate::outcome::{Fault, Outcome};
+use crate::outcome::{Config, Fault, Outcome};
 
 /// CPUs of the guest.
 pub const CPUS: u32 = 4;
 
 /// The guest's workloads.
-pub const WORKLOADS: &[&str] = &[
+const WORKLOADS: &[&str] = &[
     "udp_conn",
     "udp_2k_peers",
+    "udp_10k_peers",
     "udp_stub",
     "tcp_pp",
     "tcp_crc",
     "unix_pp",
     "fork_exit",
     "fork_execve",
+    "udp_denied",
+    "udp_closed_port",
+    "udp_filtered",
+    "tcp_near_limit",
 ];
 
 /// A line is hot if every CPU writes it, and its writer changes at least this often in 1,000 operations. Two CPUs that
@@ -33,7 +38,16 @@ const HOT: f64 = 10.0;
 /// Where modules are, as in the plugin.
 const MODULES: Range<u64> = 0xffff_ffff_c000_0000..0xffff_ffff_ff00_0000;
 
+/// The guest marks the symbols of other modules than dsm.ko with this suffix.
+const OTHER: &str = "[other]";
+
 type Symbols = BTreeMap<u64, String>;
+
+/// The workloads of a configuration. Only `ports` denies the datagrams of `udp_denied`.
+pub fn names(config: Config) -> Vec<&'static str> {
+    let runs = |name: &&str| *name != "udp_denied" || config == Config::Ports;
+    WORKLOADS.iter().copied().filter(runs).collect()
+}
 
 /// What one guest's workloads share.
 pub struct Report {
@@ -165,11 +179,22 @@ impl Line {
         self.cpus == CPUS && self.rate >= HOT
     }
 
-    fn offset(&self, symbols: &Symbols) -> u64 {
-        let address = match MODULES.contains(&self.address) {
+    /// The first byte written in a module's data; for a heap line, the instruction.
+    fn origin(&self) -> u64 {
+        match MODULES.contains(&self.address) {
             true => self.address + u64::from(self.bytes.trailing_zeros()),
             false => self.pc,
-        };
+        }
+    }
+
+    /// Whether the line is another module's, or that module's code made its last change of writer.
+    fn is_of_another_module(&self, symbols: &Symbols) -> bool {
+        let symbol = symbols.range(..=self.origin()).next_back();
+        symbol.is_some_and(|(_, name)| name.ends_with(OTHER))
+    }
+
+    fn offset(&self, symbols: &Symbols) -> u64 {
+        let address = self.origin();
         let symbol = symbols.range(..=address).next_back();
         symbol.map_or(0, |(start, _)| address - start)
     }
@@ -227,7 +252,7 @@ fn workloads(
 fn by_symbol(lines: &[Line], symbols: &Symbols) -> Vec<Symbol> {
     let heat = |line: &Line| (line.is_hot(), line.rate);
     let mut found = BTreeMap::new();
-    for line in lines {
+    for line in lines.iter().filter(|it| !it.is_of_another_module(symbols)) {
         let symbol = found
             .entry(line.name(symbols))
             .or_insert_with_key(|name| Symbol {
@@ -269,6 +294,7 @@ mod tests {
             (0xffff_ffff_c000_0000, "function".into()),
             (0xffff_ffff_c000_1000, "COUNT".into()),
             (0xffff_ffff_c000_1008, "TABLE".into()),
+            (0xffff_ffff_c000_2000, "nft_counters[other]".into()),
         ]);
         Ok(Report {
             config: "dsm".into(),
@@ -308,6 +334,11 @@ mod tests {
             defects("ffff888000001000 ff f 7d0"),
             ["(heap, written by function) (dsm: udp)"]
         );
+    }
+
+    #[test]
+    fn a_line_of_another_module_is_left_out() {
+        assert!(defects("ffffffffc0002000 ff f 7d0").is_empty());
     }
 
     #[test]

@@ -103,7 +103,12 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         }
         "hooks" => load_module(answer, "hooks_only=1")?,
         "dsm" => {
-            load_module(answer, "")?;
+            let mut parameters = String::new();
+            if mode.as_deref() == Some("shared-writes") {
+                shared_writes::prepare()?;
+                parameters = format!("sockets={}", shared_writes::SOCKET_LIMIT);
+            }
+            load_module(answer, &parameters)?;
             let full = full.insert(Full::establish(answer, number("dsi_bench_rules")?)?);
             if path == Some(Path::Nat) {
                 full.set_private(path::CONTAINERS)?;
@@ -136,7 +141,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
         (Some("files"), _) => {
             files::prove(answer, "/workload", &config)?;
             match std::env::var_os("dsi_bench_default") {
-                Some(_) => run_program(answer, files::UNCONFINED, "files")?,
+                Some(_) => run_program(answer, files::UNCONFINED, &["files"])?,
                 None => run_workload(answer, "files")?,
             }
             // The proof of the network's traffic does not apply.
@@ -197,13 +202,13 @@ fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
 
 /// The workload, which writes its own lines.
 fn run_workload(answer: &File, task: &str) -> Result<(), Failure> {
-    run_program(answer, "/workload", task)
+    run_program(answer, "/workload", &[task])
 }
 
 /// The same for a copy of the workload.
-fn run_program(answer: &File, program: &str, task: &str) -> Result<(), Failure> {
+fn run_program(answer: &File, program: &str, arguments: &[&str]) -> Result<(), Failure> {
     let status = Command::new(program)
-        .arg(task)
+        .args(arguments)
         .stdin(Stdio::null())
         .stdout(answer.try_clone()?)
         .status()
