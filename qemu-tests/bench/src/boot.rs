@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::cpio::Archive;
 use crate::outcome::{Config, Fault, Outcome};
-use crate::programs;
 use crate::shared_writes::CPUS;
+use crate::{kernel_symbols, programs};
 
 /// A whole run takes about half a minute on an idle core; this is for a machine that is far from idle.
 const DEADLINE: Duration = Duration::from_secs(1800);
@@ -67,8 +67,11 @@ impl Guest {
             what,
             console: console.clone(),
         };
+        let image = fs::read(&self.kernel).map_err(file(&self.kernel))?;
+        let symbols = kernel_symbols::place(out, &image);
+        let has_symbols = symbols.exists();
         let mut qemu = self
-            .qemu(config, out)
+            .qemu(config, out, has_symbols)
             .stdin(Stdio::null())
             .stderr(errors_file)
             .spawn()
@@ -107,7 +110,12 @@ impl Guest {
         if let Some(line) = splat(&read(&console)?) {
             return Err(complaint(format!("the kernel complained: {line}")));
         }
-        let answer = read(&answer)?;
+        let mut answer = read(&answer)?;
+        if has_symbols {
+            answer += &kernel_symbols::load(&symbols, &answer).map_err(file(&symbols))?;
+        } else if answer.trim_end().ends_with("\ndone") {
+            kernel_symbols::store(&symbols, &answer).map_err(file(&symbols))?;
+        }
         match &self.mode {
             Mode::Operations | Mode::Profile(_) => Outcome::parse(config, &self.only, &answer),
             Mode::SharedWrites(_) => Outcome::read(config, &answer),
@@ -148,7 +156,8 @@ impl Guest {
     /// One instruction a nanosecond, no idle time, and the same random numbers in every run.
     /// The kernel must not use string instructions (ERMS, FSRM and FSRS, which is bit 395): by its version, QEMU counts one
     /// as a single instruction or as one for each byte.
-    fn qemu(&self, config: Config, out: &Path) -> Command {
+    fn qemu(&self, config: Config, out: &Path, has_symbols: bool) -> Command {
+        let symbols = if has_symbols { "modules" } else { "all" };
         let serial = |kind| format!("file:{}", place(out, config, kind).display());
         let mut line = format!(
             "console=ttyS0 quiet panic=-1 norandmaps clearcpuid=fsrm,395 lsm={} {}{}",
@@ -163,8 +172,10 @@ impl Guest {
         match &self.mode {
             Mode::Operations => {}
             Mode::Programs => line += " dsi_bench_mode=programs",
-            Mode::ProgramProfile(_) => line += " dsi_bench_mode=programs dsi_bench_profile=1",
-            Mode::Profile(_) => line += " dsi_bench_profile=1",
+            Mode::ProgramProfile(_) => {
+                line += &format!(" dsi_bench_mode=programs dsi_bench_profile={symbols}")
+            }
+            Mode::Profile(_) => line += &format!(" dsi_bench_profile={symbols}"),
             Mode::SharedWrites(_) => {
                 line += " dsi_bench_mode=shared-writes";
                 qemu.args(numa_nodes(config.memory()));

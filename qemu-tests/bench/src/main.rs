@@ -12,6 +12,7 @@ use std::process::ExitCode;
 mod boot;
 mod cpio;
 mod demangle;
+mod kernel_symbols;
 mod outcome;
 mod profile;
 mod programs;

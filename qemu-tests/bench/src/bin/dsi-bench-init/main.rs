@@ -183,8 +183,10 @@ fn number(name: &str) -> Result<Option<u32>, Failure> {
     }
 }
 
-/// Where each function of the kernel and its modules lies, for a profile.
+/// Where each function of the kernel and its modules lies, for a profile. With `dsi_bench_profile=modules`, the host
+/// knows the kernel's own, and needs only `_stext` of them.
 fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
+    let wants_all = std::env::var("dsi_bench_profile")? != "modules";
     let mut lines = String::new();
     for symbol in std::fs::read_to_string("/proc/kallsyms")?.lines() {
         let mut words = symbol.split_whitespace();
@@ -192,6 +194,7 @@ fn tell_symbols(answer: &mut File) -> Result<(), Failure> {
             (words.next(), words.next(), words.next())
             // The padding before each function never runs, and the serial port is slow.
             && !name.starts_with("__pfx_")
+            && (wants_all || name == "_stext" || symbol.ends_with(']'))
         {
             lines += &format!("symbol {address} {name}{}\n", words.next().unwrap_or(""));
         }
