@@ -3,8 +3,8 @@
  * Stops the changes to the state while a successor copies it. The successor's gate counts the hooks that run in the old
  * module, and holds new ones back for the copy. The old module stops its own commands and its clock.
  */
-#include <linux/atomic.h>
 #include <linux/delay.h>
+#include <linux/percpu.h>
 #include <linux/rwsem.h>
 
 #include "gate.h"
@@ -12,16 +12,19 @@
 /* How long hooks are held back for those that are still running. One of them may sleep, or call another hook. */
 #define DRAIN_US 200
 
-static enum { OPEN, CLOSED, PASSED } gate;
-static atomic_t inside = ATOMIC_INIT(0);
+static enum { OPEN, CLOSED, PASSED } gate __read_mostly;
+/* Hooks that have entered the old module, and that have left it. One may leave on another processor. */
+static DEFINE_PER_CPU(unsigned long, hooks_entered);
+static DEFINE_PER_CPU(unsigned long, hooks_left);
 
 /* Whether the old module still handles the hooks. If so, the caller owes dsm_gate_leave(). Any context but NMI. */
 bool dsm_gate_enter(void)
 {
 	/* Pairs with the release in dsm_gate_switch(): the copied state is visible. */
 	while (smp_cond_load_acquire(&gate, VAL != CLOSED) == OPEN) {
-		/* Fully ordered: either this sees the gate closed, or dsm_gate_switch() sees the count. */
-		atomic_inc_return(&inside);
+		this_cpu_inc(hooks_entered);
+		/* Either this sees the gate closed, or dsm_gate_switch() sees the count. */
+		smp_mb();
 		if (READ_ONCE(gate) == OPEN)
 			return true;
 		dsm_gate_leave();
@@ -31,7 +34,22 @@ bool dsm_gate_enter(void)
 
 void dsm_gate_leave(void)
 {
-	atomic_dec_return_release(&inside);
+	/* Pairs with is_empty(): if it sees that a hook has left, it sees that it has entered, and all that it did. */
+	smp_mb();
+	this_cpu_inc(hooks_left);
+}
+
+static bool is_empty(void)
+{
+	unsigned long inside = 0;
+	int cpu;
+
+	for_each_possible_cpu(cpu)
+		inside -= READ_ONCE(per_cpu(hooks_left, cpu));
+	smp_mb();
+	for_each_possible_cpu(cpu)
+		inside += READ_ONCE(per_cpu(hooks_entered, cpu));
+	return !inside;
 }
 
 /*
@@ -47,7 +65,7 @@ int dsm_gate_switch(int (*copy)(void))
 	guard(irqsave)();
 	smp_store_mb(gate, CLOSED);
 	for (waited = 0; waited < DRAIN_US; waited++) {
-		if (!atomic_read_acquire(&inside)) {
+		if (is_empty()) {
 			ret = copy();
 			break;
 		}
@@ -60,7 +78,7 @@ int dsm_gate_switch(int (*copy)(void))
 /* Waits for the hooks that have entered. Sleeps. */
 void dsm_gate_drain(void)
 {
-	while (atomic_read(&inside))
+	while (!is_empty())
 		msleep(10);
 }
 
