@@ -4,8 +4,10 @@
  * module's `dsm_handover`. The two have different names: one is dsm, and the other dsm_next.
  */
 #include <linux/delay.h>
+#include <linux/kmemleak.h>
 #include <linux/module.h>
 #include <linux/netdevice.h>
+#include <linux/rcupdate_wait.h>
 #include <linux/skbuff.h>
 
 #include "commands.h"
@@ -17,6 +19,8 @@
 #define VERSION 3
 /* How long the old module may stay busy. */
 #define PATIENCE (10 * HZ)
+/* How long a task may stay in the kernel without sleeping. The old module takes commands meanwhile. */
+#define GRACE_TIMEOUT (30 * HZ)
 
 struct dsm_inherited {
 	bool enrolled, unload;
@@ -115,7 +119,7 @@ void dsm_handover_ready(void)
 /* The new module --------------------------------------------------------------------------- */
 
 static const struct dsm_handover *predecessor;
-static bool has_taken_over;
+static bool has_intercepted, has_taken_over;
 
 /*
  * Netfilter cannot swap two hooks in one step. The new module's runs first, because it was registered later with the same
@@ -208,6 +212,27 @@ static int patiently(int (*step)(void))
 	return ret;
 }
 
+/* dsm_slots_quiesce() with a timeout. A busy SQPOLL thread neither sleeps nor leaves the kernel, so Tasks RCU waits for ever. */
+static int try_quiesce(void)
+{
+	struct rcu_synchronize *grace = kzalloc(sizeof(*grace), GFP_KERNEL);
+
+	if (!grace)
+		return -ENOMEM;
+	synchronize_rcu();
+	init_completion(&grace->completion);
+	/* The callback is the kernel's own, because it may run after this module is gone. */
+	call_rcu_tasks(&grace->head, wakeme_after_rcu);
+	if (wait_for_completion_timeout(&grace->completion, GRACE_TIMEOUT)) {
+		kfree(grace);
+		return 0;
+	}
+	/* The callback will still write to it. */
+	kmemleak_ignore(grace);
+	pr_err("a kernel thread does not sleep, probably io_uring's SQPOLL (iou-sqp in `ps -eL`): stop its program, and try again\n");
+	return -EBUSY;
+}
+
 static int await_sleepers(void)
 {
 	return predecessor->has_sleepers() ? -EAGAIN : 0;
@@ -237,25 +262,29 @@ static int switch_hooks(void)
 /* The slots have been found, and the netfilter hooks registered. After success, this module handles all hooks. */
 int dsm_predecessor_take_over(void)
 {
-	int ret;
+	/* A probe: once hooks have entered this module, even a failed load cannot end without a grace period. */
+	int ret = try_quiesce();
 
+	if (ret)
+		return ret;
+	has_intercepted = true;
 	dsm_slots_intercept(true);
 	/* As for an unload: afterwards, every hook that runs has passed the gate. */
-	dsm_slots_quiesce();
-	ret = patiently(await_sleepers);
-	dsm_slots_quiesce();
+	ret = try_quiesce();
+	ret = ret ?: patiently(await_sleepers);
+	ret = ret ?: try_quiesce();
 	ret = ret ?: patiently(copy_settings);
 	/* The policy may have added netfilter hooks. */
 	synchronize_net();
 	ret = ret ?: patiently(switch_hooks);
 	has_taken_over = !ret;
+	if (ret == -EAGAIN)
+		pr_err("the running module stays busy: wait for a capture, a policy or a container's start to end\n");
 	if (ret) {
-		/* At once: the hook that has blocked the switch may also delay dsm_predecessor_release(). */
+		/* First, because what has blocked the switch may block the rest too. The gate passes all hooks on meanwhile. */
 		predecessor->freeze(false);
 		dsm_slots_intercept(false);
 	}
-	if (ret == -EAGAIN)
-		pr_err("the running module stays busy: wait for a capture, a policy or a container's start to end\n");
 	return ret == -EAGAIN ? -EBUSY : ret;
 }
 
@@ -264,13 +293,14 @@ void dsm_predecessor_release(void)
 {
 	const struct dsm_handover *old = predecessor;
 
-	if (has_taken_over) {
+	if (has_taken_over)
 		pr_notice("%s has replaced %s\n", THIS_MODULE->name, old->module->name);
-	} else {
+	else
+		pr_err("the replacement has failed, and %s keeps enforcing\n", old->module->name);
+	if (has_intercepted && !has_taken_over) {
 		dsm_slots_quiesce();
 		dsm_gate_drain();
 		dsm_slots_quiesce();
-		pr_err("the replacement has failed, and %s keeps enforcing\n", old->module->name);
 	}
 	old->end(has_taken_over);
 	static_branch_disable(&dsm_handing_over);

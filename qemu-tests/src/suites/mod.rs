@@ -109,6 +109,7 @@ pub const SLOW: &[&str] = &[
     "on-demand/without-a-server-new-peer-denied-stored-key-ok",
     "on-demand/key-rotation-loses-no-datagram-ok",
     "on-demand/first-packet-under-required-encryption-ok",
+    "replacement/beside-a-busy-sqpoll-thread-gives-up-other-denied-app-ok",
     "replacement/hundred-under-load-other-denied-app-ok",
     "replacement/thousands-of-sockets-other-denied-own-ok",
     "replacement/through-nat-other-denied-app-ok",

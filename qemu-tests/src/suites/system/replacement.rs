@@ -26,6 +26,7 @@ pub const SUITE: Suite = Suite {
     tests: tests! {
         "under-load-other-denied-app-ok" => |c| under_load(c, 1, || Ok(())),
         "failed-replacement-other-denied-app-ok" => failed,
+        "beside-a-busy-sqpoll-thread-gives-up-other-denied-app-ok" => beside_sqpoll,
         "unloading-the-new-module-refused-the-old-one-ok" => unloading,
         "thousands-of-sockets-other-denied-own-ok" => many_sockets,
         "through-nat-other-denied-app-ok" => through_nat,
@@ -169,6 +170,45 @@ fn failed(cluster: &mut Cluster) -> TestResult {
         tell(colby, &[json!(["task-get", {"pid": 1}])])?.ok()?;
         Ok(())
     })
+}
+
+/// Makes an io_uring whose SQPOLL thread polls for an hour before it sleeps.
+const BUSY_RING: &str = r#"
+import ctypes, os, time
+SETUP, ENTER, SQPOLL, SQ_WAKEUP = 425, 426, 2, 2
+syscall = ctypes.CDLL(None, use_errno=True).syscall
+params = (ctypes.c_uint32 * 30)(0, 0, SQPOLL, 0, 3600 * 1000)
+ring = syscall(SETUP, 4, params)
+assert ring >= 0, os.strerror(ctypes.get_errno())
+thread, = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
+def system_ticks():
+    with open(f"/proc/self/task/{thread}/stat") as stat:
+        return int(stat.read().split()[14])
+while system_ticks() < 20:
+    assert syscall(ENTER, ring, 0, 0, SQ_WAKEUP, None, ctypes.c_size_t(0)) == 0
+    time.sleep(0.2)
+print("polling", flush=True)
+time.sleep(3600)
+"#;
+
+/// Such a thread never ends a grace period of Tasks RCU.
+fn beside_sqpoll(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, "", RULE)?;
+    let colby = cluster.node("colby")?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    let ring = colby.spawn("busy-ring", &["python3", "-c", BUSY_RING])?;
+    ring.wait_line("polling")?;
+    let mark = colby.kernel_mark();
+    colby.run(&["insmod", GUEST_NEXT_MODULE])?.exits_with(1)?;
+    colby.wait_kernel_line(mark, "probably io_uring's SQPOLL")?;
+    colby.wait_kernel_line(mark, "dsm keeps enforcing")?;
+    // The old module still takes a policy, and enforces it.
+    enforce(cluster, "", RULE)?;
+    ROUTE.gives_both_verdicts(cluster)?;
+    check!(ring.is_running()?, "{}", ring.output()?);
+    ring.stop()?;
+    replace(colby)?;
+    ROUTE.gives_both_verdicts(cluster)
 }
 
 fn unloading(cluster: &mut Cluster) -> TestResult {
