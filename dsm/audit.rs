@@ -21,84 +21,82 @@ use kernel::prelude::*;
 /// Bytes of the longest path in an event, escaped. That of any AF_UNIX socket fits.
 pub(crate) const ESCAPED_PATH: usize = 4 * MAX_SOCKET_PATH;
 
-/// Serial number of the last event.
+/// Serial number of the last denial that was logged or sent, or of the last change of the policy.
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
-/// Lines not written since the last one that was.
-static LINES_HELD: AtomicU64 = AtomicU64::new(0);
-/// Events not sent since the last one that was.
-static EVENTS_HELD: AtomicU64 = AtomicU64::new(0);
+/// For each channel, how many of the denials that it has left out it has reported as `suppressed`.
+static REPORTED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
 /// Sets up the limits.
 pub(crate) fn init() {
     sys::init();
 }
 
-/// Passes on the instance and the last event's number, so that the events' ids continue.
+/// Passes on the instance, the last id and what is yet to be reported as `suppressed`.
 pub(crate) fn export(sink: &mut Sink) {
-    let [id, lines, events] = [&LAST_ID, &LINES_HELD, &EVENTS_HELD].map(|it| it.load(Ordering::Relaxed));
-    sink.put(kind::AUDIT, &[sys::instance(), id, lines, events], &[]);
+    let unreported = |it: Channel| sys::held(it).saturating_sub(REPORTED[it as usize].load(Ordering::Relaxed));
+    let id = LAST_ID.load(Ordering::Relaxed);
+    sink.put(kind::AUDIT, &[sys::instance(), id, unreported(Channel::Log), unreported(Channel::Event)], &[]);
 }
 
 /// Takes them.
 pub(crate) fn import(record: &Record<'_>) {
     let [instance, id, lines, events] = record.first();
     sys::inherit_instance(instance);
-    for (to, from) in [(&LAST_ID, id), (&LINES_HELD, lines), (&EVENTS_HELD, events)] {
-        to.store(from, Ordering::Relaxed);
+    LAST_ID.store(id, Ordering::Relaxed);
+    sys::hold(Channel::Log, lines);
+    sys::hold(Channel::Event, events);
+}
+
+/// Logs and sends a denial, within the limits. One that they suppress writes only per-CPU counters. Softirq and process context.
+pub(crate) fn denial(denial: &Denial<'_>) {
+    let source = proven(denial.reason, denial.source);
+    let (is_logged, is_sent) = sys::admit(origin(source), kind(denial, source), denial.heard);
+    if !is_logged {
+        counters::add(Event::LineHeld);
+    }
+    if is_sent == Some(false) {
+        counters::add(Event::EventHeld);
+    }
+    if is_logged || is_sent == Some(true) {
+        report(denial, is_logged, is_sent == Some(true));
     }
 }
 
-/// Tells of a refusal. Softirq and process context.
-pub(crate) fn denial(denial: &Denial<'_>) {
+#[cold]
+#[inline(never)]
+fn report(denial: &Denial<'_>, is_logged: bool, is_sent: bool) {
     let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
-    let by = By {
-        version: policy::version(),
-        phase: policy::phase(),
-    };
-    let source = proven(denial.reason, denial.source);
-    let (origin, kind) = (origin(source), kind(denial, source));
-    if sys::admit(Channel::Log, origin, kind) {
-        let held = LINES_HELD.swap(0, Ordering::Relaxed);
-        write_line(id, denial, by, held);
-    } else {
-        hold_line();
+    let by = By { version: policy::version(), phase: policy::phase() };
+    if is_logged {
+        write_line(id, denial, by, take_suppressed(Channel::Log));
     }
-    if !sys::listening() {
-        return;
+    if is_sent {
+        send_event(id, denial, by, take_suppressed(Channel::Event));
     }
-    if !denial.heard || !sys::admit(Channel::Event, origin, kind) {
-        hold_event();
-        return;
-    }
-    let held = EVENTS_HELD.swap(0, Ordering::Relaxed);
-    if !send_event(id, denial, by, held) {
-        EVENTS_HELD.fetch_add(held + 1, Ordering::Relaxed);
-    }
+}
+
+/// How many denials a channel has left out since its last report.
+fn take_suppressed(channel: Channel) -> u64 {
+    let held = sys::held(channel);
+    held.saturating_sub(REPORTED[channel as usize].fetch_max(held, Ordering::Relaxed))
 }
 
 #[inline(never)] // The text takes room on the stack.
-fn send_event(id: u64, denial: &Denial<'_>, by: By, held: u64) -> bool {
+fn send_event(id: u64, denial: &Denial<'_>, by: By, held: u64) {
     let path = Text::<ESCAPED_PATH>::of(&Name(denial.path));
-    sys::send_denial(id, denial, path.as_str(), by, held)
-}
-
-/// A refusal is told to nobody, because the same one was told lately; the next that is told says how
-/// many were not. Any context.
-pub(crate) fn withhold() {
-    hold_line();
-    if sys::listening() {
-        hold_event();
+    if !sys::send_denial(id, denial, path.as_str(), by, held) {
+        sys::hold(Channel::Event, held + 1);
     }
 }
 
-fn hold_line() {
-    LINES_HELD.fetch_add(1, Ordering::Relaxed);
+/// Suppresses a denial that repeats a recent one. Any context.
+pub(crate) fn withhold() {
+    sys::hold(Channel::Log, 1);
     counters::add(Event::LineHeld);
-}
-
-fn hold_event() {
-    EVENTS_HELD.fetch_add(1, Ordering::Relaxed);
-    counters::add(Event::EventHeld);
+    if sys::listening() {
+        sys::hold(Channel::Event, 1);
+        counters::add(Event::EventHeld);
+    }
 }
 
 /// The time, in seconds. Any context but NMI.
@@ -157,7 +155,10 @@ fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
 
 /// A hash of the directory of a denied file, so that one busy directory does not hide the others.
 fn directory(denial: &Denial<'_>) -> u32 {
-    let slash = denial.path.iter().rposition(|byte| *byte == b'/').filter(|_| denial.class == files::CLASS);
+    if denial.class.0 != files::CLASS.0 {
+        return 0;
+    }
+    let slash = denial.path.iter().rposition(|byte| *byte == b'/');
     slash.and_then(|end| denial.path.get(..end)).map_or(0, |path| instance::Name::whole(path).hash() as u32)
 }
 

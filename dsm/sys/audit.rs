@@ -96,15 +96,32 @@ pub(crate) fn instance() -> u64 {
     unsafe { bindings::dsm_nl_instance() }
 }
 
-/// Whether one more denial of this kind, from there, may be told.
-pub(crate) fn admit(channel: Channel, origin: Origin, kind: u32) -> bool {
+/// Whether one more denial of this kind, from there, is logged, and whether it is sent: `None` without a listener. It
+/// [holds](hold) the denial for each channel that suppresses it.
+#[inline(always)]
+pub(crate) fn admit(origin: Origin, kind: u32, may_send: bool) -> (bool, Option<bool>) {
     let (origin, scid) = match origin {
         Origin::Own(scid) => (bindings::DSM_AUDIT_OWN, scid.0),
         Origin::Strangers => (u32::MAX, 0),
         Origin::Node(snid) => (snid.get(), 0),
     };
     // SAFETY: any context but NMI.
-    unsafe { bindings::dsm_audit_admit(channel as u32, origin, scid, kind) }
+    let outcome = unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_send) };
+    let has = |flag: u32| outcome & flag != 0;
+    let is_sent = (!has(bindings::DSM_AUDIT_NO_LISTENER)).then_some(has(bindings::DSM_AUDIT_IS_SENT));
+    (has(bindings::DSM_AUDIT_IS_LOGGED), is_sent)
+}
+
+/// Counts denials that a channel has left out, on this CPU.
+pub(crate) fn hold(channel: Channel, count: u64) {
+    // SAFETY: any context.
+    unsafe { bindings::dsm_audit_hold(channel as u32, count) };
+}
+
+/// Their sum over all CPUs.
+pub(crate) fn held(channel: Channel) -> u64 {
+    // SAFETY: any context.
+    unsafe { bindings::dsm_audit_held(channel as u32) }
 }
 
 /// Id and name of the current process.

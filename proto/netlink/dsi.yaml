@@ -163,7 +163,7 @@ attribute-sets:
   -
     name: event
     attributes:
-      - {name: id, type: u64, doc: "Serial number of the event since the module was loaded"}
+      - {name: id, type: u64, doc: "Serial number since the module was loaded; a denial has the same one in the kernel log"}
       - {name: time-ns, type: u64, doc: "CLOCK_REALTIME"}
       - {name: enforced, type: u8, doc: '1 if the denial was enforced, 0 if it was only logged'}
       - {name: reason, type: u32, enum: reason}

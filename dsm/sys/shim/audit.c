@@ -8,6 +8,7 @@
 #include <linux/hash.h>
 #include <linux/jiffies.h>
 #include <linux/minmax.h>
+#include <linux/percpu.h>
 #include <linux/pid.h>
 #include <linux/sched.h>
 #include <linux/string.h>
@@ -46,6 +47,8 @@ struct channel {
 };
 
 static struct channel channels[2];
+/* The denials that each channel has left out. Unlike the module's counters, these include failed sends, and are not inherited. */
+static DEFINE_PER_CPU(u64[2], held);
 
 static void budget(struct budget *budget, u32 interval, u32 burst)
 {
@@ -85,7 +88,7 @@ static struct budget *budget_of(struct channel *c, u32 origin, u32 scid)
 }
 
 /* Whether the budget is used up. Takes nothing from it, but starts the next interval if that is due. */
-static bool is_spent(struct budget *budget)
+static __always_inline bool is_spent(struct budget *budget)
 {
 	const u64 state = atomic64_read_acquire(&budget->state);
 	const u32 now = jiffies;
@@ -99,21 +102,55 @@ static bool is_spent(struct budget *budget)
 
 static bool spend(struct budget *budget)
 {
-	return !is_spent(budget) && lower_32_bits(atomic64_inc_return(&budget->state)) <= budget->burst;
+	return lower_32_bits(atomic64_inc_return(&budget->state)) <= budget->burst;
 }
 
-/* Whether one more of this kind, from there, may go out now. Any context but NMI. */
-bool dsm_audit_admit(u32 channel, u32 origin, u32 scid, u32 kind)
+/* For a kind that has budget left. */
+static noinline bool admit(struct channel *c, u32 origin, u32 scid, u32 slot)
 {
-	struct channel *c = &channels[channel == DSM_AUDIT_LOG ? DSM_AUDIT_LOG : DSM_AUDIT_EVENT];
 	struct budget *theirs = budget_of(c, origin, scid);
-	struct budget *of_kind = &c->kind[hash_32(kind, KINDS_BITS)];
 
-	/*
-	 * A kind without budget takes nothing from that of who is refused it, for his other refusals. What has
-	 * no budget left of its own takes nothing from what is shared.
-	 */
-	return !is_spent(of_kind) && spend(theirs) && spend(of_kind) && spend(&c->all);
+	return !is_spent(theirs) && !is_spent(&c->all) && spend(theirs) && spend(&c->kind[slot]) && spend(&c->all);
+}
+
+/*
+ * What becomes of one more denial of this kind, from there. One that a budget suppresses takes nothing from the others, so
+ * a flood leaves them to other denials, and writes no shared cache line. Any context but NMI.
+ */
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send)
+{
+	struct channel *log = &channels[DSM_AUDIT_LOG], *events = &channels[DSM_AUDIT_EVENT];
+	const u32 slot = hash_32(kind, KINDS_BITS);
+	u32 outcome = 0;
+
+	if (!is_spent(&log->kind[slot]) && admit(log, origin, scid, slot))
+		outcome = DSM_AUDIT_IS_LOGGED;
+	else
+		this_cpu_inc(held[DSM_AUDIT_LOG]);
+	/* A spent budget implies a recent listener, and is cheaper to check. */
+	if (!is_spent(&events->kind[slot])) {
+		if (!dsm_nl_listening())
+			return outcome | DSM_AUDIT_NO_LISTENER;
+		if (may_send && admit(events, origin, scid, slot))
+			return outcome | DSM_AUDIT_IS_SENT;
+	}
+	this_cpu_inc(held[DSM_AUDIT_EVENT]);
+	return outcome;
+}
+
+void dsm_audit_hold(u32 channel, u64 count)
+{
+	this_cpu_add(held[channel & 1], count);
+}
+
+u64 dsm_audit_held(u32 channel)
+{
+	u64 sum = 0;
+	int cpu;
+
+	for_each_possible_cpu(cpu)
+		sum += READ_ONCE(per_cpu(held[channel & 1], cpu));
+	return sum;
 }
 
 u64 dsm_audit_now(void)

@@ -753,12 +753,8 @@ static int done_tasks(struct netlink_callback *cb)
 /* Whether an event would be heard. Any context. */
 bool dsm_nl_listening(void)
 {
-	bool heard;
-
-	rcu_read_lock();
-	heard = READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_AUDIT);
-	rcu_read_unlock();
-	return heard;
+	/* The group's number may be stale during an unload, so send_event() checks again. */
+	return READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_AUDIT);
 }
 
 static int put_denial(struct sk_buff *skb, const struct dsm_nl_event *event)

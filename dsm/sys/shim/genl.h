@@ -177,8 +177,14 @@ void dsm_cms_sha256(const u8 *data, size_t len, u8 *hash);
 /* Where a denial comes from: a ScID of this node, who proves nothing, or the node of this SnID. */
 #define DSM_AUDIT_OWN 0
 #define DSM_AUDIT_STRANGERS U32_MAX
+/* What becomes of a denial. Without a listener, it is neither sent nor suppressed as an event. */
+#define DSM_AUDIT_IS_LOGGED 1
+#define DSM_AUDIT_IS_SENT 2
+#define DSM_AUDIT_NO_LISTENER 4
 void dsm_audit_init(void);
-bool dsm_audit_admit(u32 channel, u32 origin, u32 scid, u32 kind);
+u32 dsm_audit_admit(u32 origin, u32 scid, u32 kind, bool may_send);
+void dsm_audit_hold(u32 channel, u64 count);
+u64 dsm_audit_held(u32 channel);
 u64 dsm_audit_now(void);
 u32 dsm_audit_current(u8 *comm);
 

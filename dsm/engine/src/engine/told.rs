@@ -30,7 +30,11 @@ impl<const SLOTS: usize> Told<SLOTS> {
             .wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let entry = kind & !PERIOD | u64::from(period);
         match self.0.get((kind >> 32) as usize % SLOTS) {
-            Some(slot) => slot.swap(entry, Ordering::Relaxed) != entry,
+            // A repeat only reads, so that all CPUs can share the cache line.
+            Some(slot) => {
+                slot.load(Ordering::Relaxed) != entry
+                    && slot.swap(entry, Ordering::Relaxed) != entry
+            }
             None => true,
         }
     }
