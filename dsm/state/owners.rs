@@ -8,20 +8,25 @@ use crate::engine::ScId;
 use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
-use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use kernel::prelude::*;
 
 /// The zones of a kind of object, by the object's address.
 pub(crate) struct Owners<const BUCKETS: usize> {
     zones: PtrMap<AtomicU32, BUCKETS>,
-    // An entry could not be kept, so that one that is missing says nothing any more.
-    lost: AtomicBool,
+    // The object whose entry could not be allocated, or `NONE`, or `MANY`: then no missing entry means the default zone.
+    lost: AtomicUsize,
+    // What the objects stand for, in the log.
+    name: &'static str,
 }
 
+const NONE: usize = 0;
+const MANY: usize = 1;
+
 /// Files, by who asked for their signals.
-pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new(Size::Files);
+pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new(Size::Files, "I/O signals (F_SETOWN)");
 /// Credentials, by who made them.
-pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new(Size::Creds);
+pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new(Size::Creds, "credentials");
 
 /// Frees the tables; no hook runs any more.
 pub(crate) fn exit() {
@@ -30,11 +35,13 @@ pub(crate) fn exit() {
 }
 
 impl<const BUCKETS: usize> Owners<BUCKETS> {
-    const fn new(size: Size) -> Self {
-        Self {
-            zones: PtrMap::new(size),
-            lost: AtomicBool::new(false),
-        }
+    const fn new(size: Size, name: &'static str) -> Self {
+        Self { zones: PtrMap::new(size), lost: AtomicUsize::new(NONE), name }
+    }
+
+    fn is_lost(&self, object: usize) -> bool {
+        let lost = self.lost.load(Ordering::Relaxed);
+        lost == MANY || lost == object
     }
 
     /// It is this zone's; fails if that cannot be kept.
@@ -44,7 +51,7 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
                 zone.store(scid.0, Ordering::Relaxed);
                 true
             }
-            None => scid == ScId::DEFAULT && !self.lost.load(Ordering::Relaxed),
+            None => scid == ScId::DEFAULT && !self.is_lost(object),
         });
         if known {
             return Ok(());
@@ -54,16 +61,23 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
 
     /// It is this zone's. Any context.
     pub(crate) fn set(&self, object: usize, scid: ScId) {
-        if self.try_set(object, scid, Context::Atomic).is_err() {
-            self.lost.store(true, Ordering::Relaxed);
+        if self.try_set(object, scid, Context::Atomic).is_ok() || self.is_lost(object) {
+            return;
         }
+        let scope = if self.lost.compare_exchange(NONE, object, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+            "the running program"
+        } else {
+            self.lost.store(MANY, Ordering::Relaxed);
+            "any program"
+        };
+        pr_err!("out of memory: {} of {scope} may have no known zone, and be denied: restart a program that fails\n", self.name);
     }
 
     /// Whose it is; `None` if that is not known. Any context.
     pub(crate) fn get(&self, object: usize, held: &Held<'_>) -> Option<ScId> {
         match self.zones.get(object, held) {
             Some(zone) => Some(ScId(zone.load(Ordering::Relaxed))),
-            None if self.lost.load(Ordering::Relaxed) => None,
+            None if self.is_lost(object) => None,
             None => Some(ScId::DEFAULT),
         }
     }
@@ -72,6 +86,10 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
     #[inline]
     pub(crate) fn forget(&self, object: usize) {
         self.zones.remove(object);
+        if self.lost.load(Ordering::Relaxed) == object {
+            // It fails if another entry has been lost meanwhile.
+            let _ = self.lost.compare_exchange(object, NONE, Ordering::Relaxed, Ordering::Relaxed);
+        }
     }
 }
 
@@ -91,14 +109,14 @@ impl Entry for AtomicU32 {
     }
 }
 
-/// Passes on whether the tables have lost an entry.
+/// Passes on which entries the tables have lost.
 pub(crate) fn export(sink: &mut Sink) {
-    sink.put(kind::LOST_OWNERS, &[&FILES.lost, &CREDS.lost].map(|it| it.load(Ordering::Relaxed).into()), &[]);
+    sink.put(kind::LOST_OWNERS, &[&FILES.lost, &CREDS.lost].map(|it| it.load(Ordering::Relaxed) as u64), &[]);
 }
 
 /// Takes that.
 pub(crate) fn import(record: &Record<'_>) {
     let [files, creds] = record.first();
-    FILES.lost.store(files != 0, Ordering::Relaxed);
-    CREDS.lost.store(creds != 0, Ordering::Relaxed);
+    FILES.lost.store(files as usize, Ordering::Relaxed);
+    CREDS.lost.store(creds as usize, Ordering::Relaxed);
 }
