@@ -53,6 +53,8 @@ pub(crate) enum Event {
     Unmapped,
     /// A label was sealed again after NAT.
     Resealed,
+    /// All sockets were checked after a change of the node map.
+    MapSweep,
     /// One for each reason: refused.
     Refused,
 }
@@ -87,6 +89,7 @@ const NAMES: [&str; REFUSED as usize] = [
     "in-stray",
     "unmapped",
     "resealed",
+    "map-sweeps",
 ];
 
 /// It has happened once more.

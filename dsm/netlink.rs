@@ -9,6 +9,7 @@ pub(crate) mod records;
 pub(crate) mod transfer;
 
 use crate::audit;
+use crate::counters::{self, Event};
 use crate::engine::{network, Mode, Phase, ScId, SnId};
 use crate::hooks::{containers, files::shared, identity, revoke, workload};
 use crate::refusal::Refusal;
@@ -30,6 +31,7 @@ use crate::sys::{
     transit,
 };
 use core::net::IpAddr;
+use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{alloc::KVec, prelude::*};
 use transfer::{Port, TRANSFERS};
 
@@ -171,6 +173,23 @@ fn change<T>(f: impl FnOnce(&mut Map) -> Result<T, Refusal>) -> Result<T, Refusa
     let result = f(map.as_mut().ok_or(Refusal::NoMemory)?)?;
     state::changed();
     Ok(result)
+}
+
+/// Whether a node has lost an address since the last [`sweep`].
+static IS_SWEEP_DUE: AtomicBool = AtomicBool::new(false);
+
+/// Runs a change of the node map that returns whether a node has lost an address.
+fn change_addresses(f: impl FnOnce(&mut Map) -> Result<bool, Refusal>) -> Result<(), Refusal> {
+    IS_SWEEP_DUE.fetch_or(change(f)?, Ordering::Release);
+    Ok(())
+}
+
+/// Revokes what those changes forbid. `genl.c` calls it after each command, or once for a batch.
+pub(crate) fn sweep() {
+    if IS_SWEEP_DUE.swap(false, Ordering::Acquire) {
+        counters::add(Event::MapSweep);
+        revoke::what_is_forbidden();
+    }
 }
 
 fn need<T>(value: Option<T>, attr: u16, name: &'static str) -> Result<T, Refusal> {
@@ -339,26 +358,14 @@ pub(crate) fn node_set(request: &NodeRequest<'_>) -> Result<(), Refusal> {
         ptrmap::read(|held| fetching::before_key(snid, held));
     }
     let addresses = (request.count > 0).then_some(addresses);
-    let lost = change(|map| {
-        map.set_node(NodeSet {
-            snid,
-            addresses,
-            key,
-        })
-    })?;
-    if lost {
-        revoke::what_is_forbidden();
-    }
-    Ok(())
+    change_addresses(|map| map.set_node(NodeSet { snid, addresses, key }))
 }
 
 /// `node-del`.
 pub(crate) fn node_del(snid: Option<u32>) -> Result<(), Refusal> {
     let snid = need(snid, attribute::NODE_SNID, "snid")?;
     let snid = node_of(attribute::NODE_SNID, snid)?;
-    change(|map| map.delete_node(snid))?;
-    revoke::what_is_forbidden();
-    Ok(())
+    change_addresses(|map| map.delete_node(snid).map(|()| true))
 }
 
 /// `networks-set`.
@@ -371,10 +378,7 @@ pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) 
     let mut list = List::new();
     list.read(kind, networks, attribute::NETWORKS_NETWORKS)?;
     list.read(Kind::Unlisted, unlisted, attribute::NETWORKS_UNLISTED)?;
-    if change(|map| map.set_networks(snid, list))? {
-        revoke::what_is_forbidden();
-    }
-    Ok(())
+    change_addresses(|map| map.set_networks(snid, list))
 }
 
 /// `transport-set`.

@@ -215,6 +215,10 @@ entries! {
         answer(netlink::node_del(number(snid)), "node-del", fault)
     }
 
+    fn dsm_nl_on_sweep() {
+        netlink::sweep();
+    }
+
     /// # Safety
     ///
     /// `request` and what it points at, and `fault`, are valid for the call.

@@ -218,6 +218,8 @@ operations:
     - {name: container-answer, doc: "Let that exec continue in a zone, or refuse it", attribute-set: container, do: {request: {attributes: [id, policy-version, scid]}}}
     - {name: keys-wanted, doc: "The module needs the keys of these nodes; repeated every second until it has them", attribute-set: transport, event: {attributes: [wanted]}, mcgrp: keys}
     - {name: node-release, doc: "Allow unloading whatever the active policy says; data is this node's release (docs/internals/signer-sets.md), signed like a policy", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
+    - {name: batch-begin, doc: "Let this socket's node-set, node-del and networks-set reply before the connections that they forbid are aborted; one sweep does that at batch-end, when the socket is closed, or after 5 s without such a command", attribute-set: node, do: {}}
+    - {name: batch-end, doc: "End the batch; access that its changes do not allow is revoked before the reply", attribute-set: node, do: {}}
 
 mcast-groups:
   list:

@@ -17,6 +17,7 @@
 #include <linux/sched/task.h>
 #include <linux/sizes.h>
 #include <linux/string.h>
+#include <linux/workqueue.h>
 #include <net/genetlink.h>
 
 #include "commands.h"
@@ -389,15 +390,69 @@ static int do_policy_abort(struct sk_buff *skb, struct genl_info *info)
 	return answer(info, dsm_nl_on_policy_abort(&port, &fault), &fault);
 }
 
-/* A socket that goes takes its open transaction and its capture with it. */
+/* Batches -------------------------------------------------------------------------------- */
+
+/* How long the sweep waits for a batch's next command. */
+#define BATCH_TIMEOUT (5 * HZ)
+
+/* The socket whose changes of the node map share one sweep, or 0. */
+static u64 batch;
+
+static u64 socket_id(const struct net *net, u32 portid)
+{
+	return net->net_cookie << 32 | portid;
+}
+
+static void sweep(void)
+{
+	/* A command must not reply while another caller still runs its sweep. */
+	static DEFINE_MUTEX(sweeping);
+
+	guard(mutex)(&sweeping);
+	dsm_nl_on_sweep();
+}
+
+static void sweep_unfinished(struct work_struct *work)
+{
+	if (dsm_command_enter()) {
+		sweep();
+		dsm_command_leave();
+	} else {
+		queue_delayed_work(system_long_wq, to_delayed_work(work), HZ);
+	}
+}
+
+static DECLARE_DELAYED_WORK(batch_timeout, sweep_unfinished);
+
+static int do_batch(struct sk_buff *skb, struct genl_info *info)
+{
+	WRITE_ONCE(batch, info->genlhdr->cmd == DSI_CMD_BATCH_BEGIN ? socket_id(genl_info_net(info), info->snd_portid) : 0);
+	return 0;
+}
+
+/* For commands that change the node map. It runs before the acknowledgement is sent. */
+static void post_map(const struct genl_split_ops *ops, struct sk_buff *skb, struct genl_info *info)
+{
+	if (READ_ONCE(batch) == socket_id(genl_info_net(info), info->snd_portid))
+		mod_delayed_work(system_long_wq, &batch_timeout, BATCH_TIMEOUT);
+	else
+		sweep();
+	dsm_command_leave();
+}
+
+/* A socket that goes takes its open transaction, its capture and its batch with it. */
 static int on_netlink(struct notifier_block *block, unsigned long event, void *data)
 {
 	const struct netlink_notify *notify = data;
 	struct dsm_nl_port port = { .net = notify->net, .portid = notify->portid };
 
 	if (event == NETLINK_URELEASE && notify->protocol == NETLINK_GENERIC) {
+		const u64 id = socket_id(notify->net, notify->portid);
+
 		dsm_nl_on_release(&port);
 		dsm_capture_release(port.net, port.portid);
+		if (READ_ONCE(batch) == id && cmpxchg(&batch, id, 0) == id)
+			mod_delayed_work(system_long_wq, &batch_timeout, 0);
 	}
 	return NOTIFY_DONE;
 }
@@ -912,6 +967,10 @@ static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
 
 #define ADMIN_DO(...) CHECKED_DO(pre_admin, post_command, __VA_ARGS__)
 #define MANAGER_DO(...) CHECKED_DO(pre_manager, post_command, __VA_ARGS__)
+#define MAP_DO(...) CHECKED_DO(pre_manager, post_map, __VA_ARGS__)
+/* A command without attributes. */
+#define BARE_DO(_check, _post, _cmd, _doit) \
+	{ .cmd = (_cmd), .pre_doit = (_check), .doit = (_doit), .post_doit = (_post), .flags = GENL_CMD_CAP_DO }
 
 #define RECORDS_DUMP(_cmd)							\
 	{									\
@@ -934,24 +993,14 @@ static const struct nla_policy capture_policy[] = {
 };
 
 static const struct genl_split_ops ops[] = {
-	{
-		.cmd = DSI_CMD_STATUS_GET,
-		.doit = do_status_get,
-		.flags = GENL_CMD_CAP_DO,
-	},
+	BARE_DO(NULL, NULL, DSI_CMD_STATUS_GET, do_status_get),
 	MANAGER_DO(DSI_CMD_CONFIG_SET, do_config_set, config_policy),
 	MANAGER_DO(DSI_CMD_POLICY_BEGIN, do_policy_begin, policy_policy),
 	MANAGER_DO(DSI_CMD_POLICY_DATA, do_policy_data, policy_policy),
 	MANAGER_DO(DSI_CMD_POLICY_COMMIT, do_policy_commit, policy_policy),
-	{
-		.cmd = DSI_CMD_POLICY_ABORT,
-		.pre_doit = pre_admin,
-		.doit = do_policy_abort,
-		.post_doit = post_command,
-		.flags = GENL_CMD_CAP_DO,
-	},
-	MANAGER_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
-	MANAGER_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
+	BARE_DO(pre_admin, post_command, DSI_CMD_POLICY_ABORT, do_policy_abort),
+	MAP_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
+	MAP_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
 	{
 		.cmd = DSI_CMD_NODE_GET,
 		.start = dsm_nl_start_admin,
@@ -969,7 +1018,7 @@ static const struct genl_split_ops ops[] = {
 	},
 	ADMIN_DO(DSI_CMD_TASK_SET, do_task_set, task_policy),
 	MANAGER_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
-	MANAGER_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
+	MAP_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
 	MANAGER_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
 	RECORDS_DUMP(DSI_CMD_RECORDS_TAKE),
 	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
@@ -978,6 +1027,8 @@ static const struct genl_split_ops ops[] = {
 	/* It is not frozen: a replacement waits for the hook that has asked. */
 	CHECKED_DO(check_manager, NULL, DSI_CMD_CONTAINER_ANSWER, do_container_answer, container_policy),
 	MANAGER_DO(DSI_CMD_NODE_RELEASE, do_node_release, policy_policy),
+	BARE_DO(pre_manager, post_command, DSI_CMD_BATCH_BEGIN, do_batch),
+	BARE_DO(pre_manager, post_map, DSI_CMD_BATCH_END, do_batch),
 };
 
 static const struct genl_multicast_group groups[] = {
@@ -1026,6 +1077,8 @@ void dsm_nl_unregister(void)
 	genl_unregister_family(&family);
 	dsm_capture_stop();
 	netlink_unregister_notifier(&netlink_block);
+	/* A successor sweeps when it has taken over. */
+	cancel_delayed_work_sync(&batch_timeout);
 }
 
 MODULE_VERSION("0.1.0");

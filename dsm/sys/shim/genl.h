@@ -213,6 +213,7 @@ int dsm_nl_on_policy_abort(const struct dsm_nl_port *port, struct dsm_nl_fault *
 void dsm_nl_on_release(const struct dsm_nl_port *port);
 int dsm_nl_on_node_set(const struct dsm_nl_node_set *request, struct dsm_nl_fault *fault);
 int dsm_nl_on_node_del(const struct dsm_nl_u32 *snid, struct dsm_nl_fault *fault);
+void dsm_nl_on_sweep(void);
 bool dsm_nl_on_node_next(u32 after, struct dsm_nl_node *node);
 int dsm_nl_on_networks_set(const struct dsm_nl_networks *request, struct dsm_nl_fault *fault);
 int dsm_nl_on_transport_set(const struct dsm_nl_transport *request, struct dsm_nl_fault *fault);

@@ -287,6 +287,23 @@ impl Netlink {
         self.order(Payload::new(operation::NODE_DEL).u32(node::SNID, snid))
     }
 
+    /// Lets this connection's changes of the node map share one sweep of the sockets, at [`Self::batch_end`]. Each change
+    /// applies to packets at once. The module also sweeps if the connection closes, or makes no change for 5 seconds.
+    ///
+    /// # Errors
+    /// An older module answers `EOPNOTSUPP`, and sweeps for each change.
+    pub fn batch_begin(&mut self) -> Result<(), NetlinkError> {
+        self.order(Payload::new(operation::BATCH_BEGIN))
+    }
+
+    /// Ends the batch. The connections that its changes forbid have been aborted by the time the module replies.
+    ///
+    /// # Errors
+    /// As for [`Self::batch_begin`].
+    pub fn batch_end(&mut self) -> Result<(), NetlinkError> {
+        self.order(Payload::new(operation::BATCH_END))
+    }
+
     /// Lists the entries of the module's node map.
     ///
     /// # Errors

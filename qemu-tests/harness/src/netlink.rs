@@ -249,6 +249,8 @@ fn answer(module: &mut Netlink, request: &Value) -> Result<Value, Error> {
             let node: Node = read(attributes)?;
             module.node_del(node.snid)?;
         }
+        ("batch-begin", None) => module.batch_begin()?,
+        ("batch-end", None) => module.batch_end()?,
         ("node-get", Some("dump")) => {
             let Nothing {} = read(attributes)?;
             return Ok(module.node_list()?.iter().map(of_node).collect());

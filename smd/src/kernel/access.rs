@@ -71,6 +71,14 @@ pub trait Kernel: Send {
     fn peer_scid(&mut self, _connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         Err(unsupported("task-get"))
     }
+    /// Lets the following changes of the node map share one sweep of the sockets.
+    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
+        Err(unsupported("batch-begin"))
+    }
+    /// Runs that sweep, if a node has lost an address.
+    fn end_batch(&mut self) -> Result<(), NetlinkError> {
+        Err(unsupported("batch-end"))
+    }
     /// Removes a node from the node map.
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError>;
     /// Sets this node's receive secret of an epoch.
@@ -222,6 +230,14 @@ impl Kernel for Netlink {
 
     fn peer_scid(&mut self, connection: BorrowedFd<'_>) -> Result<u32, NetlinkError> {
         Netlink::peer_scid(self, connection)
+    }
+
+    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
+        self.batch_begin()
+    }
+
+    fn end_batch(&mut self) -> Result<(), NetlinkError> {
+        self.batch_end()
     }
 
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError> {

@@ -92,7 +92,11 @@ impl LoadedMap {
         if wanted.map.on_demand {
             problems.extend(self.set_fetching(kernel, true)?);
         }
-        self.set_nodes(kernel, own, last.as_deref(), wanted)?;
+        // A module that is too old for batches sweeps the sockets for each change.
+        let is_batch = refusal(kernel.begin_batch())?.is_none();
+        let loaded = self.set_nodes(kernel, own, last.as_deref(), wanted);
+        let ended = if is_batch { kernel.end_batch() } else { Ok(()) };
+        loaded.and(ended)?;
         if !wanted.map.on_demand {
             self.set_fetching(kernel, false)?;
         }

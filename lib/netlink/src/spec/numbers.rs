@@ -27,6 +27,8 @@ pub(crate) mod operation {
     pub(crate) const CONTAINER_ANSWER: u8 = 24;
     pub(crate) const KEYS_WANTED: u8 = 25;
     pub(crate) const NODE_RELEASE: u8 = 26;
+    pub(crate) const BATCH_BEGIN: u8 = 27;
+    pub(crate) const BATCH_END: u8 = 28;
 
     pub(crate) const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -55,6 +57,8 @@ pub(crate) mod operation {
         ("container-answer", 24),
         ("keys-wanted", 25),
         ("node-release", 26),
+        ("batch-begin", 27),
+        ("batch-end", 28),
     ];
 }
 

@@ -5,6 +5,7 @@
 //! The suite also checks that denied packets and attempts to unload the module are handled as the policy specifies. No
 //! servers run.
 
+mod batches;
 mod corners;
 
 use serde_json::json;
@@ -45,6 +46,9 @@ const TESTS: &[Test] = tests! {
     "ipv6-stream-forbidden-by-a-permissive-policy-goes-on-ok" => |c| permissive(c, V6),
     "stream-from-an-expelled-node-aborted-twin-on-the-node-ok" => |c| expelled(c, V4),
     "ipv6-stream-from-an-expelled-node-aborted-twin-on-the-node-ok" => |c| expelled(c, V6),
+    "stream-from-one-of-200-removed-nodes-aborted-in-one-sweep-its-twin-ok" => batches::two_hundred,
+    "stream-from-a-node-removed-in-an-abandoned-batch-aborted-its-twin-ok" => batches::abandoned,
+    "stream-from-a-node-removed-in-a-stalled-batch-aborted-its-twin-ok" => batches::stalled,
     "stream-whose-zone-may-no-longer-receive-aborted-ok" => |c| receive_withdrawn(c, V4),
     "ipv6-stream-whose-zone-may-no-longer-receive-aborted-ok" => |c| receive_withdrawn(c, V6),
     "stream-of-a-process-that-changes-its-zone-aborted-its-twin-ok" => |c| task_set(c, V4),

@@ -18,6 +18,9 @@ struct Module {
     unlisted: BTreeMap<IpAddr, u32>,
     keys: BTreeMap<u32, [u8; 16]>,
     fetching: bool,
+    /// In a batch: whether a node has been deleted in it.
+    batch: Option<bool>,
+    sweeps: usize,
     requests: Vec<String>,
     /// Address prefixes that must belong to some node after every request to the module.
     watched: Vec<IpNet>,
@@ -169,7 +172,21 @@ impl Kernel for Module {
         if self.is_old { refused(22) } else { Ok(()) }
     }
 
+    fn begin_batch(&mut self) -> Result<(), NetlinkError> {
+        self.batch = (!self.is_old).then_some(false);
+        if self.is_old { refused(95) } else { Ok(()) }
+    }
+
+    fn end_batch(&mut self) -> Result<(), NetlinkError> {
+        self.sweeps += usize::from(self.batch.take().unwrap());
+        Ok(())
+    }
+
     fn delete_node(&mut self, snid: u32) -> Result<(), NetlinkError> {
+        match &mut self.batch {
+            Some(is_due) => *is_due = true,
+            None => self.sweeps += 1,
+        }
         self.addresses.remove(&snid).unwrap();
         self.networks.retain(|_, owner| *owner != snid);
         self.keys.remove(&snid);
@@ -245,6 +262,18 @@ fn one_change_among_thousands_of_nodes_is_one_request() {
         nodes[77].push_str(word);
         map.load(&mut module, 1, &peers(&nodes)).unwrap();
         assert_eq!(module.requests, [request]);
+    }
+}
+
+#[test]
+fn removing_200_nodes_takes_one_sweep_unless_the_module_is_old() {
+    let nodes: Vec<_> = (1..=201).map(|n| format!("10.0.0.{n}")).collect();
+    for (is_old, sweeps) in [(false, 1), (true, 200)] {
+        let (mut map, mut module) = loaded(&peers(&nodes), is_old);
+        let rest = peers(&nodes[..1]);
+        map.load(&mut module, 1, &rest).unwrap();
+        module.has(&rest);
+        assert_eq!((module.sweeps, module.batch), (sweeps, None));
     }
 }
 
