@@ -7,6 +7,7 @@ mod backlog;
 mod collector;
 pub(crate) mod context;
 mod event;
+mod limits;
 mod listener;
 pub(crate) mod open_ports;
 mod owners;
@@ -18,6 +19,7 @@ mod users;
 
 pub(crate) use self::collector::Collector;
 pub use self::event::message;
+pub(crate) use self::limits::Limits;
 pub use self::listener::Listener;
 pub use self::owners::Ends;
 pub use self::queue::{ALARMS, QUEUE, Queue};

@@ -52,7 +52,7 @@ pub struct AuditTail {
     /// Only events from this node, by name or SnID
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
-    /// Only alarms: forged labels, copied keys and tokens, and unconfined processes
+    /// Only alarms: forged labels, copied keys and tokens, unconfined processes, and full tables of the module
     #[arg(long)]
     pub alarms: bool,
     /// Only events with this ScID as source or target

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
     use dsi_advisor::event::{
         file::UNGRANTED,
-        reasons::{ALARMS, Meaning, meaning},
+        reasons::{ALARMS, LIMITS, Meaning, meaning},
     };
     use dsi_engine::Reason;
 
@@ -261,7 +261,7 @@ mod tests {
         const HEAD: &str = "| reason | meaning | what to check |\n|---|---|---|\n";
         let denials = Reason::ALL.iter().filter(|it| **it != Reason::None);
         let denials: String = denials.map(|it| rows(it.name())).collect();
-        let alarms: String = ALARMS.iter().map(|it| rows(it.0)).collect();
+        let alarms: String = ALARMS.iter().chain(LIMITS).map(|it| rows(it.0)).collect();
         let files = file_rows();
         let body = format!(
             "Every event has a reason: `reason=` in the kernel's log, and `reason` in `dsictl audit tail --json`.\n\n\

@@ -13,6 +13,15 @@ pub const ADDRESS: &str = "address";
 /// The reason of a manager's alarm about a process that runs outside its zone. It is not a denial.
 pub const UNCONFINED: &str = "unconfined";
 
+/// The class of a manager's alarms about a full table of the module. Their reason is the name of the counter that rose.
+pub const LIMIT: &str = "limit";
+
+/// The module's counter of UDP flows that it forgot early, or did not record, near its limit.
+pub const FLOWS_EVICTED: &str = "flows-evicted";
+
+/// The module's counter of sockets that it refused at its limit.
+pub const SOCKETS_FULL: &str = "sockets-full";
+
 /// The denial reasons for packets that claim an identity which the sender cannot prove or may not have. All other
 /// denials are routine policy enforcement.
 const ALARMING: [Reason; 5] = [
@@ -24,10 +33,12 @@ const ALARMING: [Reason; 5] = [
 ];
 
 impl AuditEvent {
-    /// Whether the event reports a forged label, a copied key or token, a refused address, or an unconfined process.
+    /// Whether the event reports a forged label, a copied key or token, a refused address, an unconfined process, or a
+    /// full table.
     pub fn is_alarm(&self) -> bool {
         self.class == CERTIFICATE
             || self.class == ADDRESS
+            || self.class == LIMIT
             || self.reason == UNCONFINED
             || ALARMING
                 .iter()

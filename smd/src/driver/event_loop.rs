@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::services::update_workload;
-use crate::audit::{Collector, Listener};
+use crate::audit::{Collector, Limits, Listener};
 use crate::boot::TrustedBoot;
 use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
@@ -65,6 +65,7 @@ pub(super) struct Driver<F> {
     pub(super) prefetching: JoinSet<()>,
     pub(super) listener: Listener,
     pub(super) collector: Collector,
+    pub(super) limits: Limits,
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
     pub(super) inspector: Inspector,
@@ -95,6 +96,10 @@ impl<F: FnOnce()> Driver<F> {
         }
         loop {
             self.metrics.show(&self.machine);
+            if let Some(status) = self.machine.status() {
+                let alarms = self.limits.check(status, (self.monotonic)().at);
+                self.machine.queue_alarms(alarms);
+            }
             self.update_services();
             self.scanner.follow(self.machine.scan_subject());
             let event = tokio::select! {

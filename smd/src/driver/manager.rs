@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::event_loop::Driver;
-use crate::audit::{Collector, Listener};
+use crate::audit::{Collector, Limits, Listener};
 use crate::boot::TrustedBoot;
 use crate::cluster::gossip::Gossip;
 use crate::config::Config;
@@ -272,6 +272,7 @@ impl Manager {
             prefetching: JoinSet::new(),
             listener,
             collector: Collector::new(notices, recording),
+            limits: Limits::default(),
             link: None,
             links,
             inspector: Inspector::new(self.access.clone()),

@@ -51,6 +51,11 @@ impl Machine {
         }
         self.report_due |= report != self.scan;
         self.scan = report;
+        self.queue_alarms(alarms);
+    }
+
+    /// Queues events that the manager itself has raised.
+    pub(crate) fn queue_alarms(&mut self, alarms: Vec<v1::AuditEvent>) {
         alarms.into_iter().for_each(|alarm| self.queue.push(alarm));
     }
 

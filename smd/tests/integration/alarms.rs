@@ -61,6 +61,34 @@ async fn lost_module_raises_an_alarm_that_prometheus_sees_until_it_is_acknowledg
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn full_table_raises_an_alarm_that_names_the_node_and_the_fix() {
+    let cluster = Cluster::start().await;
+    let node = cluster.node("munster", "192.0.2.1").await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    node.kernel.count("resealed");
+    for (kind, fix) in [
+        ("flows-evicted", "/sys/module/dsm/parameters/flows"),
+        ("sockets-full", "parameter `sockets`"),
+    ] {
+        node.kernel.count(kind);
+        let alarm = await_alarm(&cluster, kind).await;
+        let summary = &alarm.summary;
+        assert!(
+            summary.starts_with("node munster ") && summary.contains(fix),
+            "{summary}"
+        );
+        assert_eq!(open_alarms(&cluster).await.len(), 1);
+        let request = v1::AcknowledgeAlarmsRequest {
+            ids: vec![alarm.id],
+            comment: String::new(),
+        };
+        let mut client = client(&cluster).await;
+        client.acknowledge_alarms(request).await.unwrap();
+    }
+    assert_eq!(open_alarms(&cluster).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_managers_with_one_certificate_raise_an_alarm_and_no_quarantine() {
     let cluster = Cluster::start().await;
     let node = cluster.node("munster", "192.0.2.1").await;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dsi_api::AUDIT_WINDOW;
-use dsi_api::audit::UNCONFINED;
+use dsi_api::audit::{LIMIT, UNCONFINED};
 use dsi_api::v1::{AuditEvent, TailAuditRequest};
 use dsi_engine::Reason;
 use tokio::sync::mpsc;
@@ -76,7 +76,7 @@ impl DenialFilter {
             .iter()
             .any(|staged| staged.name() == event.reason);
         let of_these = |snid| self.nodes.is_empty() || self.nodes.contains(&snid);
-        let is_refusal = !is_staged && event.reason != UNCONFINED;
+        let is_refusal = !is_staged && event.reason != UNCONFINED && event.class != LIMIT;
         event.policy_version == self.policy_version && is_refusal && of_these(event.node_snid)
     }
 }

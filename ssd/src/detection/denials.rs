@@ -1,8 +1,8 @@
-//! Detects patterns in audit events: bursts, forged labels, attempts to leave a zone, and copied identities.
+//! Detects patterns in audit events: bursts, forged labels, attempts to leave a zone, copied identities, and full tables.
 
 use std::collections::HashMap;
 
-use dsi_api::audit::{ADDRESS, CERTIFICATE, UNCONFINED};
+use dsi_api::audit::{ADDRESS, CERTIFICATE, FLOWS_EVICTED, LIMIT, SOCKETS_FULL, UNCONFINED};
 use dsi_api::v1::{AuditEvent, Severity};
 use dsi_engine::ScId;
 
@@ -44,6 +44,7 @@ impl Denials {
             // Only a server creates events of these two classes.
             CERTIFICATE => found.push(copied_identity(event)),
             ADDRESS => found.push(refused_address(event)),
+            LIMIT => found.extend(full_table(event)),
             _ if [UNCONFINED, "lost"].contains(&event.reason.as_str()) => {}
             _ => {
                 found.extend(self.burst(event, at_ms));
@@ -157,6 +158,30 @@ fn copied_identity(event: &AuditEvent) -> Finding {
             event.source_address, event.reason
         ),
     }
+}
+
+/// The alarm's kind is the name of the module's counter.
+fn full_table(event: &AuditEvent) -> Option<Finding> {
+    let (kind, predicate) = match event.reason.as_str() {
+        FLOWS_EVICTED => (
+            FLOWS_EVICTED,
+            "has too many UDP flows, so replies may be denied: raise /sys/module/dsm/parameters/flows on it",
+        ),
+        SOCKETS_FULL => (
+            SOCKETS_FULL,
+            "has too many sockets, and refuses new ones: stop the program that holds them, or raise the module \
+             parameter `sockets` and reboot",
+        ),
+        _ => return None,
+    };
+    Some(Finding {
+        kind,
+        severity: Severity::High,
+        subject: Subject::Node(event.node_snid),
+        authenticated: true,
+        reporter: None,
+        predicate: predicate.to_owned(),
+    })
 }
 
 fn refused_address(event: &AuditEvent) -> Finding {

@@ -74,6 +74,20 @@ pub const ALARMS: [(&str, &str, &str); 11] = [
     ),
 ];
 
+/// The same for the events of the class `limit`, with which a manager reports a full table of its module.
+pub const LIMITS: &[(&str, &str, &str)] = &[
+    (
+        "flows-evicted",
+        "the module forgot UDP flows early or did not record them, so replies to them may be denied",
+        "raise `/sys/module/dsm/parameters/flows` on the node",
+    ),
+    (
+        "sockets-full",
+        "the module refused new sockets, because it tracks as many as it may",
+        "`dsictl sockets` shows who holds them; otherwise raise the module parameter `sockets`, and reboot",
+    ),
+];
+
 /// What the reason of an event means.
 pub fn meaning(refusal: &Denial) -> Meaning {
     if refusal.is_file()
@@ -82,7 +96,8 @@ pub fn meaning(refusal: &Denial) -> Meaning {
         return meaning;
     }
     let Some(reason) = refusal.cause() else {
-        return match ALARMS.iter().find(|(name, ..)| *name == refusal.reason) {
+        let mut known = ALARMS.iter().chain(LIMITS);
+        return match known.find(|(name, ..)| *name == refusal.reason) {
             Some((_, says, check)) => Meaning {
                 says,
                 check: Some(check),
@@ -261,7 +276,8 @@ mod tests {
             );
             assert_eq!(meaning.check.is_none(), settled, "{}", reason.name());
         }
-        for reason in ALARMS.iter().map(|it| it.0).chain(["from-the-future"]) {
+        let known = ALARMS.iter().chain(LIMITS).map(|it| it.0);
+        for reason in known.chain(["from-the-future"]) {
             let refusal = Denial {
                 reason: reason.to_owned(),
                 ..Denial::default()

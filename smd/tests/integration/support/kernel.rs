@@ -11,7 +11,7 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::FORMAT;
 use dsi_engine::{Image, ScId};
-use dsi_netlink::{Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
+use dsi_netlink::{Counter, Event, Mode, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey};
 use ipnet::IpNet;
 use parking_lot::{Condvar, Mutex};
 use smd::containers::Membership;
@@ -45,6 +45,7 @@ pub struct State {
     pub installs: u32,
     pub instance: u64,
     pub probing: bool,
+    pub counters: Vec<Counter>,
     /// The node's phase; `None` in a module that was just loaded.
     pub phase: Option<Phase>,
 }
@@ -182,6 +183,22 @@ impl FakeKernel {
     /// How often the manager has listed the processes.
     pub fn listings(&self) -> u32 {
         self.shared.0.lock().listings
+    }
+
+    /// Makes one of the module's counters rise from 0 to 1.
+    pub fn count(&self, name: &str) {
+        let counter = Counter {
+            name: name.to_owned(),
+            value: 1,
+        };
+        self.shared
+            .0
+            .lock()
+            .state
+            .as_mut()
+            .unwrap()
+            .counters
+            .push(counter);
     }
 
     /// `rmmod dsm`
@@ -404,7 +421,7 @@ impl Kernel for Handle {
                 sockets: 0,
                 anchor: state.anchor.is_some(),
                 hooks: vec![],
-                counters: vec![],
+                counters: state.counters.clone(),
                 signers_version: state.signers.as_ref().map_or(0, Signers::version),
                 instance: state.instance,
                 phase: state.phase.or(Some(Phase::Execution)),
