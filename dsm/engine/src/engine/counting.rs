@@ -164,10 +164,23 @@ impl<const SLOTS: usize, const WORDS: usize> BusyCounts<SLOTS, WORDS> {
     #[inline]
     #[must_use]
     pub fn add(&self, processor: usize, hash: u64, key: &[u64; WORDS], counts: bool) -> bool {
-        let Some(index) = self.counts.index(hash, key) else {
-            return false;
-        };
-        let lane = self.pending.get(processor % LANES).filter(|_| counts);
+        let slot = self.slot(hash, key);
+        if let Some(slot) = slot.filter(|_| counts) {
+            self.count(processor, slot);
+        }
+        slot.is_some()
+    }
+
+    /// The slot that has a key until the next [`Self::drain`], or takes it now; `None` if there is no room.
+    #[inline]
+    pub fn slot(&self, hash: u64, key: &[u64; WORDS]) -> Option<usize> {
+        self.counts.index(hash, key)
+    }
+
+    /// Adds one to the count of a slot.
+    #[inline(always)]
+    pub fn count(&self, processor: usize, index: usize) {
+        let lane = self.pending.get(processor % LANES);
         if let Some(entry) = lane.and_then(|lane| lane.0.get(index % PENDING)) {
             let (old, none) = (entry.load(Ordering::Relaxed), (index as u64) << COUNT_BITS);
             let is_same = (old ^ none) >> COUNT_BITS == 0;
@@ -178,7 +191,6 @@ impl<const SLOTS: usize, const WORDS: usize> BusyCounts<SLOTS, WORDS> {
                 Err(_) => self.counts.add_at(index, 1),
             }
         }
-        true
     }
 
     #[inline]
@@ -263,19 +275,12 @@ impl<const BUCKETS: usize> Seen<BUCKETS> {
     /// Marks a hash as seen in this period.
     #[inline]
     pub fn set(&self, hash: u64, period: u16, flag: bool) {
+        self.touch(hash, period, flag);
         let (bucket, tag) = self.bucket(hash);
-        let mut chosen = bucket.get((hash >> 17) as usize % WAYS);
-        for way in bucket {
-            let entry = way.load(Ordering::Relaxed);
-            if entry & TAG == tag {
-                chosen = Some(way);
-                break;
-            }
-            if entry == 0 || age(entry, period) == Age::Unseen {
-                chosen = Some(way);
-            }
-        }
-        if let Some(way) = chosen {
+        if let Some(way) = bucket
+            .iter()
+            .find(|way| way.load(Ordering::Relaxed) & TAG == tag)
+        {
             let flag = if flag { FLAG } else { 0 };
             way.store(tag | flag | u64::from(period), Ordering::Relaxed);
         }
@@ -284,12 +289,30 @@ impl<const BUCKETS: usize> Seen<BUCKETS> {
     /// Marks a hash as seen. Returns its age before, and its flag: an unseen hash gets `flag`, and another keeps its own.
     #[inline]
     pub fn touch(&self, hash: u64, period: u16, flag: bool) -> (Age, bool) {
-        let (age, kept) = self.get(hash, period);
-        let flag = if age == Age::Unseen { flag } else { kept };
-        if age != Age::Current {
-            self.set(hash, period, flag);
+        let (bucket, tag) = self.bucket(hash);
+        let mut chosen = bucket.get((hash >> 17) as usize % WAYS);
+        let mut found = (Age::Unseen, flag);
+        for way in bucket {
+            let entry = way.load(Ordering::Relaxed);
+            let age = age(entry, period);
+            if entry & TAG == tag && age != Age::Unseen {
+                (chosen, found) = (Some(way), (age, entry & FLAG != 0));
+                break;
+            }
+            if entry == 0 || entry & TAG == tag {
+                // Entries are filled from the first on, and never emptied.
+                chosen = Some(way);
+                break;
+            }
+            if age == Age::Unseen {
+                chosen = Some(way);
+            }
         }
-        (age, flag)
+        if let Some(way) = chosen.filter(|_| found.0 != Age::Current) {
+            let flag = if found.1 { FLAG } else { 0 };
+            way.store(tag | flag | u64::from(period), Ordering::Relaxed);
+        }
+        found
     }
 }
 

@@ -4,6 +4,7 @@
 //! Nothing here decides; a parsed label is a claim until its code has been verified. SipHash is not implemented here:
 //! kernel and host each bring their own through [`Prf`].
 
+use super::decide::Peer;
 use super::ids::{ScId, SnId};
 use super::packet::{FlowWords, Tuple};
 use core::fmt;
@@ -192,6 +193,15 @@ impl fmt::Display for LabelError {
 }
 
 impl Label {
+    /// Who it claims to come from.
+    #[inline(always)]
+    pub const fn sender(&self) -> Peer {
+        Peer {
+            scid: self.scid,
+            snid: self.snid,
+        }
+    }
+
     #[inline]
     fn flags(&self) -> u8 {
         if self.stream {

@@ -16,6 +16,7 @@ pub mod condition;
 pub mod counting;
 pub mod decide;
 pub mod files;
+pub mod flow;
 pub mod header6;
 pub mod identity;
 pub mod ids;

@@ -20,14 +20,20 @@ impl Address {
     pub const fn of(address: IpAddr) -> Self {
         match address {
             IpAddr::V4(v4) => Self(0, 0xFFFF_0000_0000 | v4.to_bits() as u64),
-            IpAddr::V6(v6) => {
-                let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p] = v6.octets();
-                Self(
-                    u64::from_be_bytes([a, b, c, d, e, f, g, h]),
-                    u64::from_be_bytes([i, j, k, l, m, n, o, p]),
-                )
-            }
+            IpAddr::V6(v6) => Self((v6.to_bits() >> 64) as u64, v6.to_bits() as u64),
         }
+    }
+
+    /// An address of a [`super::packet::Tuple`].
+    #[inline(always)]
+    pub const fn of_words(ipv4: bool, [high, low]: [u64; 2]) -> Self {
+        Self(high, if ipv4 { 0xFFFF_0000_0000 | low } else { low })
+    }
+
+    /// As an address of its family.
+    #[inline(always)]
+    pub fn to_ip(self) -> IpAddr {
+        super::packet::address(self.is_ipv4(), [self.0, self.1])
     }
 
     /// Only the first bits of it.

@@ -6,7 +6,8 @@
 
 use super::header6;
 use super::label::{self, Label, LabelError, Prf, Start, DATA_LEN, OPTION_LEN, VERSION};
-use super::packet::FlowWords;
+use super::packet::{FlowWords, LabelWords, FIXED4, FIXED6};
+use super::{bytes::array_at, ScId, SnId};
 
 /// Flag: the upper half of the SnID field holds the sender's port before translation.
 pub const PORT: u8 = 2;
@@ -100,6 +101,86 @@ impl Seal {
             *flags |= PORT;
             [*high, *low] = self.port.to_be_bytes();
         }
+    }
+
+    /// The first bytes of its option or header, up to its flags.
+    #[inline(always)]
+    fn prefix(ipv4: bool, number: u8, protocol: u8) -> u64 {
+        u64::from_be_bytes(match ipv4 {
+            true => [0, 0, 0, 0, number, OPTION_LEN as u8, VERSION << 4, 0],
+            false => [
+                protocol,
+                2,
+                1,
+                0,
+                header6::OPTION_TYPE,
+                DATA_LEN as u8,
+                VERSION << 4,
+                0,
+            ],
+        })
+    }
+
+    /// [`Self::option`] or [`Self::header`] as words.
+    #[inline(always)]
+    pub fn words(&self, ipv4: bool, number: u8, protocol: u8) -> LabelWords {
+        let Label {
+            stream,
+            epoch,
+            snid,
+            scid,
+            mac,
+        } = self.label;
+        let flags = u64::from(stream) | if self.port != 0 { PORT.into() } else { 0 };
+        let head = Self::prefix(ipv4, number, protocol) | flags << 8 | u64::from(epoch);
+        let (node, zone) = (
+            u64::from(self.port) << 16 | u64::from(snid.get()),
+            u64::from(scid.0),
+        );
+        match ipv4 {
+            true => [
+                (head << 32 | node).to_be(),
+                (zone << 32 | mac >> 32).to_be(),
+                (mac as u32).to_be().into(),
+            ],
+            false => [head.to_be(), (node << 32 | zone).to_be(), mac.to_be()],
+        }
+    }
+
+    /// Reads it from IP headers that have a valid label and nothing else. For others, [`Self::find`] and [`Self::find6`]
+    /// know more.
+    #[inline(always)]
+    pub fn alone(ipv4: bool, ip: &[u8], number: u8, protocol: u8) -> Option<Self> {
+        let word = |at| u64::from_be_bytes(array_at(ip, at));
+        let (is_alone, head, sender, mac) = match ipv4 {
+            true => (
+                ip.len() == 40 && ip.first() == Some(&0x4A),
+                word(FIXED4) >> 32,
+                word(24),
+                word(32),
+            ),
+            false => (
+                ip.len() == 64 && ip.get(6) == Some(&header6::DESTINATION),
+                word(FIXED6),
+                word(48),
+                word(56),
+            ),
+        };
+        let (port, scid) = ((sender >> 48) as u16, ScId(sender as u32));
+        let expected =
+            Self::prefix(ipv4, number, protocol) | if port != 0 { u64::from(PORT) << 8 } else { 0 };
+        if !is_alone || head & !0x1FF != expected || scid == ScId::OUTSIDE {
+            return None;
+        }
+        let snid = SnId::node((sender >> 32) as u16 as u32)?;
+        let label = Label {
+            stream: head & 0x100 != 0,
+            epoch: head as u8,
+            snid,
+            scid,
+            mac,
+        };
+        Some(Self { label, port })
     }
 
     /// Finds it among IPv4 options. The first one may have `number` instead of the default number.

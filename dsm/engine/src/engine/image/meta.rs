@@ -184,6 +184,11 @@ impl PolicyMeta {
         self.requests
     }
 
+    /// Whether any port has a socket label.
+    pub const fn has_socket_labels(&self) -> bool {
+        self.port_prefixes != 0
+    }
+
     /// Whether the verdict on a request between zones, or on its reply, can depend on the client's port.
     pub const fn names_client_ports(&self) -> bool {
         self.client_ports

@@ -7,6 +7,7 @@ pub mod rewrite;
 use super::bytes::{array_at, u8_at};
 use super::header6::{self, HEADER_LEN};
 use super::label::{Flow, EOL, NOP, OPTION_LEN, OPTION_TYPE};
+use super::outside::Address;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// IP protocol number of ICMP.
@@ -96,6 +97,21 @@ impl Tuple {
         (Self::of_ipv6(headers, ports), u8_at(headers, 6), label)
     }
 
+    /// Its source address and port, if it is of this family.
+    #[inline(always)]
+    pub const fn source(&self, ipv4: bool) -> (Address, u16) {
+        (
+            Address::of_words(ipv4, self.saddr),
+            (self.ports >> 16) as u16,
+        )
+    }
+
+    /// The same of its destination.
+    #[inline(always)]
+    pub const fn destination(&self, ipv4: bool) -> (Address, u16) {
+        (Address::of_words(ipv4, self.daddr), self.ports as u16)
+    }
+
     /// As a flow of this family and protocol.
     #[inline(always)]
     pub fn flow(&self, ipv4: bool, protocol: u8) -> Flow {
@@ -126,6 +142,17 @@ impl Ends {
         Self {
             addrs: (saddr << 32 | daddr).to_be(),
             ports: tuple.ports.to_be(),
+        }
+    }
+
+    /// The tuple that they are of.
+    #[inline(always)]
+    pub const fn tuple(self) -> Tuple {
+        let addrs = u64::from_be(self.addrs);
+        Tuple {
+            saddr: [0, addrs >> 32],
+            daddr: [0, addrs & 0xFFFF_FFFF],
+            ports: u32::from_be(self.ports),
         }
     }
 
@@ -370,6 +397,18 @@ impl<'a> Headers<'a> {
     #[inline(always)]
     pub fn daddr(&self) -> IpAddr {
         address(self.ipv4, self.tuple.daddr)
+    }
+
+    /// Source address and port.
+    #[inline(always)]
+    pub fn source(&self) -> (Address, u16) {
+        self.tuple.source(self.ipv4)
+    }
+
+    /// Destination address and port.
+    #[inline(always)]
+    pub fn destination(&self) -> (Address, u16) {
+        self.tuple.destination(self.ipv4)
     }
 
     /// As [`Tuple::ports`].
