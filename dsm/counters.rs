@@ -27,10 +27,10 @@ pub(crate) enum Event {
     InBare = count::IN_BARE,
     /// A TCP segment left without a label: the peer has its flow's.
     OutBare = count::OUT_BARE,
+    /// A packet without a label came in.
+    InUnlabelled = count::IN_UNLABELLED,
     /// A packet left without a label because there is no key for its node.
     OutNoKey = count::C_END,
-    /// A packet without a label came in.
-    InUnlabelled,
     /// A packet that the kernel made came in, under ScID 0.
     InKernel,
     /// A socket older than the module was taken over.
@@ -45,6 +45,8 @@ pub(crate) enum Event {
     LineHeld,
     /// An event likewise.
     EventHeld,
+    /// A UDP flow was forgotten early, or not recorded, because their table is near its limit.
+    FlowsEvicted,
     /// The peer of a TCP flow has proved itself for all of it.
     FlowBound,
     /// A segment of no connection was left to TCP, which answers it by a reset.
@@ -76,8 +78,8 @@ const NAMES: [&str; REFUSED as usize] = [
     "capture-lost",
     "out-held",
     "out-hold-failed",
-    "out-no-key",
     "in-unlabelled",
+    "out-no-key",
     "in-kernel",
     "socket-adopted",
     "socket-lost",
@@ -85,6 +87,7 @@ const NAMES: [&str; REFUSED as usize] = [
     "sockets-full",
     "log-held",
     "events-held",
+    "flows-evicted",
     "flow-bound",
     "in-stray",
     "unmapped",

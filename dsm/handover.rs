@@ -7,20 +7,26 @@
 #![forbid(unsafe_code)]
 
 use crate::netlink::transfer;
-use crate::state::{launch, levels, nodes, objects, owners, policy, program_signer, replies, signers, sockets, tasks, transport};
+use crate::state::{launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
 use crate::sys::handover::{kind, Record, Sink, Table};
-use crate::{audit, counters};
+use crate::{audit, counters, sys};
+use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-static TABLES: [(u32, &dyn Table); 7] = [
+static TABLES: [(u32, &dyn Table); 9] = [
     (kind::TASK, tasks::TABLE),
     (kind::LAUNCH, launch::TABLE),
     (kind::FILE, owners::FILE_TABLE),
     (kind::CRED, owners::CRED_TABLE),
-    (kind::SOCKET, sockets::handover::TABLE),
+    (kind::SOCKET, sockets::handover::TCP_TABLE),
+    (kind::SOCKET, sockets::handover::UDP_TABLE),
     (kind::OTHER_SOCKET, sockets::handover::OTHER_TABLE),
     (kind::OBJECT, objects::TABLE),
+    (kind::FLOW, &udp::Passed),
 ];
+
+/// How many records the predecessor has for each.
+static CENSUS: [AtomicU64; 9] = [const { AtomicU64::new(0) }; 9];
 
 /// Passes on what commands have set; none is running. `EAGAIN`, before any record: a policy is on its way in.
 pub(crate) fn export_settings(sink: &mut Sink) -> Result {
@@ -33,9 +39,6 @@ pub(crate) fn export_settings(sink: &mut Sink) -> Result {
     policy::export(sink);
     levels::export(sink);
     transport::export(sink);
-    for (kind, table) in TABLES {
-        sink.put(kind::ROOM, &[kind.into(), table.count()], &[]);
-    }
     Ok(())
 }
 
@@ -46,14 +49,33 @@ pub(crate) fn export_objects(sink: &mut Sink) -> Result {
     }
     sockets::handover::export(sink);
     owners::export(sink);
-    replies::export(sink);
+    udp::export(sink);
     audit::export(sink);
     counters::export(sink);
     Ok(())
 }
 
-fn table(kind: u32) -> Result<&'static dyn Table> {
-    TABLES.iter().find(|it| it.0 == kind).map(|it| it.1).ok_or(EINVAL)
+/// The index of the table that a record goes into.
+fn index(record: &Record<'_>) -> Option<usize> {
+    let of = |kind| TABLES.iter().position(|it| it.0 == kind);
+    match record.kind {
+        kind::SOCKET => Some(of(kind::SOCKET)? + usize::from(!sys::sockets::is_stream(record))),
+        kind::REPLY => of(kind::FLOW),
+        kind => of(kind),
+    }
+}
+
+/// Counts a record of a trial run of the predecessor's [`export_objects`].
+pub(crate) fn count(record: &Record<'_>) {
+    if let Some(count) = index(record).and_then(|index| CENSUS.get(index)) {
+        count.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Keeps memory for the records that were counted, and for objects that are created until the hooks stop.
+pub(crate) fn reserve() -> Result {
+    let counts = CENSUS.iter().map(|count| count.swap(0, Ordering::Relaxed));
+    TABLES.iter().zip(counts).try_for_each(|((_, table), count)| table.reserve(count + count / 8 + 1024))
 }
 
 /// Takes a record of the predecessor.
@@ -66,17 +88,13 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
-        kind::ROOM => {
-            let [kind, count] = record.first();
-            // Objects are created until the hooks stop.
-            table(kind as u32)?.reserve(count + count / 8 + 1024)?;
-        }
+        kind::ROOM => {}
         kind::LAST_SOCKET => sockets::handover::import(record),
         kind::LOST_OWNERS => owners::import(record),
-        kind::REPLY_KEY | kind::REPLY => replies::import(record),
+        kind::FLOW_KEYS | kind::REPLY_KEY | kind::REPLY => udp::import(record)?,
         kind::AUDIT => audit::import(record),
         kind::COUNTER => counters::import(record),
-        kind => table(kind)?.import(record)?,
+        _ => index(record).and_then(|index| TABLES.get(index)).ok_or(EINVAL)?.1.import(record)?,
     }
     Ok(())
 }

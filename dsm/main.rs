@@ -53,7 +53,7 @@ struct Tables {
 impl Tables {
     fn new() -> Result<Self> {
         let memory = sys::lsm::Memory::new()?;
-        state::replies::init();
+        state::udp::init();
         state::records::init();
         Ok(Self {
             _mounts: sys::mounts::Mounts::new()?,
@@ -70,6 +70,7 @@ impl Drop for Tables {
         state::owners::exit();
         state::sockets::exit();
         state::tasks::exit();
+        state::udp::exit();
     }
 }
 
@@ -103,7 +104,7 @@ impl Drop for Hooks {
         // can go without their entries being taken out: an entry never speaks for another socket.
         state::close();
         if !sys::handover::is_retired() {
-            state::sockets::unreserve_all();
+            state::sockets::sweep::unreserve_all();
         }
         let Some(claimed) = self.claimed.take() else {
             return;

@@ -8,7 +8,7 @@ use super::inode::on_change;
 use crate::engine::files::Access;
 use crate::engine::machine::Part;
 use crate::hooks::protocols::Kind;
-use crate::hooks::{files, machine, process, socket};
+use crate::hooks::{files, machine, process, create};
 use crate::sys::files::Dentry;
 use crate::sys::sync::ptrmap;
 use crate::sys::system;
@@ -37,7 +37,7 @@ unsafe fn on_device(file: *const bindings::file, hook: &'static str) -> c_int {
 unsafe fn on_network_device(file: *const bindings::file, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
     let kind = if unsafe { bindings::dsm_is_users_tun(file) } { Kind::UsersTun } else { Kind::Other };
-    errno(socket::unmediated(kind, hook), EACCES)
+    errno(create::unmediated(kind, hook), EACCES)
 }
 
 /// # Safety
@@ -58,7 +58,7 @@ entries! {
         // SAFETY: the hook's argument.
         let refusal = match unsafe { system::of_file(file) } {
             Part::None => 0,
-            Part::Network => errno(socket::unmediated(Kind::Other, "file_open"), EACCES),
+            Part::Network => errno(create::unmediated(Kind::Other, "file_open"), EACCES),
             // SAFETY: the hook's argument.
             Part::Process => ptrmap::read(|held| match unsafe { system::process_of(file, held) } {
                 Some(task) => errno(process::pace(task, "file_open"), EACCES),
@@ -112,11 +112,11 @@ entries! {
     }
 
     fn dsm_hook_tun_dev_open(_security: *mut c_void) -> c_int {
-        errno(socket::unmediated(Kind::Other, "tun_dev_open"), EACCES)
+        errno(create::unmediated(Kind::Other, "tun_dev_open"), EACCES)
     }
 
     fn dsm_hook_tun_dev_attach_queue(_security: *mut c_void) -> c_int {
-        errno(socket::unmediated(Kind::Other, "tun_dev_attach_queue"), EACCES)
+        errno(create::unmediated(Kind::Other, "tun_dev_attach_queue"), EACCES)
     }
 
     fn dsm_on_device(file: *const bindings::file) -> c_int {

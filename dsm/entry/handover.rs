@@ -8,7 +8,6 @@ use crate::handover;
 use crate::state::policy;
 use crate::sys::bindings;
 use crate::sys::handover::{Record, Sink};
-use core::slice::from_raw_parts;
 use kernel::ffi::c_int;
 
 entries! {
@@ -24,14 +23,17 @@ entries! {
 
     fn dsm_on_import(record: *const bindings::dsm_record) -> c_int {
         // SAFETY: the predecessor's `Sink` has made it of slices that outlive the call.
-        let record = unsafe {
-            Record {
-                kind: (*record).kind,
-                words: from_raw_parts((*record).words, (*record).count as usize),
-                bytes: from_raw_parts((*record).bytes, (*record).len),
-            }
-        };
-        status(handover::import(&record))
+        status(handover::import(&unsafe { Record::from_raw(&*record) }))
+    }
+
+    fn dsm_on_census(record: *const bindings::dsm_record) -> c_int {
+        // SAFETY: as above.
+        handover::count(&unsafe { Record::from_raw(&*record) });
+        0
+    }
+
+    fn dsm_on_reserve() -> c_int {
+        status(handover::reserve())
     }
 
     fn dsm_on_retired() {

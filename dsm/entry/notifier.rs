@@ -30,6 +30,6 @@ const _: unsafe extern "C" fn(*const [u8; 16], usize) = bindings::dsm_addrs_on_c
 
 #[no_mangle]
 extern "C" fn dsm_clock_on_wake() {
-    revoke::as_time_passes();
+    revoke::each_second();
 }
 const _: unsafe extern "C" fn() = bindings::dsm_clock_on_wake;

@@ -5,7 +5,7 @@
 use super::define::entries;
 use crate::engine::ScId;
 use crate::engine::packet::Headers;
-use crate::hooks::flows;
+use crate::hooks::unanswered;
 use crate::netlink::records;
 use crate::state::{levels, sockets, tasks};
 use crate::sys::bindings;
@@ -51,9 +51,9 @@ entries! {
         // SAFETY: the shim's copy of the packet's first bytes outlives the call, and the shim holds the RCU read lock.
         let (bytes, held) = unsafe { (core::slice::from_raw_parts(bytes, len as usize), Held::assume()) };
         let has_version = bytes.first().is_some_and(|first| first >> 4 == if ipv4 { 4 } else { 6 });
-        if let (true, Ok(headers)) = (has_version, Headers::parse(ipv4, bytes, bytes.len())) {
+        if let Some(Ok(headers)) = (has_version && !levels::is_off()).then(|| Headers::parse(ipv4, bytes, bytes.len())) {
             // SAFETY: the packet is freed after the call.
-            flows::unanswered(&unsafe { Packet::new(headers, skb) }, filtered, &held);
+            unanswered::count(&unsafe { Packet::new(headers, skb) }, filtered, &held);
         }
     }
 

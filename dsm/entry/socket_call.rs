@@ -4,8 +4,9 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::socket::{Errors, Left};
-use crate::hooks::{option, socket, unix, Verdict};
+use crate::engine::outside::Address;
+use crate::hooks::{calls, create, known_calls, option, unix, Verdict};
+use crate::state::sockets;
 use crate::sys::net::{self, SockRef, SockView};
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
@@ -61,7 +62,7 @@ unsafe fn on_any_socket(
 unsafe fn on_other(sock: *const bindings::socket, sends: bool, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
     match unsafe { net::sock_of(sock).filter(|_| net::is_unmediated(sock)) } {
-        Some(sock) => errno(socket::on_unmediated(sock, sends, hook), EACCES),
+        Some(sock) => errno(create::on_unmediated(sock, sends, hook), EACCES),
         None => 0,
     }
 }
@@ -82,7 +83,7 @@ unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
             // SAFETY: by the caller's promise.
             let answer = unsafe { on_other(sock, true, HOOK) };
             if let (Some(own), 0) = (own, answer) {
-                socket::sends_other(own);
+                create::sends_other(own);
             }
             answer
         }
@@ -99,13 +100,7 @@ const NOWHERE: (*const bindings::sockaddr, c_int) = (null(), 0);
 /// The socket is that of a hook that is running.
 unsafe fn on_receive(sock: *const bindings::socket, hook: &'static str, errors: bool) -> c_int {
     let mut ended = false;
-    let ask = |view: &SockView<'_>| match socket::receive(view, hook)? {
-        Left::Readable => Ok(()),
-        Left::Ended => {
-            ended = true;
-            Ok(())
-        }
-    };
+    let ask = |view: &SockView<'_>| calls::receive(view, hook).map(|is_ended| ended = is_ended);
     // SAFETY: by the caller's promise.
     let answer = unsafe { on_any_socket(sock, NOWHERE, hook, ask) };
     if ended && !errors {
@@ -175,89 +170,68 @@ entries! {
         len: c_int,
     ) -> c_int {
         // SAFETY: the hook's arguments; the address is the kernel's copy.
-        unsafe { on_any_socket(sock, (address, len), "socket_bind", socket::bind) }
+        unsafe { on_any_socket(sock, (address, len), "socket_bind", calls::bind) }
     }
 
-    fn dsm_hook_socket_connect(
+    fn dsm_on_connect(
         sock: *mut bindings::socket,
         address: *mut bindings::sockaddr,
         len: c_int,
     ) -> c_int {
         // SAFETY: the hook's arguments; the address is the kernel's copy.
-        unsafe { on_any_socket(sock, (address, len), "socket_connect", socket::connect) }
+        unsafe { on_any_socket(sock, (address, len), "socket_connect", calls::connect) }
     }
 
     fn dsm_hook_socket_listen(sock: *mut bindings::socket, _backlog: c_int) -> c_int {
         // SAFETY: the hook's arguments.
-        unsafe { on_any_socket(sock, NOWHERE, "socket_listen", socket::listen) }
+        unsafe { on_any_socket(sock, NOWHERE, "socket_listen", calls::listen) }
     }
 
-    fn dsm_hook_socket_accept(
-        sock: *mut bindings::socket,
-        _newsock: *mut bindings::socket,
-    ) -> c_int {
+    fn dsm_on_accept(sock: *mut bindings::socket) -> c_int {
         // SAFETY: the hook's arguments.
-        unsafe { on_any_socket(sock, NOWHERE, "socket_accept", socket::accept) }
+        unsafe { on_any_socket(sock, NOWHERE, "socket_accept", calls::accept) }
     }
 
-    fn dsm_known_stream(
-        sk: *const bindings::sock,
-        task: *const bindings::task_struct,
-        port: u32,
-    ) -> bool {
+    fn dsm_known_connect(sk: *const bindings::sock, task: *const bindings::task_struct, stream: bool, high: u64, low: u64) -> bool {
         // SAFETY: the call's socket and the running task; the shim holds the RCU read lock.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_stream(sock, task, port, &held)
+        known_calls::may_connect(sock, stream, task, Address(high, low), &held)
     }
 
-    fn dsm_known_datagram(
-        sk: *const bindings::sock,
-        task: *const bindings::task_struct,
-        word: u64,
-        port: u32,
-    ) -> bool {
+    fn dsm_known_accept(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_send_datagram(sock, task, word, port, &held)
+        known_calls::may_accept(sock, task, port, &held)
     }
 
-    fn dsm_known_datagram6(
-        sk: *const bindings::sock,
-        task: *const bindings::task_struct,
-        word: u64,
-        port: u32,
-        daddr_high: u64,
-        daddr_low: u64,
-    ) -> bool {
+    fn dsm_known_stream(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_send_datagram6(sock, task, (word, port), [daddr_high, daddr_low], &held)
+        known_calls::may_stream(sock, task, port, &held)
     }
 
-    fn dsm_known_local(
-        sk: *const bindings::sock,
-        task: *const bindings::task_struct,
-        peer: *const bindings::sock,
-    ) -> bool {
+    fn dsm_known_datagram(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16, dport: u16, high: u64, low: u64) -> bool {
+        // SAFETY: as above.
+        let (sock, task, held) = unsafe { call(sk, task) };
+        known_calls::may_send(sock, task, port, (Address(high, low), dport), &held)
+    }
+
+    fn dsm_known_local(sk: *const bindings::sock, task: *const bindings::task_struct, peer: *const bindings::sock) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
         unix::may_go_on(sock, peer as usize, task, &held)
     }
 
-    fn dsm_known_receiver(
-        sk: *const bindings::sock,
-        task: *const bindings::task_struct,
-        port: u32,
-    ) -> bool {
+    fn dsm_known_receiver(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_receive((sock, false), task, port, &held)
+        known_calls::may_receive(sockets::peek_udp(sock, &held).map(|udp| &**udp), task, port, &held)
     }
 
-    fn dsm_known_stream_receiver(sk: *const bindings::sock, task: *const bindings::task_struct, port: u32) -> bool {
+    fn dsm_known_stream_receiver(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        socket::may_receive((sock, true), task, port, &held)
+        known_calls::may_receive(sockets::peek_tcp(sock, &held).map(|tcp| &**tcp), task, port, &held)
     }
 
     fn dsm_on_sendmsg(
@@ -267,7 +241,7 @@ entries! {
     ) -> c_int {
         // SAFETY: the hook's arguments; the message's address is the kernel's copy.
         match ptrmap::read(|held| unsafe { SockView::from_raw(sock, (msg, size), NOWHERE, held) }) {
-            Some(view) => errno(socket::send(&view), EACCES),
+            Some(view) => errno(calls::send(&view), EACCES),
             // SAFETY: the hook's argument.
             None => unsafe { on_other_message(sock) },
         }
@@ -279,9 +253,9 @@ entries! {
     }
 
     fn dsm_on_errors(more: bool) -> c_int {
-        match socket::errors(more) {
-            Ok(Errors::Whole) => bindings::DSM_ERRORS_WHOLE as c_int,
-            Ok(Errors::Bare) => bindings::DSM_ERRORS_BARE as c_int,
+        match create::may_read_quotes(more) {
+            Ok(true) => bindings::DSM_ERRORS_WHOLE as c_int,
+            Ok(false) => bindings::DSM_ERRORS_BARE as c_int,
             Err(_) => EACCES.to_errno(),
         }
     }

@@ -5,8 +5,8 @@
 use super::define::entries;
 use super::errno::{errno, status};
 use crate::engine::packet;
-use crate::hooks::socket;
-use crate::state::recent::Handshake;
+use crate::hooks::{create, lifecycle};
+use crate::state::{handshakes::Handshake, sockets};
 use crate::sys::net::{self, SockRef};
 use crate::sys::bindings;
 use kernel::ffi::c_int;
@@ -27,7 +27,7 @@ unsafe fn mediated<'a>(sk: *const bindings::sock) -> Option<SockRef<'a>> {
 entries! {
     fn dsm_hook_sk_free_security(sk: *mut bindings::sock) {
         // SAFETY: the socket is freed only after the hook.
-        crate::state::sockets::forget(unsafe { SockRef::from_raw(sk) });
+        sockets::forget(unsafe { SockRef::from_raw(sk) });
     }
 
     fn dsm_hook_inet_conn_request(
@@ -38,28 +38,21 @@ entries! {
         // SAFETY: the hook's argument, which is in no table yet.
         unsafe { bindings::dsm_request_prepare(req) };
         // SAFETY: the hook's argument.
-        status(socket::requested(unsafe { SockRef::from_raw(sk) }))
+        status(sockets::may_accept(unsafe { SockRef::from_raw(sk) }))
     }
 
     fn dsm_hook_sk_clone_security(sk: *const bindings::sock, newsk: *mut bindings::sock) {
-        // SAFETY: both live while one is cloned from the other.
-        let parent = unsafe { mediated(sk) };
-        if newsk.is_null() {
-            return;
-        }
-        // SAFETY: as above; the clone is its maker's alone.
-        let clone = unsafe { net::Cloned::from_raw(newsk) };
-        match parent {
-            Some(parent) => socket::cloned(parent, &clone),
-            // SAFETY: as above.
-            None => socket::cloned_other(unsafe { SockRef::from_raw(sk) }, &clone),
+        if !newsk.is_null() {
+            // SAFETY: both live while one is cloned from the other, and the clone is its maker's alone.
+            let (parent, is_mediated, child) = unsafe { (SockRef::from_raw(sk), mediated(sk).is_some(), net::Cloned::from_raw(newsk)) };
+            lifecycle::cloned(parent, is_mediated, &child);
         }
     }
 
     fn dsm_hook_sctp_sk_clone(_association: *mut bindings::sctp_association, sk: *mut bindings::sock, newsk: *mut bindings::sock) {
         // SAFETY: the hook's arguments; the new socket is not shown to any process yet, and has no association.
         let (parent, child) = unsafe { (SockRef::from_raw(sk), net::Cloned::from_raw(newsk)) };
-        socket::branched(parent, &child);
+        lifecycle::branched(parent, &child);
     }
 
     fn dsm_hook_inet_csk_clone(
@@ -78,13 +71,13 @@ entries! {
             unsafe { bindings::dsm_request_starts(req, &mut theirs, &mut ours) };
             let of = Handshake {
                 tuple: tuple.into(),
-                starts: [theirs, ours],
+                starts: [ours, theirs],
             };
             // SAFETY: as above; the socket takes its options from it after this hook.
             let reserve = || unsafe { bindings::dsm_reserve_child(req) };
             // SAFETY: as above; it is a TCP socket.
             let part = unsafe { bindings::dsm_is_part(newsk) };
-            socket::connection(child, from, part, &of, reserve);
+            lifecycle::accepted(child, from, part, &of, reserve);
         }
     }
 
@@ -93,7 +86,7 @@ entries! {
         let (whole, part) = unsafe { (SockRef::from_raw(sk), SockRef::from_raw(ssk)) };
         // SAFETY: a part is a TCP socket, and locked by the hook's caller.
         let reserve = |sleeper| unsafe { part.reserve_locked(sleeper) };
-        status(socket::adopt_part(whole, part, reserve))
+        status(lifecycle::adopt_part(whole, part, reserve))
     }
 
     fn dsm_hook_socket_create(
@@ -102,7 +95,7 @@ entries! {
         protocol: c_int,
         kern: c_int,
     ) -> c_int {
-        errno(socket::create(family, kind, protocol, kern != 0), EACCES)
+        errno(create::create(family, kind, protocol, kern != 0), EACCES)
     }
 
     fn dsm_hook_socket_post_create(
@@ -113,13 +106,6 @@ entries! {
         kern: c_int,
     ) -> c_int {
         // SAFETY: the hook's argument, whose socket has just been made.
-        match unsafe { mediated(bindings::dsm_sock(sock)) } {
-            Some(sock) => status(socket::created(sock, kern != 0)),
-            // SAFETY: the hook's argument.
-            None => match unsafe { net::sock_of(sock) } {
-                Some(sock) => status(socket::created_other(sock, kern != 0)),
-                None => 0,
-            },
-        }
+        unsafe { net::sock_of(sock) }.map_or(0, |sock| status(lifecycle::created(sock, sock.is_mediated(), kern != 0)))
     }
 }

@@ -4,24 +4,35 @@
 
 use crate::engine::counting::{Age, Seen};
 use crate::engine::records::process;
+use crate::engine::ScId;
 use crate::state::sockets::Socket;
-use crate::state::{records, tasks};
+use crate::state::records;
 use crate::sys::records::{self as sys, Identity};
 use crate::sys::sync::ptrmap::Held;
+use core::sync::atomic::Ordering;
 
 /// The processes that have been recorded.
 static RECORDED: Seen<{ 1 << 11 }> = Seen::new();
 
-/// Records the running process, once in a period. Not for the packet path: reading its paths may take locks.
-pub(super) fn process(held: &Held<'_>) {
-    let Some(identity) = sys::identity() else {
-        return;
-    };
-    let scid = u64::from(tasks::current(held).0);
-    let hash = records::hash(&[identity.pid_uid, identity.instance, scid]);
-    let period = records::period();
-    if RECORDED.get(hash, period).0 != Age::Current && describe(identity, scid, held) {
-        RECORDED.set(hash, period, false);
+/// The running process in a zone, and its hash.
+#[inline(always)]
+fn identify(zone: ScId) -> Option<(Identity, u64)> {
+    let identity = sys::identity()?;
+    Some((identity, records::hash(&[identity.pid_uid, identity.instance, zone.0.into()])))
+}
+
+/// Whether it has been recorded in this period.
+#[inline(always)]
+pub(super) fn is_recorded(zone: ScId) -> bool {
+    identify(zone).is_some_and(|(_, hash)| RECORDED.get(hash, records::period()).0 == Age::Current)
+}
+
+/// Records it, once in a period. Not for the packet path: reading its paths may take locks.
+pub(super) fn process(zone: ScId, held: &Held<'_>) {
+    if let Some((identity, hash)) = identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current) {
+        if describe(identity, zone.0.into(), held) {
+            RECORDED.set(hash, records::period(), false);
+        }
     }
 }
 
@@ -40,10 +51,26 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
 #[inline]
 pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_>) -> bool {
     let pid = sys::pid();
-    let word = u64::from(pid) << 32 | u64::from(port) << 16 | u64::from(records::period());
-    let is_new = pid != 0 && socket.user() != word;
+    let is_new = pid != 0 && socket.recorded_user.load(Ordering::Relaxed) != user(pid, port);
     if is_new && records::add_port(pid, protocol, port, held) {
-        socket.set_user(word);
+        socket.recorded_user.store(user(pid, port), Ordering::Relaxed);
     }
     is_new
+}
+
+/// Whether the running process is the one that was last recorded for a socket, in this period.
+#[inline(always)]
+pub(super) fn is_user(socket: &Socket) -> bool {
+    socket.recorded_user.load(Ordering::Relaxed) & !0xFFFF_0000 == user(sys::pid(), 0)
+}
+
+/// Makes it that one. It has been recorded, and the socket has no port yet.
+#[inline(always)]
+pub(super) fn set_user(socket: &Socket) {
+    socket.recorded_user.store(user(sys::pid(), 0), Ordering::Relaxed);
+}
+
+#[inline(always)]
+fn user(pid: u32, port: u16) -> u64 {
+    u64::from(pid) << 32 | u64::from(port) << 16 | u64::from(records::period())
 }

@@ -5,16 +5,24 @@
 //! it never reads kernel memory itself and knows no errno.
 #![forbid(unsafe_code)]
 
-pub(crate) mod arrival;
+pub(crate) mod admit;
+pub(crate) mod calls;
 pub(crate) mod containers;
 mod contexts;
+pub(crate) mod create;
 pub(crate) mod cred;
-pub(crate) mod departure;
+mod departure;
+mod egress;
 pub(crate) mod exec;
 pub(crate) mod files;
-pub(crate) mod flows;
+mod flows;
 mod hold;
 pub(crate) mod identity;
+pub(crate) mod incoming;
+pub(crate) mod known;
+pub(crate) mod known_calls;
+pub(crate) mod labels;
+pub(crate) mod lifecycle;
 pub(crate) mod machine;
 mod nat;
 pub(crate) mod option;
@@ -23,37 +31,29 @@ pub(crate) mod plaintext;
 pub(crate) mod process;
 pub(crate) mod programs;
 pub(crate) mod protocols;
-mod reply;
+pub(crate) mod raw;
 mod resolver;
 pub(crate) mod revoke;
+mod room;
+mod rules;
 mod seal;
-pub(crate) mod socket;
+mod sender;
 pub(crate) mod transit;
+pub(crate) mod unanswered;
 pub(crate) mod unix;
 mod unmapped;
 pub(crate) mod workload;
 
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
-use crate::engine::packet::TCP;
-use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SnId, Told};
-use crate::state::{self, policy, records};
-use crate::sys::{params, sync::ptrmap, task, transit::Fate};
+use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SocketPermission, Told};
+use crate::state::{self, nodes, policy, records, tasks};
+use crate::sys::{params, sync::ptrmap, task};
 use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
 
 /// It does not go ahead.
 pub(crate) struct Refused;
-
-/// How it goes ahead.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Grant {
-    /// Nothing speaks against it, so it need not be asked again in this generation.
-    ByRight,
-    /// It would be refused if the policy were enforced, or its staged rules were as they are meant.
-    /// Each time is told, so nothing may be remembered.
-    Tolerated,
-}
 
 /// What a hook answers.
 pub(crate) type Verdict = core::result::Result<(), Refused>;
@@ -68,6 +68,20 @@ struct Question<'a> {
     object: Object<'a>,
 }
 
+impl<'a> Question<'a> {
+    /// May a packet pass from one end to the other?
+    fn of_packet(hook: &'static str, [source, target]: [Peer; 2], flow: &'a Flow, is_connection: bool, to_group: bool) -> Self {
+        let permission = if is_connection { "connect" } else if to_group { "multicast" } else { "send" };
+        Self { class: Class::Network, permission, hook, source, target, object: Object::Flow(flow) }
+    }
+
+    /// May a process of one ScID do this with a socket of another or the same?
+    fn of_call(hook: &'static str, ends: [ScId; 2], permission: SocketPermission, flow: Option<&'a Flow>) -> Self {
+        let ([source, target], object) = (ends.map(nodes::local), flow.map_or(Object::None, Object::Flow));
+        Self { class: Class::Socket, permission: permission.name(), hook, source, target, object }
+    }
+}
+
 /// What a question is about, beside its two zones.
 #[derive(Clone, Copy)]
 enum Object<'a> {
@@ -80,44 +94,17 @@ enum Object<'a> {
     File(&'a [u8]),
 }
 
-/// Carries a decision out: counts and tells of a refusal, and says whether it goes ahead.
-fn carry_out(decision: Decision, question: &Question<'_>) -> core::result::Result<Grant, Refused> {
+/// Carries a decision out: counts and logs a refusal, and says whether it goes ahead.
+fn carry_out(decision: Decision, question: &Question<'_>) -> Verdict {
     carry_out_to(decision, question, true)
 }
 
-/// The same; where locks are held that are needed to wake who listens to events (`!heard`), only the log
-/// tells of it.
-fn carry_out_to(
-    decision: Decision,
-    question: &Question<'_>,
-    heard: bool,
-) -> core::result::Result<Grant, Refused> {
+/// The same. Where locks are held that waking a listener for events needs (`!heard`), it only goes to the kernel's log.
+fn carry_out_to(decision: Decision, question: &Question<'_>, heard: bool) -> Verdict {
     if decision.audit {
         tell(decision, question, heard);
     }
-    match (decision.permit, decision.is_by_right()) {
-        (true, true) => Ok(Grant::ByRight),
-        (true, false) => Ok(Grant::Tolerated),
-        (false, _) => Err(Refused),
-    }
-}
-
-/// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
-#[cold]
-fn in_transit(decision: Decision, source: Peer, receiver: SnId, flow: &Flow) -> Fate {
-    let question = Question {
-        class: Class::Network,
-        permission: if flow.protocol == TCP { "connect" } else { "send" },
-        hook: "transit",
-        source,
-        target: Peer {
-            scid: ScId::DEFAULT,
-            snid: receiver,
-        },
-        object: Object::Flow(flow),
-    };
-    flows::checked_on_its_way(decision, source, question.target, flow, false);
-    carry_out(decision, &question).map_or(Fate::Drop, |_| Fate::Keep)
+    decision.permit.then_some(()).ok_or(Refused)
 }
 
 /// The flow of a denial that has none.
@@ -131,7 +118,7 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
     // The process of a packet was recorded at its call.
     if heard && question.class != Class::Network {
-        ptrmap::read(contexts::process);
+        ptrmap::read(|held| contexts::process(tasks::current(held), held));
     }
     let (pid, comm) = if task::in_task() {
         audit::current()

@@ -5,17 +5,18 @@
 //! The MAC covers both, so that a label cannot be replayed to another port. The label is therefore verified against the
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
-use super::socket::{told_egress, Way};
-use super::{decide, flows, in_transit, is_open, refuse, seal};
+use super::egress::{self, in_transit, Way};
+use super::{decide, flows, is_open, refuse, seal};
 use crate::counters::{self, Event};
+use crate::engine::flow::tcp::opening_start;
 use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
-use crate::engine::{Flow, Label, Mode, Peer, Reason, Remote, Start};
-use crate::state::recent::Translation;
+use crate::engine::{Flow, Label, Mode, Reason};
+use crate::state::translations::Translation;
 use crate::state::{self, fetching, nodes, policy, transport};
 use crate::sys::packet::Packet;
 use crate::sys::prf::KernelPrf;
-use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{has_fetched, Fate, Transit};
 
 const HOOK: &str = "transit";
@@ -58,7 +59,7 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
         return Fate::Keep;
     };
     let (before, after) = (transit.before(), packet.flow());
-    let start = found.label.stream.then(|| handshake_start(packet));
+    let start = found.label.stream.then(|| opening_start(packet));
     let verifies = |flow: &Flow| verifies(&found, flow, packet, transit, held);
     let own = nodes::own();
     let receiver = match transit.is_delivered() {
@@ -69,7 +70,7 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
         let is_checked = !transit.is_reply() && (packet.protocol() != TCP || packet.is_first());
         return match transit.is_delivered() {
             true => Fate::Keep,
-            false if is_checked && verifies(&before) => leaves_cluster(&found.label, &before),
+            false if is_checked && verifies(&before) => leaves_cluster(&found.label, &before, held),
             false => Fate::Remove,
         };
     };
@@ -121,16 +122,8 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
 
 /// Whether a packet's label was made for a flow.
 pub(super) fn verifies(found: &Seal, flow: &Flow, packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> bool {
-    let start = found.label.stream.then(|| handshake_start(packet));
+    let start = found.label.stream.then(|| opening_start(packet));
     key_of(&found.label, flow, transit, held).is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
-}
-
-/// The initial sequence numbers, if this segment is part of the handshake or directly follows it.
-fn handshake_start(packet: &Packet<'_>) -> Start {
-    Start {
-        sender: packet.seq().wrapping_sub(u32::from(!packet.is_syn())),
-        receiver: (!packet.is_first()).then(|| packet.ack().wrapping_sub(1)),
-    }
 }
 
 /// The key under which a genuine label was made for a flow.
@@ -154,32 +147,19 @@ fn key_of<'a>(
     }
 }
 
-fn sender(label: &Label) -> Peer {
-    Peer {
-        scid: label.scid,
-        snid: label.snid,
-    }
-}
-
 /// Checks a packet that was sent to a node's address and now goes outside. The rule names the address that the program used.
 #[cold]
-fn leaves_cluster(label: &Label, flow: &Flow) -> Fate {
+fn leaves_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
     if label.scid.is_exempt() || is_open(state::generation()) {
         return Fate::Remove;
     }
-    let (source, remote) = (sender(label), Remote::receiver_of(flow));
-    let way = if flow.protocol == TCP { Way::Connection } else { Way::Datagram };
-    let decision = policy::with(|policy, _| {
-        decide(policy, label.scid, |policy| match way {
-            Way::Connection => policy.network_connect(source, Peer::OUTSIDE, &remote),
-            _ => policy.network_datagram(source, Peer::OUTSIDE, &remote),
-        })
-    });
+    let (source, way) = (label.sender(), Way::of(flow.protocol, false, None));
+    let decision = egress::decision(source, way, flow, held);
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
         // Its sender took the destination for a node, and has not counted it.
-        ptrmap::read(|held| flows::count_on_its_way(decision, [source, Peer::OUTSIDE], flow, false, held));
+        flows::record_attempt(&egress::packets(source, way, flow), decision, held);
     }
-    told_egress(decision, source, way, flow, HOOK).map_or(Fate::Drop, |_| Fate::Remove)
+    egress::enforce(decision, source, way, flow, HOOK, held).map_or(Fate::Drop, |()| Fate::Remove)
 }
 
 /// Whether this node may pass another node's packet on to a third, under its own SnID: it can speak for no other.
@@ -193,5 +173,5 @@ fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     } else {
         decide(policy.as_ref(), label.scid, |policy| policy.hosting(label.snid, label.scid))
     };
-    matches!(in_transit(decision, sender(label), nodes::own(), flow), Fate::Keep)
+    matches!(in_transit(decision, label.sender(), nodes::own(), (flow, false), held), Fate::Keep)
 }

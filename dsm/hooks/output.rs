@@ -4,9 +4,10 @@
 //! held.
 
 use super::departure::{self, Departure, Leaving};
-use super::protocols;
+use super::{protocols, raw};
 use crate::counters::{self, Event};
 use crate::engine::packet::{Unreadable, ICMP, TCP, UDP};
+use crate::engine::ScId;
 use crate::sys::net::SockRef;
 use crate::sys::output::{Outgoing, Sender};
 use crate::sys::packet::{label_option, Packet};
@@ -44,13 +45,14 @@ pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>)
     let leaving = Leaving { packet: &packet, out, reserved };
     let departure = match speaker(&leaving) {
         Speaker::Nobody => return Verdict::Accept,
-        Speaker::Raw(sock) => protocols::departure(sock, &packet, held).unwrap_or_else(|| departure::raw(sock, &packet, held)),
+        Speaker::Raw(sock) => protocols::departure(sock, &packet, held).unwrap_or_else(|| raw::leaves(sock, &packet, held)),
         Speaker::Other(sock) => match protocols::departure(sock, &packet, held) {
             Some(Departure::Refuse) => Departure::Refuse,
             _ => return Verdict::Accept,
         },
-        Speaker::Kernel => departure::departure(None, &leaving, held),
-        Speaker::Socket(sock) => departure::departure(Some(sock), &leaving, held),
+        Speaker::Kernel if leaving.is_deceiving() => Departure::Drop,
+        Speaker::Kernel => departure::plain(&packet, (ScId::KERNEL, 0), held),
+        Speaker::Socket(sock) => departure::departure(sock, &leaving, held),
     };
     let (ip_len, protocol) = (packet.ip_len(), packet.protocol());
     match departure {

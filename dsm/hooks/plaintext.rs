@@ -3,24 +3,26 @@
 //! Denies traffic between nodes outside the tunnel, if the policy requires encryption. The manager's routes put it into the
 //! tunnel; this check holds when they are missing. Any context; RCU is held.
 
-use super::{in_transit, seal};
+use super::{egress::in_transit, seal};
+use crate::engine::flow::udp::Side;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Peer, Policy, Reason, ScId};
 use crate::state::sockets::{self, Socket};
+use crate::state::udp::Pair;
 use crate::state::{nodes, policy};
 use crate::sys::net::SockRef;
-use crate::sys::packet::{Incoming, Packet};
+use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
 
-/// Whether a packet from `source` to a socket of `owner` needed the tunnel and came another way.
-#[cold]
-pub(super) fn arrives(policy: &Policy<'_>, source: Peer, owner: ScId, incoming: &Incoming<'_>) -> bool {
-    source != Peer::OUTSIDE
+/// Whether the packets from `source` to a socket of `owner` must come through the tunnel.
+#[inline(always)]
+pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bool {
+    policy.meta().encrypts()
+        && source != Peer::OUTSIDE
         && source.snid != nodes::own()
         && source.scid != ScId::KERNEL
         && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
-        && incoming.is_plaintext()
 }
 
 /// The fast path of [`passes`] for a datagram without a label that this node sends, such as the tunnel's own.
@@ -77,5 +79,6 @@ pub(crate) fn passes(
         scid: zone.unwrap_or(ScId::DEFAULT),
         snid: from.unwrap_or(own),
     };
-    in_transit(policy.refuse(Reason::Plaintext), source, to.unwrap_or(own), &packet.flow())
+    let is_reply = sock.and_then(|sock| sockets::udp(sock, held)).is_some_and(|udp| Pair::of(udp, packet.destination(), held).side == Some(Side::Server));
+    in_transit(policy.refuse(Reason::Plaintext), source, to.unwrap_or(own), (&packet.flow(), is_reply), held)
 }

@@ -6,8 +6,8 @@
 //! Any context; nothing is cached.
 
 use super::departure::{is_deceiving, Departure};
-use super::socket::peer;
-use super::{carry_out, decide, flows, is_open, refuse, Object, Question, Verdict};
+use super::flows::{self, Packets};
+use super::{carry_out, decide, is_open, refuse, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::outside::Address;
 use crate::engine::protocols::{is_nameable, Far, Opener, SCTP, VRRP};
@@ -138,7 +138,7 @@ impl<'a> Endpoint<'a> {
         };
         (is_by_rule(decision) || self.is_restricted()).then(|| Judged {
             decision,
-            ends: if leaves { [peer(self.zone), other] } else { [other, peer(self.zone)] },
+            ends: if leaves { [nodes::local(self.zone), other] } else { [other, nodes::local(self.zone)] },
             permission: match (opens, to_group) {
                 (true, _) => "connect",
                 (_, true) => "multicast",
@@ -161,9 +161,9 @@ impl<'a> Endpoint<'a> {
 }
 
 impl Judged {
-    fn carry_out(&self, packet: &Packet<'_>, hook: &'static str) -> Verdict {
+    fn carry_out(&self, packet: &Packet<'_>, hook: &'static str, held: &Held<'_>) -> Verdict {
         let ([source, target], flow) = (self.ends, packet.flow());
-        flows::checked_on_its_way(self.decision, source, target, &flow, self.permission == "multicast");
+        flows::record_attempt(&Packets::on_their_way(self.ends, self.decision, &flow, self.permission == "multicast"), self.decision, held);
         let question = Question { class: Class::Network, permission: self.permission, hook, source, target, object: Object::Flow(&flow) };
         carry_out(self.decision, &question).map(drop)
     }
@@ -172,7 +172,7 @@ impl Judged {
 /// What becomes of a socket's packet; `None` if no rule for a protocol applies.
 #[inline(never)]
 pub(super) fn departure(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Departure> {
-    let verdict = Endpoint::of(sock, held)?.judge(packet, true, held)?.carry_out(packet, "local_out");
+    let verdict = Endpoint::of(sock, held)?.judge(packet, true, held)?.carry_out(packet, "local_out", held);
     if verdict.is_err() {
         counters::add(Event::OutRefused);
     }
@@ -188,7 +188,7 @@ pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 /// May a socket receive a packet? `None` if no rule for a protocol applies.
 #[inline(never)]
 pub(crate) fn arrival(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Verdict> {
-    Some(Endpoint::of(sock, held)?.judge(packet, false, held)?.carry_out(packet, "socket_sock_rcv_skb"))
+    Some(Endpoint::of(sock, held)?.judge(packet, false, held)?.carry_out(packet, "socket_sock_rcv_skb", held))
 }
 
 /// The same for a packet in its queue. Nothing is logged.

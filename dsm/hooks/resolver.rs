@@ -5,13 +5,19 @@
 //! It listens on a random port of 127.0.0.11 in each container's network namespace, and NAT sends port 53 there. Rules
 //! name a server's own port, which nobody knows in this case. Any context.
 
-use crate::engine::ScId;
+use crate::engine::{packet::Headers, ScId};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use core::net::Ipv4Addr;
 
 pub(super) const PORT: u16 = 53;
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// Whether either end of a packet has its address.
+#[inline(always)]
+pub(super) fn is_involved(packet: &Headers<'_>) -> bool {
+    packet.daddr() == ADDRESS || packet.saddr() == ADDRESS
+}
 
 /// Whether a packet is for the resolver. A server that listens on all addresses gets packets for its address too.
 #[inline(always)]

@@ -8,18 +8,19 @@
 //!
 //! Process context, no locks held; sleeps. In permissive mode every connection goes on.
 
-use super::arrival::{flow, moved, reach};
-use super::{decide, refuse, workload};
+use super::{decide, refuse, rules, sender, workload};
+use crate::engine::flow::tcp::{Role, State};
 use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
-use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
-use crate::state::sockets::{self, Socket};
-use crate::state::{self, nodes, policy, replies};
+use crate::engine::{Peer, Reason, Remote, ScId, SocketPermission};
+use crate::state::sockets::{self, Tcp};
+use crate::state::{self, clock, nodes, policy, udp};
 use crate::sys::net::HeldSock;
 use crate::sys::revoke::{self, Established, Holders, Sweep};
+use crate::sys::sync::lock;
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
-use crate::sys::{clock, sync::lock};
+use core::sync::atomic::{fence, Ordering};
 use kernel::prelude::*;
 
 /// Ends the connections that may not go on as things now are, and takes the datagrams back that may not be read.
@@ -29,14 +30,13 @@ pub(crate) fn what_is_forbidden() {
     let mut any_ended = false;
     // One at a time: a socket that another command has marked has then been seen to.
     let one = lock::SWEEP.lock();
-    let generation = state::generation();
     // Whoever was asked before the change has let its packet through by now, and bound its peer.
     ptrmap::wait_for_readers();
     // And whoever queues a datagram in the name of one of those (udp_prod_queue) has done so, too.
     ptrmap::wait_for_readers();
-    sockets::for_each(generation, |sock, connected| {
-        if connected {
-            any_ended |= end(&mut sweep, sock, generation, None);
+    sockets::sweep::for_each(|sock, is_stream| {
+        if is_stream {
+            any_ended |= end(&mut sweep, sock, None);
             return;
         }
         let taken = sock.withdraw();
@@ -52,34 +52,51 @@ pub(crate) fn what_is_forbidden() {
     }
 }
 
-/// It is time to look at the clock: what a rule allowed until now ends as by a new policy.
-pub(crate) fn as_time_passes() {
+/// A second has passed. What a rule allowed until now ends as by a new policy, and idle flows expire.
+pub(crate) fn each_second() {
+    if policy::with(|policy, _| policy.is_none()) {
+        return;
+    }
     if policy::take_time() {
         what_is_forbidden();
     }
-    replies::age(clock::now());
-    workload::assign_unit_sockets();
+    let now = clock::tick();
+    udp::age(now);
+    if now % 60 == 0 {
+        // Flows that are in use miss the caches once, and are renewed.
+        state::changed();
+        workload::assign_unit_sockets();
+    }
 }
 
 /// Ends the connections that a process alone holds, and may not use as the ScID that it now has.
 pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
-    let generation = state::generation();
     let mut sweep = Sweep::begin();
     let mut any_ended = false;
     revoke::for_each_socket(task, Holders::One, |sock| {
-        any_ended |= end(&mut sweep, sock, generation, Some(scid));
+        any_ended |= end(&mut sweep, sock, Some(scid));
     });
     settle(sweep, any_ended);
 }
 
 /// Ends the connection of a socket if it may not go on, used by this ScID or else by those that last used it. What
 /// lies in its queue is not read any more. Whether it was ended just now.
-fn end(sweep: &mut Sweep, sock: HeldSock, generation: u64, user: Option<ScId>) -> bool {
+fn end(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
     let ended = ptrmap::read(|held| {
-        let flow = sockets::get(sock.sock(), held).map(|socket| (socket, socket.flow()));
-        flow.is_some_and(|(socket, flow)| {
-            !may_go_on(&sock, generation, user) && socket.end(flow)
-        })
+        let Some(tcp) = sockets::tcp(sock.sock(), held) else {
+            return false;
+        };
+        let state = tcp.connection.state();
+        // Of a connection that is older than the module, nothing is known until its peer shows a label.
+        let is_known = user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
+        let is_forbidden = |at| !may_go_on((tcp, state), &at, user, held);
+        let ended = is_known && revoke::established(&sock).is_some_and(is_forbidden) && tcp.connection.end(state);
+        if ended {
+            // Whoever asks now whether it may receive sees that, or what it caches goes here.
+            fence(Ordering::SeqCst);
+            tcp.forget_uses();
+        }
+        ended
     });
     if ended {
         sweep.abort(sock);
@@ -87,75 +104,34 @@ fn end(sweep: &mut Sweep, sock: HeldSock, generation: u64, user: Option<ScId>) -
     ended
 }
 
-/// Has what was ended stay so.
+/// Waits until what was ended stays so.
 fn settle(sweep: Sweep, any_ended: bool) {
     if any_ended {
-        // Whoever was about to remember that it may receive has forgotten it by now.
+        // Whoever was about to cache that it may receive has removed that by now.
         ptrmap::wait_for_readers();
     }
-    tell(sweep);
-}
-
-fn tell(sweep: Sweep) {
     let ended = sweep.end();
     if ended > 0 {
         pr_notice!("aborted {ended} connections that are no longer permitted\n");
     }
 }
 
-/// Whether the connection of a socket may go on.
-fn may_go_on(sock: &HeldSock, generation: u64, user: Option<ScId>) -> bool {
-    ptrmap::read(|held| {
-        let (Some(flow), Some(socket)) =
-            (revoke::established(sock), sockets::get(sock.sock(), held))
-        else {
-            return true;
-        };
-        let owner = socket.owner();
-        if owner.is_exempt() {
-            return true;
-        }
-        policy::with(|policy, _| {
-            let scid = socket.scid(policy, generation, TCP, flow.port);
-            let (sender, receiver) = match user {
-                _ if socket.is_kernel() => (None, None),
-                Some(user) => (Some(user), Some(user)),
-                None => socket.users(),
-            };
-            may_use(policy, sender, scid, SocketPermission::Send)
-                && may_use(policy, receiver, scid, SocketPermission::Receive)
-                && peer_may(policy, socket, &flow, [scid, owner], held)
-        })
-    })
-}
-
-/// Whether who used a socket may do so again. A process may be waiting in a call that was let in.
-fn may_use(
-    policy: Option<&Policy<'_>>,
-    user: Option<ScId>,
-    scid: ScId,
-    permission: SocketPermission,
-) -> bool {
-    let Some(user) = user else {
+/// Whether a connection may go on.
+fn may_go_on((tcp, state): (&Tcp, State), at: &Established, user: Option<ScId>, held: &Held<'_>) -> bool {
+    let (owner, own_port, policy) = (tcp.owner(), tcp.ruled_port(at.port), policy::get(held));
+    let policy = policy.as_ref();
+    let scid = policy::socket_scid(policy, owner, TCP, own_port);
+    // A process may be waiting in a call that was allowed.
+    let may = |user: ScId, permission| decide(policy, user, |policy| policy.socket(user, nodes::own(), scid, permission)).permit;
+    let [sender, receiver] = user.map_or(tcp.users(), |user| [user; 2]);
+    if owner.is_exempt() {
         return true;
-    };
-    let decision = decide(policy, user, |policy| {
-        policy.socket(user, nodes::own(), scid, permission)
-    });
-    decision.permit
-}
-
-/// Whether the peer of a connection may reach its socket.
-fn peer_may(
-    policy: Option<&Policy<'_>>,
-    socket: &Socket,
-    at: &Established,
-    targets: [ScId; 2],
-    held: &Held<'_>,
-) -> bool {
-    let node = nodes::get(at.remote, held);
-    let source = match (socket.peer(), node) {
-        (Some(peer), _) if moved(socket, at.remote, peer, held).is_none() => peer,
+    }
+    if !(tcp.is_kernel() || may(sender, SocketPermission::Send) && may(receiver, SocketPermission::Receive)) {
+        return false;
+    }
+    let source = match (tcp.connection.peer(), nodes::get(at.remote, held)) {
+        (Some(peer), _) if sender::moved(state, at.remote, peer, held).is_none() => peer,
         // The node is expelled, or has another address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
         // From behind NAT a node is outside.
@@ -164,17 +140,7 @@ fn peer_may(
         (None, Some(_)) => return true,
         (None, None) => Peer::OUTSIDE,
     };
-    let role = socket.role();
-    let remote = Remote {
-        address: Address::of(at.remote),
-        port: match socket.peer_port() {
-            0 => at.remote_port,
-            port => port,
-        },
-        own_port: socket.proxied_port().unwrap_or(at.port),
-    };
-    reach(policy, source, targets, |policy, target| {
-        flow(policy, role, source, target, &remote)
-    })
-    .permit
+    let port = if state.peer_port() == 0 { at.remote_port } else { state.peer_port() };
+    let remote = Remote { address: Address::of(at.remote), port, own_port };
+    rules::reach(policy, source, [scid, owner], |policy, target| rules::connection(policy, state.role(), source, target, &remote)).permit
 }

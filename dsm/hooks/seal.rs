@@ -2,7 +2,7 @@
 
 //! Reads a packet's label, encodes one, and chooses the key for a label that is delivered on this node. Any context.
 
-use crate::engine::packet::{header_words, option_words, LabelWords};
+use crate::engine::packet::{Headers, LabelWords};
 use crate::engine::seal::Seal;
 use crate::engine::{LabelError, Reason, SnId};
 use crate::state::nodes;
@@ -23,12 +23,8 @@ pub(super) fn find(packet: &Packet<'_>) -> Result<Option<Seal>, LabelError> {
 
 /// A label as it is written into this packet.
 #[inline(always)]
-pub(super) fn words(seal: &Seal, packet: &Packet<'_>) -> LabelWords {
-    if packet.is_ipv4() {
-        option_words(&seal.option(label_option()))
-    } else {
-        header_words(&seal.header(packet.protocol()))
-    }
+pub(super) fn words(seal: &Seal, headers: &Headers<'_>) -> LabelWords {
+    seal.words(headers.is_ipv4(), label_option(), headers.protocol())
 }
 
 /// The key for a label of node `snid` that is delivered here from the address `source`, and the reason to give if the

@@ -3,8 +3,7 @@
 //! Packets between nodes on an address that is not in the node map. They count as `outside`, but must not bypass a rule
 //! that denies their sender. Any context; RCU is held.
 
-use super::socket::peer;
-use super::{in_transit, PERIOD};
+use super::{egress::in_transit, PERIOD};
 use crate::audit;
 use crate::counters::{self, Event};
 use crate::engine::packet::{TCP, UDP};
@@ -74,7 +73,7 @@ pub(super) fn sender(
     }
     if let Some(key) = incoming.local_sender() {
         let zone = sockets::owner_at(key, held);
-        return Ok((!zone.is_exempt()).then(|| peer(zone)));
+        return Ok((!zone.is_exempt()).then(|| nodes::local(zone)));
     }
     let (source, destination) = (packet.saddr(), packet.daddr());
     // The address that the sender used may have been translated into a container's. `forwarded` has checked that one.
@@ -116,5 +115,5 @@ pub(super) fn forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<
         return Fate::Keep;
     }
     note(flow.daddr, flow.saddr);
-    in_transit(policy.refuse(Reason::UnknownNode), Peer::OUTSIDE, own, &flow)
+    in_transit(policy.refuse(Reason::UnknownNode), Peer::OUTSIDE, own, (&flow, false), held)
 }

@@ -154,7 +154,7 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
 
 /// The socket label of a TCP or UDP socket's port.
 fn port_label(sock: SockRef<'_>) -> Option<ScId> {
-    let protocol = if sock.is_tcp() { TCP } else { UDP };
+    let protocol = if sock.is_stream() { TCP } else { UDP };
     policy::with(|policy, _| Some(policy?.socket_label(protocol, sock.port())?.0))
 }
 

@@ -19,8 +19,8 @@ pub(crate) fn sockets() -> Result<KVVec<u64>> {
     // Nothing is allocated while a bucket is locked. The margin is for sockets that are opened meanwhile.
     let room = usize::try_from(sockets::count())?.saturating_add(1024);
     let mut found = KVVec::with_capacity(room, GFP_KERNEL)?;
-    sockets::list(|object, socket| {
-        let _ = found.push_within_capacity((describe_socket(object), socket.creator(), socket.peer()));
+    sockets::sweep::list(|object, socket, peer| {
+        let _ = found.push_within_capacity((describe_socket(object), socket.creator(), peer));
     });
     let mut reply = KVVec::new();
     for (info, scid, peer) in found.iter().filter(|(info, ..)| info.port != 0) {

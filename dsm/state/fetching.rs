@@ -27,9 +27,13 @@ static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 ///
 /// Probes never do, because their result ends the wait. Nor do the kernel's resets and errors: they answer a contact or a
 /// management connection, which would make a server's node a contact of all others.
-#[inline]
+#[inline(always)]
 pub(crate) fn provisional<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
-    if !transit::is_fetching() || zone.is_exempt() || node.tx().is_some() && !AWAITED.contains(node.snid()) {
+    if transit::is_fetching() { provisional_if_awaited(node, zone, held) } else { None }
+}
+
+fn provisional_if_awaited<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
+    if zone.is_exempt() || node.tx().is_some() && !AWAITED.contains(node.snid()) {
         return None;
     }
     let (epoch, key) = nodes::by_id(nodes::own(), held)?.tx()?;

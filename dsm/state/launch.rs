@@ -25,7 +25,7 @@ pub(crate) enum Launch {
 /// Stands for [`Launch::Launcher`]; any other value is the [`task::sandbox`] that systemd built.
 const LAUNCHER: u64 = u64::MAX;
 
-static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Launches);
+static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Others);
 
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {

@@ -25,6 +25,12 @@ pub(crate) fn of(ends: [ScId; 2]) -> Level {
     Level::from_number(level).unwrap_or(Level::Flows)
 }
 
+/// Whether no flow is recorded at all.
+#[inline]
+pub(crate) fn is_off() -> bool {
+    DEFAULT.load(Ordering::Relaxed) == Level::Off as u32 && ZONES[0].load(Ordering::Relaxed) == 0
+}
+
 /// Replaces all levels. `zones` holds pairs of a ScID and its level. Process context; sleeps.
 pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     let pairs = zones.chunks_exact(8).map(|pair| {
@@ -45,6 +51,8 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     for zone in &ZONES {
         zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
     }
+    // Cached verdicts say whether their flows are counted.
+    super::changed();
     Ok(())
 }
 

@@ -4,8 +4,10 @@
 //! State is read in every hook, so reading takes no lock; nothing here decides.
 #![forbid(unsafe_code)]
 
+pub(crate) mod clock;
 pub(crate) mod fetching;
 pub(crate) mod files;
+pub(crate) mod handshakes;
 pub(crate) mod keys;
 pub(crate) mod launch;
 pub(crate) mod levels;
@@ -15,15 +17,15 @@ pub(crate) mod objects;
 pub(crate) mod owners;
 pub(crate) mod policy;
 pub(crate) mod program_signer;
-pub(crate) mod recent;
 pub(crate) mod records;
-pub(crate) mod replies;
 pub(crate) mod signers;
 mod snid_map;
 mod snid_set;
 pub(crate) mod sockets;
 pub(crate) mod tasks;
+pub(crate) mod translations;
 pub(crate) mod transport;
+pub(crate) mod udp;
 pub(crate) mod verdicts;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};

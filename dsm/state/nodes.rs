@@ -7,7 +7,7 @@
 pub(crate) mod handover;
 
 use super::snid_map::SnIdMap;
-use crate::engine::{label, SnId};
+use crate::engine::{label, Peer, ScId, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
 use crate::state::networks::{self, Kind, List, Networks};
@@ -107,7 +107,7 @@ fn exact<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
 }
 
 /// The node of an address. This node's own addresses, its private networks and loopback belong to itself. Any context.
-#[inline]
+#[inline(always)]
 pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     exact(address, held).or_else(|| by_network(address, held))
 }
@@ -188,6 +188,12 @@ impl Table {
 #[inline]
 pub(crate) fn own() -> SnId {
     SnId::node(OWN.load(Ordering::Relaxed)).unwrap_or(SnId::NONE)
+}
+
+/// A zone on this node.
+#[inline(always)]
+pub(crate) fn local(scid: ScId) -> Peer {
+    Peer { scid, snid: own() }
 }
 
 /// What is known of a node beyond what packets need.

@@ -23,7 +23,7 @@ struct Object {
 
 const BUCKETS: usize = 1 << 10;
 
-static OBJECTS: PtrMap<Object, BUCKETS> = PtrMap::new(Size::Objects);
+static OBJECTS: PtrMap<Object, BUCKETS> = PtrMap::new(Size::Others);
 
 /// Frees the table; no hook runs any more.
 pub(crate) fn exit() {

@@ -24,9 +24,9 @@ const NONE: usize = 0;
 const MANY: usize = 1;
 
 /// Files, by who asked for their signals.
-pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new(Size::Files, "I/O signals (F_SETOWN)");
+pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new("I/O signals (F_SETOWN)");
 /// Credentials, by who made them.
-pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new(Size::Creds, "credentials");
+pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new("credentials");
 
 /// Frees the tables; no hook runs any more.
 pub(crate) fn exit() {
@@ -35,8 +35,8 @@ pub(crate) fn exit() {
 }
 
 impl<const BUCKETS: usize> Owners<BUCKETS> {
-    const fn new(size: Size, name: &'static str) -> Self {
-        Self { zones: PtrMap::new(size), lost: AtomicUsize::new(NONE), name }
+    const fn new(name: &'static str) -> Self {
+        Self { zones: PtrMap::new(Size::Others), lost: AtomicUsize::new(NONE), name }
     }
 
     fn is_lost(&self, object: usize) -> bool {

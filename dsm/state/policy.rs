@@ -4,7 +4,7 @@
 //! place as a whole, after everything about it has been verified, or not at all.
 
 use super::{files, nodes, signers};
-use crate::engine::{release::Release, Image, Mode, Moment, Phase, Policy, PolicyMeta, SnId};
+use crate::engine::{release::Release, Image, Mode, Moment, Phase, Policy, PolicyMeta, ScId, SnId};
 use crate::sys::handover::{kind, Record, Sink};
 use crate::refusal::Refusal;
 use crate::sys::sync::lock::{self, Guarded};
@@ -42,9 +42,6 @@ static TIME: AtomicU64 = AtomicU64::new(0);
 /// The phase of the node's life, by its number.
 static PHASE: AtomicU32 = AtomicU32::new(Phase::Execution.number());
 
-/// Seconds after which the clock is looked at, at the latest, while a rule has an end: somebody may set it.
-const LONGEST_SLEEP: u64 = 60;
-
 /// Whether TCP connections are labelled by their handshakes. Not without a policy.
 static HANDSHAKE: AtomicBool = AtomicBool::new(false);
 
@@ -76,10 +73,17 @@ pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
 }
 
 /// The policy in force, if there is one. Any context.
-#[inline]
+#[inline(always)]
 pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     let in_force = IN_FORCE.get(held)?;
     Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
+}
+
+/// The ScID of an owner's socket on a local port: the port's label, or else the owner's.
+#[inline(always)]
+pub(crate) fn socket_scid(policy: Option<&Policy<'_>>, owner: ScId, protocol: u8, port: u16) -> ScId {
+    let policy = policy.filter(|policy| policy.meta().has_socket_labels() && port != 0 && !owner.is_exempt());
+    policy.and_then(|policy| policy.socket_label(protocol, port)).map_or(owner, |(scid, _rule)| scid)
 }
 
 /// What the conditions of rules are held against.
@@ -120,25 +124,7 @@ pub(crate) fn take_time() -> bool {
         super::changed();
         pr_notice!("policy {}: a rule has expired\n", version());
     }
-    watch(now);
     differs
-}
-
-/// Has the clock looked at when the next rule ends, and once a minute if the policy has replies to expire or socket
-/// units to assign.
-fn watch(now: u64) {
-    let (any, next) = with(|policy, _| {
-        let end = |after| policy.and_then(|policy| policy.next_end(after));
-        let meta = policy.map(Policy::meta);
-        let is_periodic = meta.is_some_and(|meta| meta.has_requests() || meta.has_workloads());
-        (is_periodic || end(0).is_some(), end(now))
-    });
-    if any {
-        let left = next.map_or(LONGEST_SLEEP, |next| next - now);
-        // The kernel's timers are late by up to an eighth, so the last part is waited for by itself.
-        let sleep = if left > 8 { left - left / 8 } else { left };
-        clock::wake_in(sleep.min(LONGEST_SLEEP) as u32);
-    }
 }
 
 /// The epoch of the policy in force, 0 without one. Any context.
@@ -298,15 +284,13 @@ fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<St
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
     // The last step that can fail.
     files::activate(&Policy::from_validated(&next.image, &next.meta)).map_err(|_| Refusal::NoMemory)?;
-    let now = clock::now();
-    TIME.store(now, Ordering::Relaxed);
+    TIME.store(clock::now(), Ordering::Relaxed);
     IN_FORCE.replace(Some(next));
     EPOCH.store(epoch, Ordering::Release);
     HANDSHAKE.store(!meta.every_packet(), Ordering::Relaxed);
     transit::set_encrypting(meta.encrypts());
     KERNEL_AS_DEFAULT.store(meta.kernel_as_default(), Ordering::Relaxed);
     super::changed();
-    watch(now);
     if !stays {
         *stay = None;
     }

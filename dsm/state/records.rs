@@ -12,7 +12,7 @@ use crate::engine::Peer;
 use crate::sys::{count, prf};
 use crate::sys::sync::lock;
 use crate::sys::sync::ptrmap::{self, Held};
-use core::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
 /// Seconds after which what is still active is recorded again.
@@ -20,12 +20,14 @@ const PERIOD_SECONDS: u64 = 60;
 
 type Flows = BusyCounts<4096, 6>;
 
+// Four tables of flows, so that a flood of one kind displaces no other.
+const ALLOWED: usize = 0;
+const ALLOWED_WITH_ADDRESS: usize = 1;
+const REFUSED_FROM_ZONES: usize = 2;
+const REFUSED_FROM_OUTSIDE: usize = 3;
+
 struct Tables {
-    // Four tables of flows, so that a flood of one kind displaces no other.
-    allowed: Flows,
-    allowed_with_address: Flows,
-    refused_from_zones: Flows,
-    refused_from_outside: Flows,
+    flows: [Flows; 4],
     rules: Counts<4096, 2>,
     ports: Counts<16384, 1>,
     processes: Counts<512, { process::WORDS }>,
@@ -34,7 +36,8 @@ struct Tables {
 }
 
 static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
-static ACTIVE: AtomicUsize = AtomicUsize::new(0);
+/// Its lowest bit selects the set that hooks add to. No [`Ticket`] is valid at 0.
+static SWITCHES: AtomicU64 = AtomicU64::new(1);
 static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static PERIOD: AtomicU16 = AtomicU16::new(0);
 /// When the period began, in seconds since 1970; 0 before the first [`take`].
@@ -60,37 +63,68 @@ pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
 }
 
 #[inline(always)]
-fn active<'a>(_held: &'a Held<'_>) -> &'a Tables {
-    let [first, second] = &TABLES;
-    match ACTIVE.load(Ordering::Acquire) {
-        0 => first,
-        _ => second,
+fn active<'a>(_held: &'a Held<'_>) -> (&'a Tables, u64) {
+    let switches = SWITCHES.load(Ordering::Acquire);
+    // The index is below the number of sets.
+    (&TABLES[switches as usize % 2], switches)
+}
+
+/// Where the flows of a key are counted, until the manager takes the records: the number of switches, a table and a slot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ticket(pub(super) u64);
+
+impl Ticket {
+    /// Each flow needs [`add_flow`].
+    pub(crate) const NONE: Self = Self(0);
+    /// The flows are not recorded.
+    pub(crate) const UNRECORDED: Self = Self(1);
+
+    /// Its counter, if it is valid. Any context.
+    #[inline(always)]
+    pub(crate) fn counter<'a>(self, held: &'a Held<'_>) -> Option<Counter<'a>> {
+        let (tables, switches) = active(held);
+        // The index is below the number of tables.
+        let flows = (self.0 >> 18 == switches).then(|| &tables.flows[(self.0 >> 16) as usize % 4]);
+        (flows.is_some() || self == Self::UNRECORDED).then_some(Counter(flows, self.0 as u16))
+    }
+}
+
+/// The count of a key that has been recorded.
+pub(crate) struct Counter<'a>(Option<&'a Flows>, u16);
+
+impl Counter<'_> {
+    /// Counts a flow if it is new.
+    #[inline(always)]
+    pub(crate) fn add(self, is_new: Option<bool>) {
+        if let (Some(flows), Some(true)) = (self.0, is_new) {
+            flows.count(count::processor(), self.1.into());
+        }
     }
 }
 
 /// Records a flow, and counts it if it is new. Any context.
-pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) {
-    let tables = active(held);
-    let add = |table: &Flows, key: &FlowKey| {
-        let words = key.encode();
-        table.add(count::processor(), hash(&words), &words, is_new)
-    };
-    let is_added = match key.verdict {
-        Verdict::Allowed => {
-            // Without room for the address, the count of the zones is still right.
-            let plain = FlowKey {
-                address: Address(0, 0),
-                client_port: 0,
-                ..*key
-            };
-            key.address != plain.address && add(&tables.allowed_with_address, key) || add(&tables.allowed, &plain)
+pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
+    let (tables, switches) = active(held);
+    let add = |table: usize, key: &FlowKey| {
+        let (flows, words) = (tables.flows.get(table)?, key.encode());
+        let slot = flows.slot(hash(&words), &words)?;
+        if is_new {
+            flows.count(count::processor(), slot);
         }
-        _ if key.source == Peer::OUTSIDE => add(&tables.refused_from_outside, key),
-        _ => add(&tables.refused_from_zones, key),
+        Some(Ticket(switches << 18 | (table << 16 | slot) as u64))
     };
-    if !is_added {
+    let plain = FlowKey { address: Address(0, 0), client_port: 0, ..*key };
+    let ticket = match key.verdict {
+        // Without room for the address, the count of the zones is still right.
+        Verdict::Allowed if key.address != plain.address => add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain)),
+        Verdict::Allowed => add(ALLOWED, &plain),
+        _ if key.source == Peer::OUTSIDE => add(REFUSED_FROM_OUTSIDE, key),
+        _ => add(REFUSED_FROM_ZONES, key),
+    };
+    ticket.unwrap_or_else(|| {
         tables.lose(is_new);
-    }
+        Ticket::NONE
+    })
 }
 
 /// Records that a rule has decided something. Any context.
@@ -115,7 +149,7 @@ fn add_detail<const SLOTS: usize, const WORDS: usize>(
     table: impl FnOnce(&Tables) -> &Counts<SLOTS, WORDS>,
     key: &[u64; WORDS],
 ) -> bool {
-    let tables = active(held);
+    let (tables, _) = active(held);
     let is_added = table(tables).add(hash(key), key, 0);
     if !is_added {
         tables.lose(false);
@@ -148,7 +182,7 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
     if TABLES.iter().all(Tables::is_empty) {
         return reply;
     }
-    let full = ACTIVE.fetch_xor(1, Ordering::AcqRel);
+    let full = SWITCHES.fetch_add(1, Ordering::AcqRel) as usize % 2;
     ptrmap::wait_for_readers();
     // Without memory, the rest stays for a later call.
     let _ = TABLES.get(full).map(|tables| tables.drain(&mut reply));
@@ -158,19 +192,12 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
 impl Tables {
     const fn new() -> Self {
         Self {
-            allowed: Flows::new(),
-            allowed_with_address: Flows::new(),
-            refused_from_zones: Flows::new(),
-            refused_from_outside: Flows::new(),
+            flows: [const { Flows::new() }; 4],
             rules: Counts::new(),
             ports: Counts::new(),
             processes: Counts::new(),
             lost: [const { Lane([const { AtomicU64::new(0) }; 2]) }; LANES],
         }
-    }
-
-    fn flows(&self) -> [&Flows; 4] {
-        [&self.allowed, &self.allowed_with_address, &self.refused_from_zones, &self.refused_from_outside]
     }
 
     fn lose(&self, is_flow: bool) {
@@ -184,7 +211,7 @@ impl Tables {
     }
 
     fn is_empty(&self) -> bool {
-        self.flows().into_iter().all(Flows::is_empty)
+        self.flows.iter().all(Flows::is_empty)
             && self.rules.is_empty()
             && self.ports.is_empty()
             && self.processes.is_empty()
@@ -193,7 +220,7 @@ impl Tables {
 
     /// No hook may use these tables meanwhile.
     fn drain(&self, reply: &mut KVVec<u64>) -> Result {
-        for table in self.flows() {
+        for table in &self.flows {
             table.drain(|key, count| push(reply, kind::FLOW, [key, &[count]]))?;
         }
         self.rules.drain(|key, _| push(reply, kind::RULE, [key, &[]]))?;

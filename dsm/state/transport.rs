@@ -27,7 +27,7 @@ pub(crate) fn set_verified(snid: SnId, verified: bool) {
 }
 
 /// Whether packets to a node get labels. Any context.
-#[inline]
+#[inline(always)]
 pub(crate) fn carries_labels(snid: SnId) -> bool {
     !PROBING.load(Ordering::Relaxed)
         || snid == nodes::own()

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The time of day, and a call when it is to be looked at again.
+//! The time of day, and a call once a second.
 
 use super::bindings;
 use kernel::{error::to_result, prelude::*};
 
-/// Who is woken, while somebody may be.
+/// While it lives, `dsm_clock_on_wake` is called.
 pub(crate) struct Clock(());
 
 impl Clock {
@@ -19,7 +19,7 @@ impl Clock {
 
 impl Drop for Clock {
     fn drop(&mut self) {
-        // SAFETY: `new` came first; no policy is installed any more.
+        // SAFETY: `new` came first.
         unsafe { bindings::dsm_clock_exit() };
     }
 }
@@ -28,11 +28,4 @@ impl Drop for Clock {
 pub(crate) fn now() -> u64 {
     // SAFETY: any context.
     unsafe { bindings::dsm_clock_now() }
-}
-
-/// Has `dsm_clock_on_wake` called after so many seconds, and not when it was asked for before. Any context.
-pub(crate) fn wake_in(seconds: u32) {
-    // SAFETY: there is a worker: only commands, which begin after `Clock::new` and end before its drop, and the worker
-    // itself look at the time of a policy.
-    unsafe { bindings::dsm_clock_wake_in(seconds) };
 }

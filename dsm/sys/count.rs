@@ -20,6 +20,8 @@ pub(crate) const IN_LABELLED: u32 = bindings::DSM_COUNT_IN_LABELLED;
 pub(crate) const IN_BARE: u32 = bindings::DSM_COUNT_IN_BARE;
 /// A TCP segment left without a label.
 pub(crate) const OUT_BARE: u32 = bindings::DSM_COUNT_OUT_BARE;
+/// A packet without a label came in.
+pub(crate) const IN_UNLABELLED: u32 = bindings::DSM_COUNT_IN_UNLABELLED;
 /// How many there can be.
 pub(crate) const MOST: u32 = bindings::DSM_COUNTERS;
 

@@ -3,6 +3,7 @@
 //! The module that this one replaces, and the records in which state passes between them.
 
 use super::bindings;
+use core::slice::from_raw_parts;
 use kernel::{error::to_result, prelude::*};
 
 /// The running module, while this one is being loaded. Dropping it retires that module after a takeover, and otherwise
@@ -58,7 +59,7 @@ pub(crate) mod kind {
     pub(crate) const LEVELS: u32 = 10;
     pub(crate) const TRANSPORT: u32 = 11;
     pub(crate) const VERIFIED: u32 = 12;
-    /// How many records of each [`Table`](super::Table) will follow.
+    /// Only version 2 sends this kind, [`REPLY_KEY`] and [`REPLY`].
     pub(crate) const ROOM: u32 = 13;
     // The rest is passed with interrupts off: neither side may sleep or allocate.
     pub(crate) const TASK: u32 = 32;
@@ -74,12 +75,12 @@ pub(crate) mod kind {
     pub(crate) const AUDIT: u32 = 42;
     pub(crate) const COUNTER: u32 = 43;
     pub(crate) const OBJECT: u32 = 44;
+    pub(crate) const FLOW_KEYS: u32 = 45;
+    pub(crate) const FLOW: u32 = 46;
 }
 
 /// State beside kernel objects. A record's first word is the object's address.
 pub(crate) trait Table: Sync {
-    /// The number of entries.
-    fn count(&self) -> u64;
     /// Keeps memory for exactly so many imports. Sleeps.
     fn reserve(&self, count: u64) -> Result;
     /// Passes each entry on.
@@ -106,7 +107,16 @@ pub(crate) struct Record<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
-impl Record<'_> {
+impl<'a> Record<'a> {
+    /// # Safety
+    ///
+    /// Its pointers and lengths are those of slices that live as long as it does.
+    pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_record) -> Self {
+        // SAFETY: by the caller's promise.
+        let (words, bytes) = unsafe { (from_raw_parts(raw.words, raw.count as usize), from_raw_parts(raw.bytes, raw.len)) };
+        Self { kind: raw.kind, words, bytes }
+    }
+
     /// The first words. Those that an earlier release did not send are zero.
     pub(crate) fn first<const N: usize>(&self) -> [u64; N] {
         core::array::from_fn(|at| self.words.get(at).copied().unwrap_or(0))

@@ -4,7 +4,9 @@
 
 use super::bindings;
 use super::sync::ptrmap::Held;
-use crate::engine::packet::{self, Tuple};
+use crate::engine::flow::udp::Endpoint;
+use crate::engine::outside::Address;
+use crate::engine::packet;
 use crate::engine::Flow;
 use core::marker::PhantomData;
 use core::net::{IpAddr, Ipv4Addr};
@@ -30,11 +32,11 @@ impl SockRef<'_> {
         Self(sk, PhantomData)
     }
 
-    /// Whether it is a TCP socket, if it is one of TCP, MPTCP or UDP.
+    /// Whether it is a TCP or MPTCP socket, if it is one of these or UDP.
     #[inline(always)]
-    pub(crate) fn is_tcp(self) -> bool {
+    pub(crate) fn is_stream(self) -> bool {
         // SAFETY: the socket is not freed meanwhile, by the type's promise.
-        unsafe { bindings::dsm_sock_is_tcp(self.0) }
+        unsafe { bindings::dsm_sock_is_stream(self.0) }
     }
 
     /// Its local port.
@@ -332,10 +334,13 @@ impl<'a> SockView<'a> {
         self.raw.reserved & family as u8 != 0
     }
 
-    /// Whether the call goes to an IPv6 address; then that counts beside [`Self::word`].
+    /// The address and port that the call is about.
     #[inline(always)]
-    pub(crate) fn words6(&self) -> Option<[u64; 2]> {
-        (u32::from(self.raw.destination) == bindings::DSM_DEST_IPV6).then_some(self.raw.daddr6)
+    pub(crate) fn peer(&self) -> Option<Endpoint> {
+        match self.destination() {
+            Destination::Ip(address) => Some((Address::of(address), self.raw.dport)),
+            Destination::None => None,
+        }
     }
 
     /// Whether the message needs room reserved for its label.
@@ -384,20 +389,8 @@ impl<'a> SockView<'a> {
         self.raw.unspec
     }
 
-    /// The call as one word of addresses, to compare it with another one.
-    #[inline(always)]
-    pub(crate) fn word(&self) -> u64 {
-        self.raw.word
-    }
-
-    /// The word of a call that would send a datagram.
-    pub(crate) fn word_of(ipv4: bool, Tuple { daddr: [_, daddr], ports, .. }: Tuple) -> u64 {
-        let (address, kind) = if ipv4 { (daddr as u32, bindings::DSM_DEST_IPV4) } else { (0, bindings::DSM_DEST_IPV6) };
-        u64::from(address.to_be()) << 32 | u64::from(ports & !0xFFFF) | u64::from(kind) << 3
-    }
-
     fn source(&self) -> IpAddr {
-        if self.words6().is_none() {
+        if u32::from(self.raw.destination) != bindings::DSM_DEST_IPV6 {
             return v4(self.raw.saddr);
         }
         let mut address = [0; 16];

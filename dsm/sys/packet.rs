@@ -6,6 +6,7 @@ use super::bindings;
 use super::skb::Skb;
 use crate::engine::packet::{Headers, Tuple, TCP, UDP, UDP_LITE};
 use crate::engine::{label, Flow, Start};
+use core::marker::PhantomData;
 use core::ops::Deref;
 use core::slice;
 use core::sync::atomic::{AtomicU8, Ordering};
@@ -27,6 +28,39 @@ impl From<bindings::dsm_tuple> for Tuple {
     #[inline(always)]
     fn from(bindings::dsm_tuple { saddr, daddr, ports }: bindings::dsm_tuple) -> Self {
         Self { saddr, daddr, ports }
+    }
+}
+
+/// What is cached of a datagram.
+#[derive(Clone, Copy)]
+#[repr(u32)]
+pub(crate) enum Known {
+    /// Nothing.
+    Not = bindings::DSM_KNOWN_NOT,
+    /// It passes with a label.
+    Labelled = bindings::DSM_KNOWN_LABELLED,
+    /// It passes without one.
+    Outside = bindings::DSM_KNOWN_OUTSIDE,
+}
+
+/// A packet's route, while its hook runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Route<'a>(*const bindings::sk_buff, PhantomData<&'a ()>);
+
+impl Route<'_> {
+    /// # Safety
+    ///
+    /// `skb` lives as long as the value.
+    #[inline(always)]
+    pub(crate) unsafe fn of(skb: *const bindings::sk_buff) -> Self {
+        Self(skb, PhantomData)
+    }
+
+    /// Whether it leads to a group, such as a subnet's broadcast address, if the packet is of IPv4.
+    #[inline(always)]
+    pub(crate) fn leads_to_group(self) -> bool {
+        // SAFETY: by the type's promise.
+        unsafe { bindings::dsm_skb_has_group_route(self.0) }
     }
 }
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The module's parameters, read-only after insmod.
+//! The module's parameters, read-only after insmod except for `flows`.
 
 use super::bindings;
+use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::str::{CStr, CStrExt};
 
 /// Hooks are claimed and do nothing: the benchmark's middle column.
@@ -27,6 +28,25 @@ pub(crate) fn unload() -> bool {
 pub(crate) fn sockets() -> u32 {
     // SAFETY: as in `hooks_only`.
     unsafe { bindings::dsm_param_sockets }
+}
+
+/// The memory that a UDP flow in the table takes.
+pub(crate) const FLOW_BYTES: usize = bindings::DSM_FLOW_BYTES as usize;
+
+fn flow_limit() -> &'static AtomicU32 {
+    // SAFETY: it is an aligned static, which sysfs writes with a single store.
+    unsafe { AtomicU32::from_ptr(&raw mut bindings::dsm_param_flows) }
+}
+
+/// How many flows that table holds.
+#[inline(always)]
+pub(crate) fn flows() -> u64 {
+    flow_limit().load(Ordering::Relaxed).into()
+}
+
+/// Takes a predecessor's limit.
+pub(crate) fn set_flows(limit: u64) {
+    flow_limit().store(limit as u32, Ordering::Relaxed);
 }
 
 /// Cluster policies below this version are refused.

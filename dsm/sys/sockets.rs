@@ -26,11 +26,11 @@ pub(crate) fn skip_ids(highest: u64) {
     unsafe { bindings::dsm_ids_skip(highest) };
 }
 
-/// Whether a socket that a predecessor passes on is a TCP socket.
-pub(crate) fn is_tcp(record: &Record<'_>) -> bool {
+/// Whether a socket that a predecessor passes on is a TCP or MPTCP socket.
+pub(crate) fn is_stream(record: &Record<'_>) -> bool {
     let [key] = record.first();
-    // SAFETY: the predecessor's table has the socket, so it has not been freed, and no hook runs while it is passed on.
-    unsafe { SockRef::from_raw(key as *const bindings::sock) }.is_tcp()
+    // SAFETY: the predecessor's table has the socket, and that cannot be freed while its bucket is locked.
+    unsafe { SockRef::from_raw(key as *const bindings::sock) }.is_stream()
 }
 
 /// A reference on a socket of the socket table, to be asked for only once its entry is live: the

@@ -1,21 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The sockets' records for a successor.
+//! The sockets' records for a successor. The values of `Borrowers` and `Family` are part of the format.
 
-use super::{Other, Socket, Udp, DATAGRAMS, OTHERS, STREAMS};
-use crate::engine::udp_flow::FirstFlow;
+use super::entry::{Socket, Tcp, Udp};
+use super::flow::Flow;
+use super::owner::Other;
+use super::tables::{DATAGRAMS, OTHERS, STREAMS};
+use crate::engine::flow::{tcp::Connection, udp::UdpFlow};
 use crate::engine::ScId;
+use crate::state::clock;
 use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
-use core::sync::atomic::Ordering::Relaxed;
-use kernel::prelude::*;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// TCP and UDP sockets.
-pub(crate) static TABLE: &dyn Table = &Both;
+/// TCP sockets. Their records are of one kind with those of UDP sockets.
+pub(crate) static TCP_TABLE: &dyn Table = &STREAMS;
+/// UDP sockets.
+pub(crate) static UDP_TABLE: &dyn Table = &DATAGRAMS;
 /// All others.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
-/// Passes on the highest number of a socket. The tables of replies hold these numbers.
+/// Passes on the highest id of a socket. The table of flows holds these ids.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LAST_SOCKET, &[live::highest_id()], &[]);
 }
@@ -26,107 +31,66 @@ pub(crate) fn import(record: &Record<'_>) {
     live::skip_ids(id);
 }
 
-/// The two tables have one kind of record, and one count.
-struct Both;
-
-impl Table for Both {
-    fn count(&self) -> u64 {
-        super::count()
+impl Socket {
+    /// The words that the records of both kinds start with.
+    fn to_words(&self, object: u64, id: u64, [role, peer, state, starts, ended]: [u64; 5]) -> [u64; 14] {
+        let [owner, borrowers] = [self.creator().0, self.borrowers.0.load(Relaxed)].map(u64::from);
+        let [sender, receiver] = self.users().map(|user| user.0.into());
+        let (live, reserved, proxied) = (self.is_live().into(), self.reserved.load(Relaxed).into(), self.proxied.load(Relaxed).into());
+        [object, id, owner, role, borrowers, peer, state, starts, live, ended, reserved, sender, receiver, proxied]
     }
 
-    fn reserve(&self, count: u64) -> Result {
-        STREAMS.reserve(count)?;
-        DATAGRAMS.reserve(count)
-    }
-
-    fn export(&self, kind: u32, sink: &mut Sink) {
-        STREAMS.export(kind, sink);
-        DATAGRAMS.export(kind, sink);
-    }
-
-    fn import(&self, record: &Record<'_>) -> Result {
-        match live::is_tcp(record) {
-            true => STREAMS.import(record),
-            false => DATAGRAMS.import(record),
+    fn import(record: &Record<'_>) -> Self {
+        let [_, _, owner, _, borrowers, _, _, _, live, _, reserved, sender, receiver, proxied] = record.first();
+        let socket = Self::new(ScId(owner as u32));
+        let [last_sender, last_receiver] = &socket.users;
+        for (to, from) in [(&socket.borrowers.0, borrowers), (last_sender, sender), (last_receiver, receiver)] {
+            to.store(from as u32, Relaxed);
         }
+        socket.live.store(live != 0, Relaxed);
+        socket.reserved.store(reserved as u8, Relaxed);
+        socket.proxied.store(proxied as u16, Relaxed);
+        socket
+    }
+}
+
+impl Entry for Tcp {
+    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
+        sink.put(kind, &self.to_words(object, 0, self.connection.to_words()), &[]);
+    }
+
+    fn import(record: &Record<'_>) -> Self {
+        let [_, _, _, role, _, peer, state, starts, _, ended] = record.first();
+        Self { socket: Socket::import(record), connection: Connection::from_words([role, peer, state, starts, ended]) }
     }
 }
 
 impl Entry for Udp {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        sink.put(kind, &self.socket.to_words(object, self.first.to_words()), &[]);
+        let first = self.first.state.to_words(clock::now());
+        let mut words = self.to_words(object, self.id, [0; 5]).into_iter().chain(first);
+        let has_no_groups = u64::from(!self.has_groups.load(Relaxed));
+        sink.put(kind, &core::array::from_fn::<_, 19, _>(|_| words.next().unwrap_or(has_no_groups)), &[]);
     }
 
+    /// Version 2 has none of the last five words.
     fn import(record: &Record<'_>) -> Self {
-        let [.., state, high, low] = record.first::<WORDS>();
-        Self { first: FirstFlow::from_words([state, high, low]), ..Self::new(Socket::import(record)) }
-    }
-}
-
-/// The length of a socket's record.
-const WORDS: usize = 17;
-
-impl Socket {
-    /// Its record, which ends with a UDP socket's first flow. The values of `Role`, `Lent`, `Family` and `stream` are part of
-    /// the format.
-    fn to_words(&self, object: u64, [state, high, low]: [u64; 3]) -> [u64; WORDS] {
-        let (sender, receiver) = self.users();
-        [
-            object,
-            self.id,
-            self.creator().0.into(),
-            self.role.load(Relaxed).into(),
-            self.lent.0.load(Relaxed).into(),
-            self.peer.load(Relaxed),
-            self.stream.load(Relaxed).into(),
-            self.starts.load(Relaxed),
-            self.live.load(Relaxed).into(),
-            self.is_ended().into(),
-            self.reserved.load(Relaxed).into(),
-            sender.unwrap_or(ScId::KERNEL).0.into(),
-            receiver.unwrap_or(ScId::KERNEL).0.into(),
-            self.proxied.load(Relaxed).into(),
-            state,
-            high,
-            low,
-        ]
-    }
-}
-
-impl Entry for Socket {
-    fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        sink.put(kind, &self.to_words(object, [0; 3]), &[]);
-    }
-
-    fn import(record: &Record<'_>) -> Self {
-        let [_, id, owner, role, lent, peer, stream, starts, live, ended, reserved, sender, receiver, proxied] = record.first();
-        let socket = Self {
-            id,
-            ..Self::new(ScId(owner as u32), reserved as u8, proxied as u16, live != 0)
-        };
-        socket.role.store(role as u8, Relaxed);
-        socket.lent.0.store(lent as u32, Relaxed);
-        socket.peer.store(peer, Relaxed);
-        socket.stream.store(stream as u32, Relaxed);
-        socket.starts.store(starts, Relaxed);
-        // Its flow is number 0 again, and one more than that marks it as ended.
-        socket.ended.store(ended as u32, Relaxed);
-        // No generation is 0, so these name the users for a revocation and grant nothing.
-        socket.streamed.set([0, sender << 32]);
-        socket.received.set([0, receiver << 32]);
-        socket
+        let [key, id, .., state, idle, high, low, has_no_groups] = record.first::<19>();
+        let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));
+        let [has_groups, has_further] = [has_no_groups == 0, first.state.is_claimed()].map(AtomicBool::new);
+        Self { socket: Socket::import(record), id, key: key as usize, has_groups, has_further, first }
     }
 }
 
 impl Entry for Other {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        sink.put(kind, &[object, self.owner.0.into(), self.lent.0.load(Relaxed).into(), self.live.into()], &[]);
+        sink.put(kind, &[object, self.owner.0.into(), self.borrowers.0.load(Relaxed).into(), self.is_live.into()], &[]);
     }
 
     fn import(record: &Record<'_>) -> Self {
-        let [_, owner, lent, live] = record.first();
+        let [_, owner, borrowers, live] = record.first();
         let other = Self::new(ScId(owner as u32), live != 0);
-        other.lent.0.store(lent as u32, Relaxed);
+        other.borrowers.0.store(borrowers as u32, Relaxed);
         other
     }
 }

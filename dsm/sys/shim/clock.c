@@ -1,8 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-/*
- * The time of day, and a worker that wakes Rust up when it is to look at it again. Which rules hold
- * at what time is Rust's matter.
- */
+/* The time of day, and a worker that calls Rust once a second. */
 #include <linux/timekeeping.h>
 #include <linux/workqueue.h>
 
@@ -16,9 +13,8 @@ static void wake(struct work_struct *work)
 	if (dsm_command_enter()) {
 		dsm_clock_on_wake();
 		dsm_command_leave();
-	} else {
-		dsm_clock_wake_in(1);
 	}
+	queue_delayed_work(worker, to_delayed_work(work), HZ);
 }
 
 static DECLARE_DELAYED_WORK(waking, wake);
@@ -26,10 +22,12 @@ static DECLARE_DELAYED_WORK(waking, wake);
 int dsm_clock_init(void)
 {
 	worker = alloc_workqueue("dsm-clock", WQ_UNBOUND, 1);
-	return worker ? 0 : -ENOMEM;
+	if (!worker)
+		return -ENOMEM;
+	queue_delayed_work(worker, &waking, HZ);
+	return 0;
 }
 
-/* Waits for a look that is under way; nobody but that one asks to be woken any more. */
 void dsm_clock_exit(void)
 {
 	cancel_delayed_work_sync(&waking);
@@ -40,10 +38,4 @@ void dsm_clock_exit(void)
 u64 dsm_clock_now(void)
 {
 	return ktime_get_real_seconds();
-}
-
-/* Instead of whenever it was asked for before. */
-void dsm_clock_wake_in(u32 seconds)
-{
-	mod_delayed_work(worker, &waking, (unsigned long)seconds * HZ);
 }

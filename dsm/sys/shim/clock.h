@@ -8,7 +8,6 @@
 int dsm_clock_init(void);
 void dsm_clock_exit(void);
 u64 dsm_clock_now(void);
-void dsm_clock_wake_in(u32 seconds);
 
 /* Rust's; process context, no locks held. */
 void dsm_clock_on_wake(void);

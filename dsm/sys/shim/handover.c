@@ -274,6 +274,9 @@ int dsm_predecessor_take_over(void)
 	ret = ret ?: patiently(await_sleepers);
 	ret = ret ?: try_quiesce();
 	ret = ret ?: patiently(copy_settings);
+	/* No -EAGAIN: copy_settings() has found no capture, and the commands that start one are frozen. */
+	ret = ret ?: predecessor->export(true, dsm_on_census);
+	ret = ret ?: dsm_on_reserve();
 	/* The policy may have added netfilter hooks. */
 	synchronize_net();
 	ret = ret ?: patiently(switch_hooks);

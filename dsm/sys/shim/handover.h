@@ -24,9 +24,12 @@ void dsm_handover_ready(void);
 
 extern bool dsm_param_retired;
 
-/* In entry/handover.rs. With `live`, interrupts are off. */
+/* In entry/handover.rs. With `live`, interrupts are off, except during the census. */
 int dsm_on_export(bool live, dsm_put_t put);
 int dsm_on_import(const struct dsm_record *record);
+/* The census counts the predecessor's objects while its hooks run, and dsm_on_reserve() allocates for them. Process context. */
+int dsm_on_census(const struct dsm_record *record);
+int dsm_on_reserve(void);
 void dsm_on_retired(void);
 
 #endif

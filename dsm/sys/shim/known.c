@@ -27,11 +27,50 @@
 #include "inet.h"
 #include "shim.h"
 
+/* Keeps the state of sockets and tasks from being freed. On the rt flavour, allocating a flow needs preemption. */
+#define lock() (IS_ENABLED(CONFIG_PREEMPT_RT) ? rcu_read_lock() : rcu_read_lock_sched())
+#define unlock() (IS_ENABLED(CONFIG_PREEMPT_RT) ? rcu_read_unlock() : rcu_read_unlock_sched())
+
+/* The low word of an IPv4 address as Address in the engine. */
+#define MAPPED(address) (0xFFFFULL << 32 | ntohl(address))
+
+static __always_inline bool connects(const struct sock *sk, const struct sockaddr *address, int addrlen)
+{
+	u64 words[2] = {};
+
+	if (!dsm_is_mediated(sk) || sk->sk_state != TCP_CLOSE || inet_sk(sk)->inet_num || dsm_has_options(sk))
+		return false;
+	if (addrlen >= (int)sizeof(struct sockaddr_in) && address->sa_family == AF_INET)
+		words[1] = MAPPED(((const struct sockaddr_in *)address)->sin_addr.s_addr);
+	else if (addrlen >= SIN6_LEN_RFC2133 && address->sa_family == AF_INET6)
+		dsm_words6(&((const struct sockaddr_in6 *)address)->sin6_addr, words);
+	return dsm_known_connect(sk, current, sk->sk_type == SOCK_STREAM, words[0], words[1]);
+}
+
+int dsm_hook_socket_connect(struct socket *sock, struct sockaddr *address, int addrlen)
+{
+	bool known;
+
+	lock();
+	known = sock->sk && dsm_task_acts() && connects(sock->sk, address, addrlen);
+	unlock();
+	return known ? 0 : dsm_on_connect(sock, address, addrlen);
+}
+
+int dsm_hook_socket_accept(struct socket *sock, struct socket *newsock)
+{
+	const struct sock *sk = sock->sk;
+	bool known;
+
+	lock();
+	known = sk && dsm_task_acts() && dsm_is_inet(sk) && dsm_known_accept(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
+	unlock();
+	return known ? 0 : dsm_on_accept(sock);
+}
+
 static __always_inline bool sends4(const struct sock *sk, __be32 daddr, __be16 dport)
 {
-	return dsm_known_datagram(sk, current,
-				  dsm_call_word((__force u32)daddr, READ_ONCE(inet_sk(sk)->inet_num), DSM_DEST_IPV4),
-				  (__force u16)dport);
+	return dsm_known_datagram(sk, current, READ_ONCE(inet_sk(sk)->inet_num), ntohs(dport), 0, MAPPED(daddr));
 }
 
 static __always_inline bool socket4_sends(const struct sock *sk, const struct msghdr *msg)
@@ -61,11 +100,8 @@ static noinline bool socket6_sends(const struct sock *sk, const struct msghdr *m
 	} else if (!dport) {
 		return false;
 	}
-	if (ipv6_addr_v4mapped(daddr))
-		return sends4(sk, daddr->s6_addr32[3], dport);
 	dsm_words6(daddr, words);
-	return dsm_known_datagram6(sk, current, dsm_call_word(0, READ_ONCE(inet_sk(sk)->inet_num), DSM_DEST_IPV6),
-				   (__force u16)dport, words[0], words[1]);
+	return dsm_known_datagram(sk, current, READ_ONCE(inet_sk(sk)->inet_num), ntohs(dport), words[0], words[1]);
 #else
 	return false;
 #endif
@@ -89,8 +125,7 @@ int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
 
 	if (unlikely(!sk || !dsm_task_acts()))
 		return dsm_on_sendmsg(sock, msg, size);
-	/* The state of sockets and tasks is freed a grace period after it was last found. */
-	rcu_read_lock_sched();
+	lock();
 	if (dsm_is_udp(sk))
 		known = sends(sk, msg, size);
 	else if (dsm_is_connected(sk) && !(msg->msg_flags & MSG_FASTOPEN))
@@ -98,7 +133,7 @@ int dsm_hook_socket_sendmsg(struct socket *sock, struct msghdr *msg, int size)
 	else if (sk->sk_family == AF_UNIX)
 		/* A datagram passes unix_may_send. */
 		known = sk->sk_type == SOCK_DGRAM || dsm_known_local(sk, current, READ_ONCE(unix_sk(sk)->peer));
-	rcu_read_unlock_sched();
+	unlock();
 	return likely(known) ? 0 : dsm_on_sendmsg(sock, msg, size);
 }
 
@@ -112,12 +147,12 @@ static __always_inline bool receives(const struct socket *sock)
 	/* AF_UNIX is checked at the sender. Other sockets of IP than TCP's and UDP's have no state. */
 	if (!dsm_is_inet(sk))
 		return sk->sk_family == AF_UNIX;
-	rcu_read_lock_sched();
-	if (sk->sk_protocol == IPPROTO_TCP)
+	lock();
+	if (sk->sk_type == SOCK_STREAM)
 		known = dsm_known_stream_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
 	else
 		known = dsm_known_receiver(sk, current, READ_ONCE(inet_sk(sk)->inet_num));
-	rcu_read_unlock_sched();
+	unlock();
 	return known;
 }
 
@@ -173,23 +208,43 @@ static noinline int any_arrives(struct sock *sk, struct sk_buff *skb)
 	return sk->sk_family == AF_NETLINK && NETLINK_CB(skb).portid ? dsm_on_message(sk) : 0;
 }
 
+/* Most that are no datagram, and not known, are the labelled segments of a handshake. */
+static noinline int other_arrives(struct sock *sk, struct sk_buff *skb)
+{
+	const bool ipv4 = skb->protocol == htons(ETH_P_IP);
+	const int state = READ_ONCE(sk->sk_state);
+
+	if (sk->sk_protocol != IPPROTO_TCP || !dsm_is_mediated(sk) ||
+	    skb_network_header_len(skb) != (ipv4 ? sizeof(struct iphdr) + DSM_LABEL_LEN : sizeof(struct ipv6hdr) + DSM_HEADER_LEN))
+		return any_arrives(sk, skb);
+	if (ipv4 ? dsm_admit_segment4(sk, skb_network_header(skb), skb->len, state == TCP_LISTEN, state == TCP_SYN_RECV) :
+		   dsm_admit_segment6(sk, skb_network_header(skb), skb->len, state == TCP_LISTEN, state == TCP_SYN_RECV))
+		return 0;
+	return any_arrives(sk, skb);
+}
+
 /*
  * Most packets are like one that the socket was let have before: a segment of its connection without
- * options of IP's, or a datagram with a label alone. Under rcu_read_lock, by the IP layer.
+ * options of IP's, or a datagram with at most a label. Under rcu_read_lock, by the IP layer.
  */
 static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 {
 	if (dsm_is_udp(sk)) {
-		if (!dsm_known_arrival(sk, skb_network_header(skb), skb_network_header_len(skb) + sizeof(struct udphdr)))
-			return any_arrives(sk, skb);
-		dsm_count_one(DSM_COUNT_IN_LABELLED);
-		return 0;
+		switch (dsm_known_arrival(sk, skb_network_header(skb), skb_network_header_len(skb) + sizeof(struct udphdr), skb)) {
+		case DSM_KNOWN_LABELLED:
+			dsm_count_one(DSM_COUNT_IN_LABELLED);
+			return 0;
+		case DSM_KNOWN_OUTSIDE:
+			dsm_count_one(DSM_COUNT_IN_UNLABELLED);
+			return 0;
+		}
+		return any_arrives(sk, skb);
 	}
 	if (!dsm_is_connected(sk) || tcp_hdr(skb)->syn ||
 	    skb_network_header_len(skb) != (skb->protocol == htons(ETH_P_IP) ?
 					    sizeof(struct iphdr) : sizeof(struct ipv6hdr)) ||
 	    !dsm_known_segment(sk))
-		return any_arrives(sk, skb);
+		return other_arrives(sk, skb);
 	return 0;
 }
 

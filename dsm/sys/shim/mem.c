@@ -8,6 +8,7 @@
 #include <linux/bit_spinlock.h>
 #include <linux/delay.h>
 #include <linux/mm.h>
+#include <linux/module.h>
 #include <linux/percpu.h>
 #include <linux/percpu_counter.h>
 #include <linux/random.h>
@@ -20,11 +21,14 @@
 #include "shim.h"
 
 /* By how many entries a processor's part of a size may differ from zero. */
-#define BATCH 256
+static s32 count_batch __read_mostly;
 
 DEFINE_PER_CPU(u64[DSM_COUNTERS], dsm_counters);
 
 static struct percpu_counter sizes[DSM_SIZES];
+
+/* For the entries of TCP and of UDP sockets. */
+static struct kmem_cache *caches[2];
 
 /* Hooks that have begun to sleep, and that have ended. One may end on another processor. */
 static DEFINE_PER_CPU(unsigned long, sleepers_entered);
@@ -33,20 +37,40 @@ static DEFINE_PER_CPU(unsigned long, sleepers_left);
 /* Each processor's numbers differ from the others' modulo their count. */
 static DEFINE_PER_CPU(u64, last_id);
 
+static struct kmem_cache *create_cache(const char *kind, unsigned int size)
+{
+	/* Its free list takes the place of an entry's rcu_head. */
+	struct kmem_cache_args args = { .use_freeptr_offset = true };
+	char name[MODULE_NAME_LEN + 8];
+
+	snprintf(name, sizeof(name), "%s_%s", THIS_MODULE->name, kind);
+	return kmem_cache_create(name, size, &args, SLAB_TYPESAFE_BY_RCU | SLAB_HWCACHE_ALIGN);
+}
+
 int dsm_mem_init(void)
 {
+	count_batch = clamp(dsm_param_sockets / (64 * nr_cpu_ids), 1U, 256U);
+	dsm_param_flows = dsm_param_flows ?: clamp(totalram_pages() * PAGE_SIZE / 16 / DSM_FLOW_BYTES, DSM_FEWEST_FLOWS, 1UL << 22);
 	dsm_ids_skip(0);
-	return percpu_counter_init_many(sizes, 0, GFP_KERNEL, DSM_SIZES);
+	caches[0] = create_cache("tcp", DSM_TCP_CACHE);
+	caches[1] = create_cache("udp", DSM_UDP_CACHE);
+	if (caches[0] && caches[1] && !percpu_counter_init_many(sizes, 0, GFP_KERNEL, DSM_SIZES))
+		return 0;
+	dsm_mem_exit();
+	return -ENOMEM;
 }
 
 void dsm_mem_exit(void)
 {
-	percpu_counter_destroy_many(sizes, DSM_SIZES);
+	if (percpu_counter_initialized(sizes))
+		percpu_counter_destroy_many(sizes, DSM_SIZES);
+	kmem_cache_destroy(caches[0]);
+	kmem_cache_destroy(caches[1]);
 }
 
 void dsm_size_add(u32 size, int entries)
 {
-	percpu_counter_add_batch(&sizes[size], entries, BATCH);
+	percpu_counter_add_batch(&sizes[size], entries, count_batch);
 }
 
 u64 dsm_size_sum(u32 size)
@@ -54,10 +78,9 @@ u64 dsm_size_sum(u32 size)
 	return percpu_counter_sum_positive(&sizes[size]);
 }
 
-u64 dsm_most_sockets(void)
+u64 dsm_size_estimate(u32 size)
 {
-	return percpu_counter_read(&sizes[DSM_SIZE_SOCKETS]) + percpu_counter_read(&sizes[DSM_SIZE_OTHER_SOCKETS]) +
-	       2 * BATCH * (s64)nr_cpu_ids;
+	return percpu_counter_read_positive(&sizes[size]);
 }
 
 /* A number that has not been given out before, and is not 0. */
@@ -86,18 +109,35 @@ void dsm_ids_skip(u64 highest)
 		per_cpu(last_id, cpu) = highest + cpu;
 }
 
-void *dsm_alloc(size_t size, bool atomic)
+static gfp_t gfp_of(u32 context)
 {
-	if (!atomic)
-		return kmalloc(size, GFP_KERNEL_ACCOUNT);
-	guard(rcu)();
-	return kmalloc(size, GFP_ATOMIC);
+	return context == DSM_ATOMIC ? GFP_ATOMIC : context == DSM_PROCESS ? GFP_KERNEL_ACCOUNT : GFP_KERNEL;
 }
 
-void dsm_free(void *p)
+/* From the cache whose entries have this size; without one, from kmalloc. */
+void *dsm_alloc(size_t cache, size_t size, u32 context)
 {
-	guard(rcu)();
-	kfree(p);
+	const bool is_reader = IS_ENABLED(CONFIG_PREEMPT_RT) && context == DSM_ATOMIC;
+	void *p;
+
+	if (is_reader)
+		rcu_read_lock();
+	p = cache ? kmem_cache_alloc(caches[cache == DSM_UDP_CACHE], gfp_of(context)) : kmalloc(size, gfp_of(context));
+	if (is_reader)
+		rcu_read_unlock();
+	return p;
+}
+
+void dsm_free(size_t cache, void *p)
+{
+	if (IS_ENABLED(CONFIG_PREEMPT_RT))
+		rcu_read_lock();
+	if (cache)
+		kmem_cache_free(caches[cache == DSM_UDP_CACHE], p);
+	else
+		kfree(p);
+	if (IS_ENABLED(CONFIG_PREEMPT_RT))
+		rcu_read_unlock();
 }
 
 struct dsm_node {

@@ -35,33 +35,39 @@ enum dsm_counter {
 	DSM_COUNT_CAPTURE_LOST,
 	DSM_COUNT_OUT_HELD,
 	DSM_COUNT_OUT_HOLD_FAILED,
+	DSM_COUNT_IN_UNLABELLED,
 	DSM_COUNT_C_END,
 };
 #define DSM_COUNTERS 72
 
 /* See Size in dsm/sys/sync/size.rs. */
 enum dsm_size {
+	DSM_SIZE_FLOWS,		/* 0, so that its large table is all zeros */
 	DSM_SIZE_TASKS,
-	DSM_SIZE_LAUNCHES,
-	DSM_SIZE_FILES,
-	DSM_SIZE_CREDS,
 	DSM_SIZE_SOCKETS,
 	DSM_SIZE_OTHER_SOCKETS,
-	DSM_SIZE_OBJECTS,
+	DSM_SIZE_OTHERS,
 	DSM_SIZES,
 };
+
+/* See Context in dsm/sys/sync/ptrmap.rs. */
+enum dsm_context { DSM_PROCESS, DSM_ATOMIC, DSM_REPLACEMENT };
+
+/* The slab caches, by the size of their entries. */
+#define DSM_TCP_CACHE 128
+#define DSM_UDP_CACHE 256
 
 /* mem.c */
 int dsm_mem_init(void);	/* sleeps */
 void dsm_mem_exit(void);	/* sleeps */
 void dsm_size_add(u32 size, int entries);
 u64 dsm_size_sum(u32 size);
-u64 dsm_most_sockets(void);
+u64 dsm_size_estimate(u32 size);
 u64 dsm_id_next(void);
 u64 dsm_id_highest(void);
 void dsm_ids_skip(u64 highest);
-void *dsm_alloc(size_t size, bool atomic);
-void dsm_free(void *p);
+void *dsm_alloc(size_t cache, size_t size, u32 context);
+void dsm_free(size_t cache, void *p);
 void dsm_free_rcu(void *p);	/* p starts with a struct rcu_head */
 unsigned long dsm_lock(unsigned long *word);
 void dsm_unlock(unsigned long *word, unsigned long flags);

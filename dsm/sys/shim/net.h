@@ -38,20 +38,8 @@ enum dsm_destination {
 	DSM_DEST_IPV6,
 };
 
-/*
- * A call as one word of addresses, to compare it with another one: where it goes, as it stands in a
- * header, and from which port. Beside it counts daddr6, if that is the destination.
- */
-#define DSM_WORD_GROUP	(1 << 5)	/* dsm_sock.group */
-
-static inline u64 dsm_call_word(u32 daddr, u16 sport, u8 destination)
-{
-	return (u64)daddr << 32 | (u32)sport << 16 | (u32)destination << 3;
-}
-
 struct dsm_sock {
 	const struct sock *sk;
-	u64 word;		/* dsm_call_word, and DSM_WORD_GROUP */
 	u32 saddr;
 	u32 daddr;
 	u64 daddr6[2];		/* in host order, for DSM_DEST_IPV6 */
@@ -81,7 +69,7 @@ bool dsm_sock_quotes(const struct sock *sk);
 bool dsm_sock_stamps(const struct sock *sk);
 bool dsm_sock_pings(const struct socket *socket);
 void dsm_sock_source6(const struct sock *sk, u8 *address);
-bool dsm_sock_is_tcp(const struct sock *sk);
+bool dsm_sock_is_stream(const struct sock *sk);
 u16 dsm_sock_port(const struct sock *sk);
 bool dsm_is_raw(const struct sock *sk);
 bool dsm_is_ping(const struct sock *sk);
@@ -127,17 +115,19 @@ bool dsm_segment_establishes(const struct sock *sk, const struct sk_buff *skb);
  * In dsm/entry/, under rcu_read_lock or rcu_read_lock_sched: whether the same was let go ahead before, and
  * nothing has changed since. The task is the one that acts.
  */
-bool dsm_known_stream(const struct sock *sk, const struct task_struct *task, u32 port);
-bool dsm_known_datagram(const struct sock *sk, const struct task_struct *task, u64 word,
-			u32 port);
-bool dsm_known_datagram6(const struct sock *sk, const struct task_struct *task, u64 word, u32 port, u64 daddr_high,
-			 u64 daddr_low);
+bool dsm_known_connect(const struct sock *sk, const struct task_struct *task, bool stream, u64 high, u64 low);
+bool dsm_known_accept(const struct sock *sk, const struct task_struct *task, u16 port);
+bool dsm_known_stream(const struct sock *sk, const struct task_struct *task, u16 port);
+/* The destination is as Address in the engine. */
+bool dsm_known_datagram(const struct sock *sk, const struct task_struct *task, u16 port, u16 dport, u64 high, u64 low);
 /* Of an AF_UNIX connection. The peer may be NULL, and is only a key. */
 bool dsm_known_local(const struct sock *sk, const struct task_struct *task, const struct sock *peer);
-bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
-bool dsm_known_stream_receiver(const struct sock *sk, const struct task_struct *task, u32 port);
+bool dsm_known_receiver(const struct sock *sk, const struct task_struct *task, u16 port);
+bool dsm_known_stream_receiver(const struct sock *sk, const struct task_struct *task, u16 port);
 
 /* In dsm/entry/: the hooks of known.c in full. */
+int dsm_on_connect(struct socket *sock, struct sockaddr *address, int addrlen);
+int dsm_on_accept(struct socket *sock);
 int dsm_on_sendmsg(struct socket *sock, struct msghdr *msg, int size);
 int dsm_on_recvmsg(const struct socket *sock, bool errors);
 int dsm_on_errors(bool more);

@@ -11,6 +11,7 @@
 #include <net/ip.h>
 #include <net/ipv6.h>
 #include <net/net_namespace.h>
+#include <net/netfilter/nf_conntrack.h>
 #include <net/request_sock.h>
 #include <net/tcp.h>
 
@@ -58,6 +59,15 @@ static __always_inline bool is_encrypted(const struct sk_buff *skb, bool ipv4)
 	return ipv4 ? IPCB(skb)->flags & IPSKB_XFRM_TRANSFORMED : IP6CB(skb)->flags & IP6SKB_XFRM_TRANSFORMED;
 }
 
+/* Whether NAT has changed where a packet goes. */
+static __always_inline bool is_redirected(const struct sk_buff *skb)
+{
+	enum ip_conntrack_info info;
+	const struct nf_conn *ct = nf_ct_get(skb, &info);
+
+	return ct && READ_ONCE(ct->status) & (CTINFO2DIR(info) == IP_CT_DIR_REPLY ? IPS_SRC_NAT : IPS_DST_NAT);
+}
+
 /* Any packet. */
 static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
@@ -93,11 +103,14 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 static __always_inline unsigned int datagram_departs(struct sk_buff *skb, const struct nf_hook_state *state, bool ipv4)
 {
 	const unsigned int by = ipv4 ? DSM_LABEL_LEN : DSM_HEADER_LEN;
+	u32 known;
 
 	/* What a tunnel sends in the name of a TCP socket misses the caches. */
-	if (is_encrypted(skb, ipv4) || !dsm_may_grow_tail(skb, by) ||
-	    !(ipv4 ? dsm_insert_known4 : dsm_insert_known6)(state->sk, skb->data, skb->len + by))
+	if (is_encrypted(skb, ipv4) || dsm_by_ipvs(skb) || !dsm_may_grow_tail(skb, by))
 		return departs(skb, state);
+	known = (ipv4 ? dsm_insert_known4 : dsm_insert_known6)(state->sk, skb->data, skb->len + by);
+	if (unlikely(known != DSM_KNOWN_LABELLED))
+		return known == DSM_KNOWN_OUTSIDE && !is_redirected(skb) ? NF_ACCEPT : departs(skb, state);
 	dsm_grow_tail(skb, by);
 	if (ipv4)
 		IPCB(skb)->opt.optlen += DSM_LABEL_LEN;
@@ -113,14 +126,48 @@ static noinline unsigned int datagram_departs4(struct sk_buff *skb, const struct
 	return datagram_departs(skb, state, true);
 }
 
+/* A socket's segment that may need a label. Most are part of a handshake. */
+static noinline unsigned int labelled_departs(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const bool ipv4 = state->pf == NFPROTO_IPV4, listeners = state->sk->sk_state == TCP_NEW_SYN_RECV;
+	const unsigned int by = ipv4 ? DSM_LABEL_LEN : DSM_HEADER_LEN, ip_len = ipv4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
+	const struct tcphdr *th = (void *)skb->data + ip_len;
+	const struct sock *sk = state->sk;
+	u32 peer_start = 0;
+
+	if (skb_headlen(skb) < ip_len + sizeof(*th) || skb->len > U16_MAX - by || skb_header_cloned(skb) || skb->encapsulation ||
+	    skb_headroom(skb) < by + LL_RESERVED_SPACE(skb_dst_dev(skb)) || is_encrypted(skb, ipv4) || dsm_by_ipvs(skb) ||
+	    (ipv4 && ip_is_fragment(ip_hdr(skb))))
+		return departs(skb, state);
+	if (listeners && th->syn && th->ack) {
+		peer_start = tcp_rsk(inet_reqsk(sk))->rcv_isn;
+		sk = inet_reqsk(sk)->rsk_listener;
+	} else if (sk->sk_state == TCP_SYN_SENT ? !th->syn || th->ack : !dsm_is_connected(sk) || !dsm_peer_start(sk, &peer_start)) {
+		sk = NULL;
+	}
+	if (!sk || !(ipv4 ? dsm_label_segment4(sk, skb->data - by, skb->len + by, listeners, peer_start) :
+			    dsm_label_segment6(sk, skb->data - by, skb->len + by, listeners, peer_start)))
+		return departs(skb, state);
+	__skb_push(skb, by);
+	skb_reset_network_header(skb);
+	if (ipv4)
+		IPCB(skb)->opt.optlen += DSM_LABEL_LEN;
+	skb->ignore_df = 1;
+	dsm_count_one(DSM_COUNT_OUT_INSERTED);
+	dsm_count_one(DSM_COUNT_OUT_LABELLED);
+	return NF_ACCEPT;
+}
+
 /* A socket's segment without IP options. Most need no label. */
 static noinline unsigned int segment_departs(struct sk_buff *skb, const struct nf_hook_state *state)
 {
 	const struct sock *sk = state->sk;
 
-	if (!dsm_is_connected(sk) || inet_csk(sk)->icsk_retransmits || !dsm_known_bare(sk))
+	if (!dsm_is_connected(sk))
+		return labelled_departs(skb, state);
+	if (inet_csk(sk)->icsk_retransmits)
 		return departs(skb, state);
-	return NF_ACCEPT;
+	return dsm_known_bare(sk) ? NF_ACCEPT : labelled_departs(skb, state);
 }
 
 unsigned int dsm_on_local_out(void *priv, struct sk_buff *skb, const struct nf_hook_state *state)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * The parameters of the module. Set once by insmod, read-only afterwards; nothing here may
- * become writable at run time, or whoever can write to sysfs could open an enrolled node.
+ * The parameters of the module. Set once by insmod, read-only afterwards, or whoever can write to sysfs could open an
+ * enrolled node. Only `flows` is writable: a flow that is missing can cause nothing but a denial.
  */
 #include <linux/module.h>
 #include <linux/moduleparam.h>
@@ -35,6 +35,14 @@ MODULE_PARM_DESC(unload, "allow unloading even if the active policy forbids it")
 unsigned int dsm_param_sockets = 1 << 20;
 module_param_named(sockets, dsm_param_sockets, uint, 0444);
 MODULE_PARM_DESC(sockets, "maximum number of tracked sockets; creating more fails");
+
+unsigned int dsm_param_flows;
+static int set_flows(const char *text, const struct kernel_param *param)
+{
+	return param_set_uint_minmax(text, param, DSM_FEWEST_FLOWS, UINT_MAX);
+}
+module_param_call(flows, set_flows, param_get_uint, &dsm_param_flows, 0644);
+MODULE_PARM_DESC(flows, "maximum number of UDP flows beside each socket's first, at least 65536; by default they may take 1/16 of the memory");
 
 unsigned int dsm_param_log_lines = 100;
 module_param_named(log_lines, dsm_param_log_lines, uint, 0444);

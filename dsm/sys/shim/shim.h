@@ -31,6 +31,9 @@ extern char *dsm_param_program_signer;
 extern unsigned long long dsm_param_min_version;
 extern bool dsm_param_unload;
 extern unsigned int dsm_param_sockets;
+extern unsigned int dsm_param_flows;
+#define DSM_FLOW_BYTES 192
+#define DSM_FEWEST_FLOWS 65536UL
 extern unsigned int dsm_param_log_lines;
 
 /* measure.c: the SHA-256 of a program, by IMA. They sleep. */

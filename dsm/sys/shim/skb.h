@@ -104,15 +104,24 @@ const struct sock *dsm_find_listener(const struct nf_hook_state *state, u32 sadd
 int dsm_out_register(void);
 void dsm_out_unregister(void);
 
+/* What is cached of a datagram. */
+enum dsm_known { DSM_KNOWN_NOT, DSM_KNOWN_LABELLED, DSM_KNOWN_OUTSIDE };
+
 /* In dsm/entry/, under rcu_read_lock: whether the same was allowed before, and nothing has changed since. */
 bool dsm_known_segment(const struct sock *sk);	/* counts it */
 /* Of a datagram, by all its headers from the network header on. */
-bool dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len);
+u32 dsm_known_arrival(const struct sock *sk, const u8 *headers, size_t len, const struct sk_buff *skb);
+/* A segment of `len` bytes with options as long as a label. `opening`: its socket is in SYN_RECV. Counts it. */
+bool dsm_admit_segment4(const struct sock *sk, const u8 *headers, u32 len, bool listening, bool opening);
+bool dsm_admit_segment6(const struct sock *sk, const u8 *headers, u32 len, bool listening, bool opening);
+/* A segment has got its label, and then `total` bytes. The buffer starts a label's length before it. */
+bool dsm_label_segment4(const struct sock *sk, u8 *buffer, u32 total, bool listeners, u32 peer_start);
+bool dsm_label_segment6(const struct sock *sk, u8 *buffer, u32 total, bool listeners, u32 peer_start);
 /* A segment leaves without a label, and has been counted. */
 bool dsm_known_bare(const struct sock *sk);
-/* A datagram has got its cached label. The buffer has the whole packet, and then a label's length of spare bytes. */
-bool dsm_insert_known4(const struct sock *sk, u8 *buffer, u32 len);
-bool dsm_insert_known6(const struct sock *sk, u8 *buffer, u32 len);
+/* A datagram gets its cached label, if any. The buffer has the whole packet, and then a label's length of spare bytes. */
+u32 dsm_insert_known4(const struct sock *sk, u8 *buffer, u32 len);
+u32 dsm_insert_known6(const struct sock *sk, u8 *buffer, u32 len);
 
 /* In dsm/entry/: any packet. */
 int dsm_on_arrival(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in);

@@ -246,8 +246,6 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 	}
 	if (view->protocol == IPPROTO_UDP && call_to_group(sk, view))
 		view->group = true;
-	view->word = dsm_call_word((__force u32)cpu_to_be32(view->daddr), view->sport, view->destination) |
-		     (view->group ? DSM_WORD_GROUP : 0);
 	return true;
 }
 
@@ -269,9 +267,9 @@ bool dsm_request_tuple(const struct request_sock *req, struct dsm_tuple *tuple)
 	return true;
 }
 
-bool dsm_sock_is_tcp(const struct sock *sk)
+bool dsm_sock_is_stream(const struct sock *sk)
 {
-	return sk->sk_protocol == IPPROTO_TCP;
+	return sk->sk_type == SOCK_STREAM;
 }
 
 u16 dsm_sock_port(const struct sock *sk)

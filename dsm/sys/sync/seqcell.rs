@@ -22,28 +22,6 @@ impl<const N: usize> SeqCell<N> {
         }
     }
 
-    /// Rises by two with each write.
-    #[inline(always)]
-    pub(crate) fn writes(&self) -> u64 {
-        self.sequence.load(Ordering::Relaxed)
-    }
-
-    /// The first words as they were at one moment.
-    #[inline(always)]
-    pub(crate) fn get<const M: usize>(&self) -> Option<[u64; M]> {
-        const { assert!(M <= N) };
-        let before = self.sequence.load(Ordering::Acquire);
-        if before & 1 != 0 {
-            return None;
-        }
-        let mut words = [0; M];
-        for (word, cell) in words.iter_mut().zip(&self.words) {
-            *word = cell.load(Ordering::Relaxed);
-        }
-        fence(Ordering::Acquire);
-        (self.sequence.load(Ordering::Relaxed) == before).then_some(words)
-    }
-
     /// Whether the first words are these.
     #[inline(always)]
     pub(crate) fn is<const M: usize>(&self, words: &[u64; M]) -> bool {
@@ -57,18 +35,6 @@ impl<const N: usize> SeqCell<N> {
         words: &[u64; M],
     ) -> Option<[u64; L]> {
         const { assert!(M + L <= N) };
-        self.read(words, || true)
-    }
-
-    /// The same, if the cell's last word is `tag`.
-    #[inline(always)]
-    pub(crate) fn tagged<const M: usize, const L: usize>(&self, tag: u64, words: &[u64; M]) -> Option<[u64; L]> {
-        const { assert!(M + L < N) };
-        self.read(words, || self.words.last().is_some_and(|last| last.load(Ordering::Relaxed) == tag))
-    }
-
-    #[inline(always)]
-    fn read<const M: usize, const L: usize>(&self, words: &[u64; M], is_wanted: impl FnOnce() -> bool) -> Option<[u64; L]> {
         let before = self.sequence.load(Ordering::Acquire);
         let (first, rest) = self.words.split_at(M);
         // One by one, because a comparison of arrays is a call. The last words differ most often.
@@ -77,7 +43,7 @@ impl<const N: usize> SeqCell<N> {
                 return None;
             }
         }
-        if before & 1 != 0 || !is_wanted() {
+        if before & 1 != 0 {
             return None;
         }
         let mut found = [0; L];
@@ -88,40 +54,12 @@ impl<const N: usize> SeqCell<N> {
         (self.sequence.load(Ordering::Relaxed) == before).then_some(found)
     }
 
-    /// Puts other words in the first places, unless somebody else is doing so.
-    #[inline(always)]
-    pub(crate) fn set<const M: usize>(&self, words: [u64; M]) {
-        self.set_both(words, []);
-    }
-
-    /// The same, for [`Self::behind`].
+    /// Puts other words in the first places, for [`Self::behind`], unless somebody else is doing so.
     #[inline(always)]
     pub(crate) fn set_both<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L]) {
         const { assert!(M + L <= N) };
-        self.write(words, rest, None);
-    }
-
-    /// The same, for [`Self::tagged`].
-    #[inline(always)]
-    pub(crate) fn set_tagged<const M: usize, const L: usize>(&self, tag: u64, words: [u64; M], rest: [u64; L]) {
-        const { assert!(M + L < N) };
-        self.write(words, rest, Some(tag));
-    }
-
-    #[inline(always)]
-    fn write<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L], tag: Option<u64>) {
-        let before = self.sequence.load(Ordering::Relaxed);
-        if before & 1 != 0
-            || self
-                .sequence
-                .compare_exchange(
-                    before,
-                    before.wrapping_add(1),
-                    Ordering::Acquire,
-                    Ordering::Relaxed,
-                )
-                .is_err()
-        {
+        let before = self.sequence.load(Ordering::Relaxed) & !1;
+        if self.sequence.compare_exchange(before, before | 1, Ordering::Acquire, Ordering::Relaxed).is_err() {
             return;
         }
         fence(Ordering::Release);
@@ -131,10 +69,13 @@ impl<const N: usize> SeqCell<N> {
         for (cell, word) in self.words.split_at(M).1.iter().zip(rest) {
             cell.store(word, Ordering::Relaxed);
         }
-        if let (Some(cell), Some(tag)) = (self.words.last(), tag) {
-            cell.store(tag, Ordering::Relaxed);
-        }
-        self.sequence
-            .store(before.wrapping_add(2), Ordering::Release);
+        self.sequence.store(before.wrapping_add(2), Ordering::Release);
+    }
+}
+
+impl<const N: usize> Default for SeqCell<N> {
+    #[inline(always)]
+    fn default() -> Self {
+        Self::new()
     }
 }

@@ -11,18 +11,14 @@ use crate::sys::bindings;
 pub(crate) enum Size {
     /// Tasks in a zone.
     Tasks = bindings::DSM_SIZE_TASKS,
-    /// Tasks that PID 1 has started.
-    Launches = bindings::DSM_SIZE_LAUNCHES,
-    /// Files that send signals.
-    Files = bindings::DSM_SIZE_FILES,
-    /// Credentials.
-    Creds = bindings::DSM_SIZE_CREDS,
     /// TCP and UDP sockets.
     Sockets = bindings::DSM_SIZE_SOCKETS,
     /// Other sockets.
     OtherSockets = bindings::DSM_SIZE_OTHER_SOCKETS,
-    /// Files and System V objects that belong to a zone.
-    Objects = bindings::DSM_SIZE_OBJECTS,
+    /// UDP flows that are not their socket's first.
+    Flows = bindings::DSM_SIZE_FLOWS,
+    /// The entries of the tables that have no limit.
+    Others = bindings::DSM_SIZE_OTHERS,
 }
 
 impl Size {
@@ -39,10 +35,16 @@ impl Size {
         unsafe { bindings::dsm_size_sum(self as u32) }
     }
 
-    /// An upper bound for the sockets of all kinds, which is cheap to read. Any context.
+    /// Its value without the processors' latest changes, which is cheap to read. Any context.
     #[inline(always)]
-    pub(crate) fn most_sockets() -> u64 {
+    pub(crate) fn estimate(self) -> u64 {
         // SAFETY: as above.
-        unsafe { bindings::dsm_most_sockets() }
+        unsafe { bindings::dsm_size_estimate(self as u32) }
+    }
+
+    /// The same for the sockets of all kinds. It is off by at most 1/32 of their limit.
+    #[inline(always)]
+    pub(crate) fn estimate_sockets() -> u64 {
+        Self::Sockets.estimate() + Self::OtherSockets.estimate()
     }
 }

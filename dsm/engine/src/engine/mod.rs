@@ -36,7 +36,6 @@ pub mod release;
 pub mod seal;
 pub mod signers;
 pub mod told;
-pub mod udp_flow;
 pub mod unix;
 pub mod workload;
 pub mod xattr;

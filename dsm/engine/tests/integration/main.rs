@@ -12,5 +12,4 @@ mod packet;
 mod policy;
 mod release;
 mod signers;
-mod udp_flow;
 mod version6;

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! May a process create this kind of socket, and use one whose traffic cannot be labelled? Process context.
+
+use super::protocols::{self, Kind};
+use super::{calls, decide, is_open, Refused, Verdict, NO_FLOW};
+use crate::engine::{Flow, ScId, SocketPermission};
+use crate::state::{self, nodes, policy, sockets, tasks};
+use crate::sys::net::SockRef;
+use crate::sys::sync::ptrmap;
+
+const AF_UNIX: i32 = 1;
+const AF_INET: i32 = 2;
+const AF_INET6: i32 = 10;
+const AF_NETLINK: i32 = 16;
+const AF_ALG: i32 = 38;
+const SOCK_STREAM: i32 = 1;
+const SOCK_DGRAM: i32 = 2;
+const IPPROTO_ICMP: i32 = 1;
+const IPPROTO_TCP: i32 = 6;
+const IPPROTO_UDP: i32 = 17;
+const IPPROTO_MPTCP: i32 = 262;
+
+const UNMEDIATED: SocketPermission = SocketPermission::CreateUnmediated;
+
+/// May the process make such a socket?
+pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdict {
+    const HOOK: &str = "socket_create";
+    let generation = state::generation();
+    match (family, kind, protocol) {
+        _ if kern || is_open(generation) => return Ok(()),
+        (AF_UNIX | AF_NETLINK | AF_ALG, _, _) => return Ok(()),
+        (AF_INET | AF_INET6, SOCK_STREAM, 0 | IPPROTO_TCP | IPPROTO_MPTCP)
+        | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP)
+        | (AF_INET, SOCK_DGRAM, IPPROTO_ICMP) => {}
+        _ => return unmediated(Kind::of(family, kind, protocol), HOOK),
+    }
+    let ends = [ptrmap::read(tasks::current); 2];
+    match calls::is_granted(generation, ends, SocketPermission::Create) {
+        true => Ok(()),
+        false => calls::ask(generation, ends, SocketPermission::Create, HOOK, None),
+    }
+}
+
+/// The zone of the running process, and the generation, if it needs a permission for what cannot be labelled.
+fn restricted() -> Option<(ScId, u64)> {
+    let (generation, subject) = (state::generation(), ptrmap::read(tasks::current));
+    (subject.0 > ScId::DEFAULT.0 && !is_open(generation)).then_some((subject, generation))
+}
+
+/// May the process create or use a socket whose traffic cannot be labelled? Asked with each call: the policy may have
+/// withdrawn the permission since.
+pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
+    let needs_permission = |(subject, generation): &(ScId, u64)| {
+        !calls::is_granted(*generation, [*subject; 2], UNMEDIATED) && !policy::with(|policy, _| protocols::covers(policy, *subject, kind))
+    };
+    restricted().filter(needs_permission).map_or(Ok(()), |(subject, generation)| {
+        calls::ask(generation, [subject; 2], UNMEDIATED, hook, Some(&Flow { protocol: kind.protocol(), ..NO_FLOW }))
+    })
+}
+
+/// The same for a call on an open socket. Packets are checked as their socket's owner's, so a rule for a protocol covers
+/// only the zone's own sockets.
+pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
+    let is_own = ptrmap::read(|held| sockets::owner(sock, held) == Some(tasks::current(held)));
+    let kind = Some(Kind::of_socket(sock)).filter(|kind| is_own && (sends || *kind != Kind::Announcer));
+    unmediated(kind.unwrap_or(Kind::Other), hook)
+}
+
+/// The process has been allowed to send through a socket that is neither TCP nor UDP, nor AF_UNIX.
+pub(crate) fn sends_other(sock: SockRef<'_>) {
+    ptrmap::read(|held| sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held))));
+}
+
+/// May the process read what the ICMP errors of a socket quote? That is data from whoever writes it, which nobody can check.
+/// A zone that may make sockets without labels could as well read the ICMP messages themselves. `more`: the call gets more
+/// errors than the quotes can be taken from here, and is refused instead.
+pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
+    match restricted() {
+        None => Ok(true),
+        Some((subject, generation)) if more => calls::ask(generation, [subject; 2], UNMEDIATED, "socket_recvmsg", None).map(|()| true),
+        Some((subject, _)) => {
+            Ok(policy::with(|policy, _| decide(policy, subject, |policy| policy.socket(subject, nodes::own(), subject, UNMEDIATED))).permit)
+        }
+    }
+}

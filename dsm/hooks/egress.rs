@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! May a zone talk to a machine that is no node? Its own node decides, because nobody else can. Any context; RCU is held.
+
+use super::flows::{self, Packets};
+use super::{carry_out, decide, Question, Verdict};
+use crate::engine::flow::udp::Side;
+use crate::engine::packet::{TCP, UDP};
+use crate::engine::{Decision, Flow, Peer, Remote, ScId, SnId};
+use crate::state::{nodes, policy};
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::transit::Fate;
+
+/// How a zone talks to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// By a connection.
+    Connection,
+    /// By a datagram.
+    Datagram,
+    /// By a datagram to one of its socket's clients.
+    Reply,
+    /// By a datagram to a multicast or broadcast address.
+    Group,
+}
+
+impl Way {
+    /// That of a TCP or UDP socket, which has this side of a UDP flow.
+    #[inline(always)]
+    pub(super) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
+        match side {
+            _ if protocol == TCP => Self::Connection,
+            _ if to_group => Self::Group,
+            Some(Side::Server) => Self::Reply,
+            _ => Self::Datagram,
+        }
+    }
+}
+
+/// The decision on a zone's flow.
+pub(super) fn decision(source: Peer, way: Way, flow: &Flow, held: &Held<'_>) -> Decision {
+    // Its servers, and the resolver that finds them, need not be nodes.
+    if source.scid == ScId::MANAGEMENT {
+        return Decision::PERMIT;
+    }
+    let remote = Remote::receiver_of(flow);
+    decide(policy::get(held).as_ref(), source.scid, |policy| match way {
+        Way::Connection => policy.network_connect(source, Peer::OUTSIDE, &remote),
+        Way::Datagram => policy.network_datagram(source, Peer::OUTSIDE, &remote),
+        Way::Reply => policy.network_reply(source, Peer::OUTSIDE, &remote),
+        Way::Group => policy.network_multicast(source, Peer::OUTSIDE, &remote),
+    })
+}
+
+/// Its packets, for the records.
+pub(super) fn packets(source: Peer, way: Way, flow: &Flow) -> Packets<'_> {
+    Packets { source, target: Peer::OUTSIDE, flow, remote: flow.daddr, reply: way == Way::Reply, multicast: way == Way::Group }
+}
+
+/// Carries the decision out. A TCP or UDP flow that passes is recorded with its packet, and any other here.
+pub(super) fn enforce(decision: Decision, source: Peer, way: Way, flow: &Flow, hook: &'static str, held: &Held<'_>) -> Verdict {
+    if !decision.permit || !matches!(flow.protocol, TCP | UDP) {
+        flows::record_attempt(&packets(source, way, flow), decision, held);
+    }
+    carry_out(decision, &Question::of_packet(hook, [source, Peer::OUTSIDE], flow, way == Way::Connection, way == Way::Group))
+}
+
+/// Both for a zone on this node.
+pub(super) fn check(subject: ScId, way: Way, flow: &Flow, hook: &'static str, held: &Held<'_>) -> Verdict {
+    let source = nodes::local(subject);
+    enforce(decision(source, way, flow, held), source, way, flow, hook, held)
+}
+
+/// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
+#[cold]
+pub(super) fn in_transit(decision: Decision, source: Peer, receiver: SnId, (flow, reply): (&Flow, bool), held: &Held<'_>) -> Fate {
+    let target = Peer { scid: ScId::DEFAULT, snid: receiver };
+    if !decision.permit || !matches!(flow.protocol, TCP | UDP) {
+        flows::record_attempt(&Packets { reply, ..Packets::on_their_way([source, target], decision, flow, false) }, decision, held);
+    }
+    carry_out(decision, &Question::of_packet("transit", [source, target], flow, flow.protocol == TCP, false)).map_or(Fate::Drop, |()| Fate::Keep)
+}

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The fast paths of packets: one like the last that its flow has had in this generation. Any context; RCU is held.
+//!
+//! What is rarer is in functions of its own, whose arguments fit into registers.
+
+use super::{admit, labels};
+use crate::counters::{self, Event};
+use crate::engine::flow::tcp::Unlabelled;
+use crate::engine::packet::rewrite::{self, Room};
+use crate::engine::packet::{Ends, Headers, LabelWords, Tuple, FIXED4, FIXED6, UDP};
+use crate::state::sockets::{self, Datagram, Flow, Udp, NO_LABEL};
+use crate::state::{self, clock, policy, udp};
+use crate::sys::net::SockRef;
+use crate::sys::packet::{Known, Route};
+use crate::sys::sync::ptrmap::Held;
+
+/// Whether a connection's segment without any IP option may arrive. Counts it.
+#[inline(always)]
+pub(crate) fn segment_arrives(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+    match sockets::peek_tcp(sock, held).and_then(|tcp| tcp.connection.allowed_bare(state::generation(), policy::handshake)) {
+        Some(Unlabelled::Peer) => counters::add(Event::InBare),
+        Some(Unlabelled::Outside) => counters::add(Event::InUnlabelled),
+        None => return false,
+    }
+    true
+}
+
+/// Whether a connection's segment leaves without a label: its receiver has that already, or is no node. Counts it.
+#[inline(always)]
+pub(crate) fn segment_leaves(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+    sockets::peek_tcp(sock, held).is_some_and(|tcp| {
+        let state = tcp.connection.state();
+        if state.is_bare() && policy::handshake() {
+            counters::add(Event::OutBare);
+            return true;
+        }
+        tcp.connection.is_outside(state, state::generation())
+    })
+}
+
+/// Whether a datagram with at most a label may arrive. `headers` are those of IP and UDP.
+#[inline(always)]
+pub(crate) fn datagram_arrives(sock: SockRef<'_>, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
+    let Some(udp) = sockets::peek_udp(sock, held) else {
+        return Known::Not;
+    };
+    let Some(headers) = Ends::labelled_datagram(headers) else {
+        return match Ends::of_plain_datagram(headers) {
+            Some(ends) if udp.first.may_arrive(state::generation(), Datagram::V4(ends), NO_LABEL) => Known::Outside,
+            _ => other_arrives(udp, headers, route, held),
+        };
+    };
+    let (ends, label) = Ends::of_labelled_datagram(headers);
+    match udp.first.may_arrive(state::generation(), Datagram::V4(ends), label) {
+        true => Known::Labelled,
+        false => further_arrives(udp, headers, route, held),
+    }
+}
+
+#[inline(always)]
+fn has_arrived(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bool {
+    let Some(flow) = flow else {
+        return false;
+    };
+    let is_known = flow.may_arrive(state::generation(), datagram, label);
+    if is_known {
+        flow.state.renew(clock::now());
+    }
+    is_known
+}
+
+#[inline(never)]
+fn further_arrives(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
+    let (ends, label) = Ends::of_labelled_datagram(headers);
+    let flow = udp::candidate(udp, ends.tuple().source(true), held);
+    match has_arrived(flow, Datagram::V4(ends), label) {
+        true => Known::Labelled,
+        false => admit::datagram::<true, 48>(udp, headers, flow, route, held),
+    }
+}
+
+#[inline(never)]
+fn other_arrives(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
+    if let Some(headers) = Tuple::labelled_datagram6(headers) {
+        let (tuple, next, label) = Tuple::of_labelled_datagram6(headers);
+        let flow = udp::find(udp, tuple.source(false), held);
+        return match has_arrived(flow, Datagram::V6(tuple, next), label) {
+            true => Known::Labelled,
+            false => admit::datagram::<false, 72>(udp, headers, flow, route, held),
+        };
+    }
+    let is_known = match (Ends::of_plain_datagram(headers), headers.first().map(|first| first >> 4)) {
+        (Some(ends), _) => has_arrived(udp::find(udp, ends.tuple().source(true), held), Datagram::V4(ends), NO_LABEL),
+        (None, Some(6)) => Tuple::of_plain_datagram6(headers)
+            .is_some_and(|tuple| has_arrived(udp::find(udp, tuple.source(false), held), Datagram::V6(tuple, UDP), NO_LABEL)),
+        _ => false,
+    };
+    if is_known { Known::Outside } else { Known::Not }
+}
+
+#[inline(always)]
+fn insert<const IPV4: bool>(buffer: &mut [u8], label: LabelWords) -> Known {
+    match label {
+        [0, ..] => return Known::Outside,
+        _ if IPV4 => rewrite::insert4(buffer, Room::Tail, label),
+        _ => rewrite::insert6(buffer, Room::Tail, FIXED6, buffer.len(), label),
+    }
+    Known::Labelled
+}
+
+/// Inserts the label of an IPv4 datagram without options, if it has one. The buffer has room at its tail.
+#[inline(always)]
+pub(crate) fn datagram_leaves4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
+    #[inline(never)]
+    fn further(udp: &Udp, buffer: &mut [u8], ends: Ends, held: &Held<'_>) -> Known {
+        let flow = udp::candidate(udp, ends.tuple().destination(true), held);
+        match flow.and_then(|flow| flow.label(state::generation(), Datagram::V4(ends))) {
+            Some(label) => insert::<true>(buffer, label),
+            // If NAT has changed its destination, that is no flow's peer.
+            None => new_label::<true>(udp, buffer, Some(flow.unwrap_or(&udp.first)), held),
+        }
+    }
+    let (Some(udp), Some(ends)) = (sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()), Ends::of_plain_datagram(buffer)) else {
+        return Known::Not;
+    };
+    match udp.first.label(state::generation(), Datagram::V4(ends)) {
+        Some(label) => insert::<true>(buffer, label),
+        None => further(udp, buffer, ends, held),
+    }
+}
+
+/// The same over IPv6.
+#[inline(always)]
+pub(crate) fn datagram_leaves6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
+    let (Some(udp), Some(tuple)) = (sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()), Tuple::of_plain_datagram6(buffer)) else {
+        return Known::Not;
+    };
+    let flow = udp::find(udp, tuple.destination(false), held);
+    match flow.and_then(|flow| flow.label(state::generation(), Datagram::V6(tuple, UDP))) {
+        Some(label) => insert::<false>(buffer, label),
+        None => new_label::<false>(udp, buffer, flow, held),
+    }
+}
+
+/// The same for the first datagram to a node, whose label is then cached in `flow`.
+#[inline(never)]
+fn new_label<const IPV4: bool>(udp: &Udp, buffer: &mut [u8], flow: Option<&Flow>, held: &Held<'_>) -> Known {
+    let (generation, ip_len) = (state::generation(), if IPV4 { FIXED4 } else { FIXED6 });
+    let Some((ip, transport)) = buffer.get(..ip_len + 8).and_then(|headers| headers.split_at_checked(ip_len)) else {
+        return Known::Not;
+    };
+    let headers = Headers::new(IPV4, ip, UDP, transport);
+    let Some(label) = labels::of_owners_datagram(udp, &headers, generation, held) else {
+        return Known::Not;
+    };
+    if let Some(flow) = flow {
+        flow.set_label(generation, Datagram::of(IPV4, headers.tuple(), UDP), label);
+    }
+    insert::<IPV4>(buffer, label)
+}

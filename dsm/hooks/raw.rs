@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The packets of a process' raw IPv4 and ICMP sockets. They are judged as datagrams, and nothing is cached. Any context; RCU
+//! is held.
+
+use super::departure::{self, Departure};
+use super::egress::{self, Way};
+use super::flows::{self, Packets};
+use super::sender::Sender;
+use super::{decide, incoming, is_open, plaintext, protocols, refuse, rules, Verdict};
+use crate::counters::{self, Event};
+use crate::engine::packet::{TCP, UDP};
+use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
+use crate::state::{self, nodes, policy, sockets, tasks};
+use crate::sys::net::SockRef;
+use crate::sys::packet::{Incoming, Packet};
+use crate::sys::sync::ptrmap::Held;
+
+/// The default zone's raw socket receives every packet, as its packet socket does.
+fn sees_all(owner: Option<ScId>) -> bool {
+    owner.is_some_and(|owner| owner.0 <= ScId::DEFAULT.0)
+}
+
+/// May the socket receive a packet? Where labels play no part in that, it gets the packet without its label.
+#[inline(never)]
+pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>) -> Verdict {
+    let (packet, owner) = (&incoming.packet(), sockets::owner(sock, held));
+    if let Some(verdict) = sees_all(owner).then_some(Ok(())).or_else(|| protocols::arrival(sock, packet, held)) {
+        incoming.hide_label();
+        return verdict;
+    }
+    if is_open(state::generation()) {
+        return Ok(());
+    }
+    let (policy, mut sender) = (policy::get(held), Sender::of(packet, None, held, || None));
+    let needs_tunnel = policy.as_ref().zip(owner).is_some_and(|(policy, owner)| plaintext::needs_tunnel(policy, sender.peer, owner));
+    if needs_tunnel && sender.fault.is_none() && incoming.is_plaintext() {
+        sender.fault = Some(Reason::Plaintext);
+    }
+    let (decision, flow, scid) = (judge(policy.as_ref(), packet, &sender, owner), &packet.flow(), owner.unwrap_or(ScId::DEFAULT));
+    // A copy of a TCP or UDP packet is counted at its own socket.
+    if !matches!(flow.protocol, TCP | UDP) {
+        let (source, target, reply, multicast) = (sender.verified(), nodes::local(scid), packet.is_icmp_reply(), packet.to_group());
+        flows::record_attempt(&Packets { source, target, flow, remote: flow.saddr, reply, multicast }, decision, held);
+    }
+    incoming::report(decision, &sender, scid, (packet, flow), &incoming, held)
+}
+
+/// The decision on a packet. `owner`: `None` if that could not be kept.
+fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owner: Option<ScId>) -> Decision {
+    let (source, remote) = (sender.peer, Remote::sender_of(&packet.flow()));
+    let hosting = policy.filter(|_| source != Peer::OUTSIDE).map(|policy| policy.hosting(source.snid, source.scid));
+    match (owner, sender.fault, hosting.filter(Decision::is_refusal)) {
+        (None, ..) => refuse(policy, Reason::NoMemory),
+        (_, Some(reason), _) => refuse(policy, reason),
+        _ if source.scid == ScId::KERNEL && packet.is_icmp_reply() => Decision::PERMIT,
+        (.., Some(refusal)) => refusal,
+        (Some(owner), ..) => decide(policy, owner, |policy| rules::datagram(policy, packet, source, nodes::local(owner), &remote)),
+    }
+}
+
+/// As [`incoming::may_stay`].
+pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
+    let owner = sockets::owner(sock, held);
+    let by_label = || judge(policy::get(held).as_ref(), packet, &Sender::of(packet, None, held, || None), owner).permit;
+    is_open(state::generation()) || sees_all(owner) || protocols::may_stay(sock, packet, held).unwrap_or_else(by_label)
+}
+
+/// What the socket sends is labelled as its zone's, whatever its header says. Its destination is only known here: the header
+/// may name another one than the call.
+#[inline(never)]
+pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
+    let (generation, running) = (state::generation(), tasks::current(held));
+    // They are never cloned, so one without an entry is the default zone's.
+    let (owner, speaker) = match sockets::other(sock.key(), held) {
+        Some(other) => (other.owner, other.speaker(running)),
+        None => (ScId::DEFAULT, Some(if running == ScId::KERNEL { ScId::DEFAULT } else { running })),
+    };
+    let scid = speaker.unwrap_or(owner);
+    let is_checked = scid.0 > ScId::DEFAULT.0 && !is_open(generation);
+    let fault = match packet {
+        _ if speaker.is_none() => Some(Reason::NoPermission),
+        // A part of a packet has no label of its own: it could become a part of another zone's.
+        _ if is_checked && packet.is_fragment() => Some(Reason::NoLabel),
+        _ if is_checked && packet.is_source_routed() => Some(Reason::SourceRoute),
+        _ => None,
+    };
+    if fault.is_some_and(|reason| departure::is_refused(reason, scid, packet, generation)) {
+        return Departure::Drop;
+    }
+    let way = if packet.leaves_to_group() { Way::Group } else { Way::Datagram };
+    let is_outside = way == Way::Group || nodes::get(packet.daddr(), held).is_none();
+    if is_checked && is_outside && egress::check(scid, way, &packet.flow(), departure::HOOK, held).is_err() {
+        counters::add(Event::OutRefused);
+        return Departure::Drop;
+    }
+    match scid.is_exempt() || packet.is_fragment() {
+        true => Departure::Bare,
+        false => departure::plain(packet, (scid, 0), held),
+    }
+}

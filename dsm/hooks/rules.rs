@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! What do the rules say about a packet that reaches a socket? Asks the policy, and keeps its permits by service. Any
+//! context; RCU is held.
+
+use super::sender::Sender;
+use super::{decide, plaintext, refuse, resolver};
+use crate::engine::flow::tcp::Role;
+use crate::engine::packet::Headers;
+use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
+use crate::state::sockets::{self, Socket};
+use crate::state::verdicts::{Kind, Permit, Service};
+use crate::state::{nodes, policy};
+use crate::sys::net::SockRef;
+use crate::sys::packet::Packet;
+use crate::sys::sync::ptrmap::Held;
+
+/// The line for a zone's packets to a socket. `port` is as [`Sender::port`]. There is none if the
+/// verdict is not the same for all clients.
+#[inline(always)]
+pub(super) fn service(
+    generation: u64,
+    kind: Kind,
+    (source, port): (Peer, u16),
+    socket: &Socket,
+    packet: &Headers<'_>,
+    held: &Held<'_>,
+) -> Option<Service> {
+    let (owner, own_port) = (socket.owner(), socket.ruled_port(packet.dport()));
+    let port = match kind {
+        _ if resolver::is_involved(packet) => return None,
+        Kind::ToListener | Kind::Request => own_port,
+        _ if policy::socket_scid(policy::get(held).as_ref(), owner, packet.protocol(), own_port) != owner => return None,
+        _ if port == 0 => packet.source().1,
+        _ => port,
+    };
+    Some(Service::of_packets(generation, kind, source, owner, port))
+}
+
+/// What a TCP or UDP socket is to a packet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// An end of a connection.
+    Stream(Role),
+    /// It has sent to the datagram's sender first.
+    Client,
+    /// It has sent to a group, of which the sender may be a member.
+    GroupsClient,
+    /// It has not.
+    Server,
+}
+
+/// A packet that has reached a TCP or UDP socket.
+pub(super) struct Arrival<'a> {
+    pub(super) sock: SockRef<'a>,
+    pub(super) socket: Option<&'a Socket>,
+    pub(super) standing: Standing,
+    pub(super) packet: &'a Packet<'a>,
+    pub(super) policy: Option<&'a Policy<'a>>,
+    pub(super) generation: u64,
+    pub(super) held: &'a Held<'a>,
+}
+
+/// A decision, and what it has gone by.
+#[derive(Clone, Copy)]
+pub(super) struct Ruling {
+    pub(super) decision: Decision,
+    /// The socket's port that rules name.
+    pub(super) own_port: u16,
+    /// Whether no rule allows it as a request, but it answers one.
+    pub(super) is_reply: bool,
+    /// Its line in the table, if it can have one.
+    pub(super) service: Option<Service>,
+}
+
+impl Arrival<'_> {
+    /// The socket's own ScID, and its owner's. Rules must allow the packet for both.
+    pub(super) fn targets(&self) -> [ScId; 2] {
+        let owner = sockets::owner_of(self.socket);
+        [policy::socket_scid(self.policy, owner, self.packet.protocol(), self.own_port()), owner]
+    }
+
+    fn own_port(&self) -> u16 {
+        self.socket.map_or(self.packet.dport(), |socket| socket.ruled_port(self.packet.dport()))
+    }
+
+    /// Whether it is a datagram that answers one of its socket.
+    pub(super) fn is_answer(&self) -> bool {
+        matches!(self.standing, Standing::Client | Standing::GroupsClient) && !self.packet.to_group()
+    }
+
+    /// The same, under a policy that tells replies from requests.
+    pub(super) fn is_reply(&self) -> bool {
+        self.is_answer() && self.policy.is_some_and(|policy| policy.meta().has_requests())
+    }
+
+    /// What the rules say. For Docker's resolver, those for port 53 decide, and where there is none, those for its real port.
+    pub(super) fn rule(&self, sender: &Sender) -> Ruling {
+        let (packet, own_port) = (self.packet, self.own_port());
+        let ruling = |decision| Ruling { decision, own_port, is_reply: false, service: None };
+        if let Some(reason) = sender.fault {
+            return ruling(refuse(self.policy, reason));
+        }
+        if sender.peer.scid == ScId::KERNEL && packet.is_kernel_reply() {
+            return ruling(Decision::PERMIT);
+        }
+        let (address, shown_port) = packet.source();
+        let remote = Remote { address, port: if sender.port == 0 { shown_port } else { sender.port }, own_port };
+        let resolved = if resolver::is_query(self.sock, sockets::owner_of(self.socket), packet) {
+            Some(Remote { own_port: resolver::PORT, ..remote })
+        } else {
+            (sender.port != 0 && resolver::is_answer(sender.peer.scid, packet)).then_some(Remote { port: shown_port, ..remote })
+        };
+        let Some(resolved) = resolved.map(|remote| self.ask(sender, &remote).0) else {
+            return self.ask_once(sender, &remote);
+        };
+        match resolved.decision.reason {
+            Reason::NoPermission => Ruling { own_port: resolved.own_port, ..self.ask(sender, &remote).0 },
+            _ => resolved,
+        }
+    }
+
+    /// As [`Self::ask`], unless the service has a permit.
+    fn ask_once(&self, sender: &Sender, remote: &Remote) -> Ruling {
+        let kind = match self.standing {
+            _ if sender.peer == Peer::OUTSIDE || self.packet.to_group() => None,
+            Standing::Stream(Role::Passive) => Some(Kind::ToListener),
+            Standing::Stream(Role::Active) => Some(Kind::ToConnector),
+            Standing::Client => Some(Kind::Reply),
+            Standing::Server => Some(Kind::Request),
+            Standing::Stream(Role::Unknown) | Standing::GroupsClient => None,
+        };
+        let line = |(kind, socket)| service(self.generation, kind, (sender.peer, sender.port), socket, self.packet, self.held);
+        let service = kind.zip(self.socket).and_then(line);
+        if let Some(permit) = service.and_then(|service| service.permit()) {
+            return Ruling { decision: permit.decision(), own_port: remote.own_port, is_reply: false, service };
+        }
+        let (ruling, is_for_all) = self.ask(sender, remote);
+        if let Some((service, policy)) = service.zip(self.policy).filter(|_| is_for_all && ruling.decision.permit) {
+            let needs_tunnel = plaintext::needs_tunnel(policy, sender.peer, sockets::owner_of(self.socket));
+            service.set_permit(Permit::new(ruling.decision, needs_tunnel));
+        }
+        Ruling { service, ..ruling }
+    }
+
+    /// Asks the policy. Also returns whether the answer is the same at every port of the client.
+    fn ask(&self, sender: &Sender, remote: &Remote) -> (Ruling, bool) {
+        let (source, targets, packet) = (sender.peer, self.targets(), self.packet);
+        let ruling = |decision, is_reply| Ruling { decision, own_port: remote.own_port, is_reply, service: None };
+        let alone = |source| {
+            reach(self.policy, source, targets, |policy, target| match self.standing {
+                Standing::Stream(role) => connection(policy, role, source, target, remote),
+                _ => datagram(policy, packet, source, target, remote),
+            })
+        };
+        let claimed = sender.unmapped.filter(|_| !self.is_reply()).map(alone);
+        if let Some(decision) = claimed.filter(|decision| decision.reason == Reason::DeniedByRule) {
+            return (ruling(decision, false), false);
+        }
+        let Some(meta) = self.policy.map(Policy::meta) else {
+            return (ruling(alone(source), false), false);
+        };
+        if self.standing == Standing::Client && self.is_reply() && source != Peer::OUTSIDE {
+            let decision = reach(self.policy, source, targets, |policy, client| policy.network_replies(source, client, remote.port));
+            if decision.is_by_right() {
+                return (ruling(decision, true), true);
+            }
+        }
+        let mut decision = alone(source);
+        let is_reply = !decision.is_by_right() && self.is_reply();
+        if is_reply {
+            decision = reach(self.policy, source, targets, |policy, target| policy.network_reply(source, target, remote));
+        }
+        // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
+        let is_servers = self.standing == Standing::Stream(Role::Active) && source != Peer::OUTSIDE && meta.has_requests();
+        decision.audit &= !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
+        let is_for_all = match self.standing {
+            // Permissive mode lets the replies to a request that it has logged pass silently.
+            Standing::Client => !meta.has_port_rules() || !meta.names_client_ports() && decision.is_refusal() && !decision.audit,
+            Standing::Server => !meta.names_client_ports(),
+            _ => true,
+        };
+        (ruling(decision, is_reply), is_for_all)
+    }
+}
+
+/// May a sender reach a socket of one ScID, owned by a process of another or the same? `ask` asks the policy for each.
+pub(super) fn reach(
+    policy: Option<&Policy<'_>>,
+    source: Peer,
+    [scid, owner]: [ScId; 2],
+    ask: impl Fn(&Policy<'_>, Peer) -> Decision,
+) -> Decision {
+    // A label proves the node, not that the node runs the zone.
+    let hosting = policy.filter(|_| source != Peer::OUTSIDE).map(|policy| policy.hosting(source.snid, source.scid));
+    if let Some(refusal) = hosting.filter(Decision::is_refusal) {
+        return refusal;
+    }
+    let one = |scid| match decide(policy, scid, |policy| ask(policy, nodes::local(scid))) {
+        decision if decision.reason == Reason::NoPermission && source == Peer::OUTSIDE => Decision { reason: Reason::NoLabel, ..decision },
+        decision => decision,
+    };
+    match owner == scid {
+        true => one(scid),
+        false => one(scid).and(|| one(owner)),
+    }
+}
+
+/// The decision on a datagram, or on what a raw socket receives.
+pub(super) fn datagram(policy: &Policy<'_>, packet: &Packet<'_>, source: Peer, target: Peer, remote: &Remote) -> Decision {
+    if packet.to_group() && source == Peer::OUTSIDE {
+        policy.network_multicast(source, target, remote)
+    } else if packet.is_raw() && packet.is_icmp_reply() {
+        // ICMP has no ports to record; a ping socket gets only the replies with its own identifier.
+        policy.network_reply(source, target, remote)
+    } else {
+        policy.network_datagram(source, target, remote)
+    }
+}
+
+/// The decision on the connection of a segment from `source`, whose receiver has this role.
+pub(super) fn connection(policy: &Policy<'_>, role: Role, source: Peer, target: Peer, remote: &Remote) -> Decision {
+    let forth = || policy.network_connect(source, target, remote);
+    let back = || policy.network_connect(target, source, &remote.back(source, target));
+    match role {
+        // As listeners, the kernel and the management are exempt; what they send to a zone is not.
+        _ if source.scid.is_exempt() => forth(),
+        Role::Passive => forth(),
+        Role::Active => back(),
+        Role::Unknown => forth().or(back),
+    }
+}

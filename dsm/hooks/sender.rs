@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Who has sent an arriving packet? Any context; RCU is held.
+
+use super::{seal, unmapped};
+use crate::engine::flow::tcp::{opening_start, Connection, State, Verified};
+use crate::engine::packet::{Headers, TCP};
+use crate::engine::seal::Seal;
+use crate::engine::{Peer, Reason, Start};
+use crate::state::{nodes, policy};
+use crate::sys::packet::Packet;
+use crate::sys::prf::KernelPrf;
+use crate::sys::sync::ptrmap::Held;
+use core::net::IpAddr;
+
+/// A socket's connection, with the state that was read before anything else.
+pub(super) type Stream<'a> = (&'a Connection, State);
+
+/// A packet's sender, as far as that can be verified.
+#[derive(Clone, Copy)]
+pub(super) struct Sender {
+    /// Who it claims to be; outside without a label.
+    pub(super) peer: Peer,
+    /// Why that is not accepted.
+    pub(super) fault: Option<Reason>,
+    /// Its label, if that has been verified.
+    pub(super) label: Option<Verified>,
+    /// Who it claims to be, if that cannot be verified because an end of the packet has an address that is no
+    /// node's. It is outside then, and the rules that deny the claimed sender apply too.
+    pub(super) unmapped: Option<Peer>,
+    /// Its own port if NAT shows it under another; otherwise 0.
+    pub(super) port: u16,
+}
+
+impl Sender {
+    const OUTSIDE: Self = Self { peer: Peer::OUTSIDE, fault: None, label: None, unmapped: None, port: 0 };
+
+    /// That of a packet. `handshake` finds the initial sequence numbers for a listener's segment that does not show them.
+    pub(super) fn of(packet: &Packet<'_>, stream: Option<Stream<'_>>, held: &Held<'_>, handshake: impl FnOnce() -> Option<Start>) -> Self {
+        let seal = match seal::find(packet) {
+            Ok(Some(seal)) => seal,
+            Ok(None) => return stream.and_then(|stream| Self::of_bare(packet, stream, held)).unwrap_or(Self::OUTSIDE),
+            Err(_) => return Self { fault: Some(Reason::BadLabel), ..Self::OUTSIDE },
+        };
+        let is_valid = |label: Verified| if seal.label.stream && packet.is_raw() { Err(Reason::BadLabel) } else { Ok(label) };
+        let verified = verify(&seal, packet, packet.is_listening(), stream, held).or_else(|reason| {
+            let is_later = seal.label.stream && packet.is_listening() && !packet.is_syn();
+            let start = is_later.then(handshake).flatten().ok_or(reason)?;
+            verify_with(&seal, packet, Some(start), held)
+        });
+        let peer = seal.label.sender();
+        match verified.and_then(is_valid) {
+            Ok(label) => Self { peer, label: Some(label), port: seal.port, ..Self::OUTSIDE },
+            Err(_) if unmapped::has_unmapped_end(packet, held) => Self { unmapped: Some(peer), ..Self::OUTSIDE },
+            Err(reason) => Self { peer, fault: Some(reason), ..Self::OUTSIDE },
+        }
+    }
+
+    /// The peer that a connection is bound to, if that may send bare segments.
+    fn of_bare(packet: &Packet<'_>, (connection, state): Stream<'_>, held: &Held<'_>) -> Option<Self> {
+        let peer = connection.bare_peer(state, policy::handshake()).filter(|_| !packet.is_listening())?;
+        Some(Self { peer, fault: moved(state, packet.saddr(), peer, held), port: state.peer_port(), ..Self::OUTSIDE })
+    }
+
+    /// Who it has proved to be; otherwise outside.
+    pub(super) fn verified(&self) -> Peer {
+        match self.fault {
+            None | Some(Reason::Plaintext) => self.peer,
+            Some(_) => Peer::OUTSIDE,
+        }
+    }
+}
+
+/// Whether the address of a connection's peer is another node's by now, or nobody's.
+pub(super) fn moved(state: State, address: IpAddr, peer: Peer, held: &Held<'_>) -> Option<Reason> {
+    match nodes::get(address, held) {
+        Some(node) if node.snid() == peer.snid => None,
+        _ if state.is_translated() && nodes::by_id(peer.snid, held).is_some() => None,
+        Some(_) => Some(Reason::WrongSource),
+        None => Some(Reason::UnknownNode),
+    }
+}
+
+/// Verifies a packet's label.
+#[inline(always)]
+pub(super) fn verify(seal: &Seal, packet: &Headers<'_>, is_listening: bool, stream: Option<Stream<'_>>, held: &Held<'_>) -> Result<Verified, Reason> {
+    let start = match stream {
+        _ if !seal.label.stream => None,
+        _ if packet.protocol() != TCP => return Err(Reason::BadLabel),
+        _ if packet.is_first() || is_listening => Some(opening_start(packet)),
+        stream => Some(stream.and_then(|(connection, state)| connection.expected_start(state, packet)).ok_or(Reason::NotBound)?),
+    };
+    verify_with(seal, packet, start, held)
+}
+
+#[inline(always)]
+fn verify_with(seal: &Seal, packet: &Headers<'_>, start: Option<Start>, held: &Held<'_>) -> Result<Verified, Reason> {
+    let (key, mismatch) = seal::receive_key((seal.label.snid, seal.label.epoch), packet.saddr(), held)?;
+    match seal.verify::<KernelPrf>(packet.flow_words(), start, key) {
+        true => Ok(Verified::new(*seal, mismatch != Reason::BadMac)),
+        false => Err(mismatch),
+    }
+}

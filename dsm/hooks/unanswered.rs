@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Counts the packets that the kernel drops because no socket has their port, or by a packet filter. Any context; RCU is held.
+
+use super::flows::{self, Packets};
+use super::sender::Sender;
+use crate::engine::packet::{TCP, UDP};
+use crate::engine::records::Verdict;
+use crate::engine::{Decision, ScId};
+use crate::state::nodes;
+use crate::sys::packet::Packet;
+use crate::sys::sync::ptrmap::Held;
+
+/// The first of Linux's ephemeral ports. Datagrams that find no socket there are mostly late replies.
+const EPHEMERAL: u16 = 32768;
+
+/// See above.
+pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
+    // Acknowledgements and resets belong to a connection that has ended.
+    if !matches!(packet.protocol(), TCP | UDP) || !packet.has_transport() || packet.is_ack_or_reset() {
+        return;
+    }
+    let flow = &packet.flow();
+    let is_own = || nodes::get(flow.daddr, held).is_some_and(|node| node.snid() == nodes::own());
+    if flow.protocol == UDP && flow.dport >= EPHEMERAL || !is_own() {
+        return;
+    }
+    let (source, target) = (Sender::of(packet, None, held, || None).verified(), nodes::local(ScId::KERNEL));
+    let is_new = || flows::attempt([source.scid, target.scid], packet.source().0, packet.ports(), packet.seq());
+    if let Some(is_new) = (!source.scid.is_exempt()).then(is_new).flatten() {
+        let verdict = if is_filtered { Verdict::Filtered } else { Verdict::Closed };
+        Packets { source, target, flow, remote: flow.saddr, reply: false, multicast: false }.record_as(verdict, Decision::PERMIT, is_new, held);
+    }
+}

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The limit on sockets with an entry. It is compared with an estimate, so that no processor has to add up the others' counts.
+
+use crate::counters::{self, Event};
+use crate::engine::ScId;
+use crate::sys::{params, sync::size::Size};
+use core::sync::atomic::{AtomicBool, Ordering};
+use kernel::prelude::*;
+
+/// Set from when there is no room until there is some again, so that each time is logged once.
+static FULL: AtomicBool = AtomicBool::new(false);
+
+/// Whether there is room for one more. The kernel and the management always have some.
+#[inline(always)]
+pub(super) fn check(owner: impl FnOnce() -> ScId) -> Result {
+    let count = Size::estimate_sockets();
+    match count < params::sockets().into() && !FULL.load(Ordering::Relaxed) {
+        true => Ok(()),
+        false => check_near_limit(count, owner()),
+    }
+}
+
+#[cold]
+fn check_near_limit(count: u64, owner: ScId) -> Result {
+    let most = u64::from(params::sockets());
+    if count < most - most / 8 {
+        FULL.store(false, Ordering::Relaxed);
+    }
+    if count < most || owner.is_exempt() {
+        return Ok(());
+    }
+    counters::add(Event::Full);
+    if !FULL.load(Ordering::Relaxed) && !FULL.swap(true, Ordering::Relaxed) {
+        pr_warn!("socket limit reached ({count} of {most}, parameter sockets=): refusing new sockets\n");
+    }
+    Err(ENOMEM)
+}

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The [flows](crate::engine::flow::udp) of UDP sockets. A socket's first is in its entry, and the others are in one table.
+//!
+//! A cached verdict does not renew a first flow. All are invalidated once a minute, so one that is in use is renewed then.
+
+use super::clock;
+use super::sockets::{self, Flow, Udp};
+use crate::counters::{self, Event as Counted};
+use crate::engine::counting;
+use crate::engine::flow::udp::{Aging, Endpoint, Event, Fate, Side, UdpFlow, LIFETIME};
+use crate::engine::outside::Address;
+use crate::engine::Prf;
+use crate::sys::handover::{kind, Record, Sink, Table};
+use crate::sys::{count, params};
+use crate::sys::prf::{self, KernelPrf};
+use crate::sys::sync::ptrmap::{self, Held, Object, PtrMap};
+use crate::sys::sync::size::Size;
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use kernel::prelude::*;
+
+/// Stands for any address: the reply to a broadcast or multicast comes from a member of the group.
+const ANYWHERE: Address = Address(0, 0);
+
+/// A flow in the table. Its key and its peer determine its socket's id, so a match of both is exact.
+struct Further {
+    flow: Flow,
+    /// The address of its socket; 0 if it was inherited as a hash.
+    socket: usize,
+}
+
+const BUCKETS: usize = 1 << 17;
+static FURTHER: PtrMap<Further, BUCKETS> = PtrMap::new(Size::Flows);
+static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+/// Draws the seed of the keys; before any hook runs.
+pub(crate) fn init() {
+    const { assert!(ptrmap::entry_bytes::<Further>() <= params::FLOW_BYTES) };
+    SEED.iter().for_each(|word| word.store(prf::random(), Relaxed));
+}
+
+/// Frees the table; no hook runs any more.
+pub(crate) fn exit() {
+    FURTHER.destroy();
+}
+
+#[inline(always)]
+fn key(udp: &Udp, (address @ Address(high, low), port): Endpoint) -> usize {
+    let seed = [SEED[0].load(Relaxed), SEED[1].load(Relaxed)];
+    let hash = match address.is_ipv4() {
+        true => counting::hash(seed, &[u64::from(port) << 48 | low]),
+        false => counting::hash(seed, &[high, low, port.into()]),
+    };
+    (hash ^ udp.id) as usize
+}
+
+/// What the table has under the key of a socket and a peer. It is their flow only if that is its peer.
+#[inline(always)]
+pub(crate) fn candidate<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
+    match udp.has_further.load(Relaxed) {
+        true => Some(&FURTHER.get(key(udp, peer), held)?.flow),
+        false => None,
+    }
+}
+
+/// A socket's flow with a peer that is not its first.
+#[inline(always)]
+pub(crate) fn further<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
+    candidate(udp, peer, held).filter(|flow| flow.state.is_with(peer))
+}
+
+/// A socket's flow with a peer.
+#[inline(always)]
+pub(crate) fn find<'a>(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
+    if udp.first.state.is_with(peer) { Some(&udp.first) } else { further(udp, peer, held) }
+}
+
+/// What is known about a socket and a peer.
+#[derive(Clone, Copy)]
+pub(crate) struct Pair<'a> {
+    udp: &'a Udp,
+    address: Address,
+    port: u16,
+    /// Their flow, if they have one.
+    pub(crate) flow: Option<&'a Flow>,
+    /// The socket's side of it.
+    pub(crate) side: Option<Side>,
+}
+
+impl<'a> Pair<'a> {
+    /// Looks them up. Any context.
+    #[inline(always)]
+    pub(crate) fn of(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Self {
+        Self::with(udp, peer, candidate(udp, peer, held), held)
+    }
+
+    /// The same, if the caller has looked for a [`candidate`].
+    #[inline(always)]
+    pub(crate) fn with(udp: &'a Udp, (address, port): Endpoint, candidate: Option<&'a Flow>, held: &'a Held<'_>) -> Self {
+        let flow = match candidate {
+            _ if udp.first.state.is_with((address, port)) => Some(&udp.first),
+            Some(flow) if flow.state.is_with((address, port)) => Some(flow),
+            _ => None,
+        };
+        let side = match flow {
+            Some(flow) => flow.state.side(clock::now()),
+            None if clock::now() < INHERITED_UNTIL.load(Relaxed) => inherited_side(udp, address, port, held),
+            None => None,
+        };
+        Self { udp, address, port, flow, side }
+    }
+
+    /// Whether the socket has sent to a group on the peer's port, whose members may all answer.
+    #[inline(always)]
+    pub(crate) fn has_asked_group(&self, held: &Held<'_>) -> bool {
+        self.udp.has_groups.load(Relaxed) && is_groups_client(self.udp, self.port, held)
+    }
+
+    /// Applies an event, and returns their flow if they have one now.
+    #[inline(always)]
+    pub(crate) fn apply(&self, event: Event, held: &'a Held<'_>) -> Option<&'a Flow> {
+        let flow = match self.flow {
+            Some(flow) => flow,
+            None if event.apply(self.side).or(self.side).is_none() => return None,
+            None if self.udp.first.state.claim((self.address, self.port)) => &self.udp.first,
+            None => insert(self.udp, self.address, self.port, event, held)?,
+        };
+        flow.state.apply(event, self.side, clock::now());
+        if event.apply(self.side).is_none() {
+            // The next datagram in either direction gives it a side, so none may pass by a cached verdict.
+            flow.forget_verdicts();
+        }
+        Some(flow)
+    }
+}
+
+#[cold]
+fn is_groups_client(udp: &Udp, port: u16, held: &Held<'_>) -> bool {
+    Pair::of(udp, (ANYWHERE, port), held).side == Some(Side::Client)
+}
+
+/// A socket sends to a group on this port.
+#[cold]
+pub(crate) fn sends_to_group(udp: &Udp, port: u16, held: &Held<'_>) {
+    udp.has_groups.store(true, Relaxed);
+    Pair::of(udp, (ANYWHERE, port), held).apply(Event::SendToGroup, held);
+}
+
+#[inline(never)]
+fn insert<'a>(udp: &Udp, address: Address, port: u16, event: Event, held: &'a Held<'_>) -> Option<&'a Flow> {
+    let (peer, key) = ((address, port), key(udp, (address, port)));
+    if !udp.has_further.load(Relaxed) {
+        udp.has_further.store(true, Relaxed);
+    }
+    let has_room = Size::Flows.estimate() < params::flows() || evict_near(key, event);
+    let entry = || Further { flow: Flow::new(UdpFlow::of(peer, clock::now())), socket: udp.key };
+    let entry = if has_room { FURTHER.get_or_insert(key, entry, held) } else { None };
+    let flow = entry.map(|entry| &entry.flow).filter(|flow| flow.state.is_with(peer));
+    if flow.is_none() {
+        counters::add(Counted::FlowsEvicted);
+    }
+    flow
+}
+
+/// Makes room in a full table, by removing the oldest of the flows near a key. Returns whether there was one.
+#[cold]
+fn evict_near(key: usize, event: Event) -> bool {
+    let (first, now, mut oldest) = (FURTHER.index(key), clock::now(), None);
+    // A table with a low limit has few flows in each bucket.
+    for index in first..first + 16 {
+        FURTHER.with_bucket(index % BUCKETS, |object, Further { flow, .. }| {
+            oldest = oldest.max(event.displaces(flow.state.side(now)).then(|| (flow.state.idle(now), object.key())));
+        });
+        if let Some((_, key)) = oldest {
+            counters::add(Counted::FlowsEvicted);
+            return FURTHER.remove(key);
+        }
+    }
+    false
+}
+
+/// Removes flows that have expired or whose socket is gone, and older ones too if the table is crowded. Called each second;
+/// sleeps.
+pub(crate) fn age(now: u32) {
+    /// How many flows are those of clients, by the last second's sample.
+    static CLIENTS: AtomicU64 = AtomicU64::new(0);
+    let aging = Aging::new(now, Size::Flows.estimate(), params::flows());
+    // A flood of requests does not shorten their time.
+    let of_clients = Aging::new(now, CLIENTS.load(Relaxed) * 2, params::flows());
+    let fate = |key_of_flow, Further { flow, socket }: &Further| {
+        let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
+        match aging.fate(&flow.state) {
+            _ if *socket != 0 && !ptrmap::read(|held| sockets::udp_at(*socket, held).is_some_and(is_owner)) => Fate::Expired,
+            Fate::Evicted if flow.state.side(now) == Some(Side::Client) => of_clients.fate(&flow.state),
+            fate => fate,
+        }
+    };
+    let mut clients = 0;
+    let choose = |object: &Object<'_>, entry: &Further| {
+        let fate = fate(object.key(), entry);
+        clients += usize::from(fate == Fate::Kept && entry.flow.state.side(now) == Some(Side::Client));
+        (fate != Fate::Kept).then(|| (object.key(), fate))
+    };
+    FURTHER.pick(aging.buckets(BUCKETS), choose, |(key, chosen)| {
+        if FURTHER.remove_if(key, |entry| fate(key, entry) == chosen) && chosen == Fate::Evicted {
+            counters::add(Counted::FlowsEvicted);
+        }
+    });
+    CLIENTS.store((clients * BUCKETS / aging.buckets(BUCKETS).len().max(1)) as u64, Relaxed);
+}
+
+/// Version 2 of the handover has only a keyed hash of each flow. Those stay in the table under that hash until they expire.
+static INHERITED_KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+static INHERITED_UNTIL: AtomicU32 = AtomicU32::new(0);
+/// Set in such a hash, unless its flow was forgotten.
+const INHERITED: u64 = 1 << 63;
+
+#[cold]
+fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>) -> Option<Side> {
+    let [low, high] = INHERITED_KEY.each_ref().map(|word| u128::from(word.load(Relaxed)));
+    let hash = KernelPrf::siphash_u64x4(&(high << 64 | low).to_le_bytes(), [udp.id, a, b, port.into()]);
+    FURTHER.get(((hash | INHERITED) & !0xFF) as usize, held)?.flow.state.side(clock::now())
+}
+
+/// The table, for a successor. The function `key` is thus part of the format. Traffic sets its size, so what does not fit is
+/// evicted: it must neither stop a replacement, nor keep the node's hooks waiting.
+pub(crate) struct Passed;
+
+impl Table for Passed {
+    fn reserve(&self, count: u64) -> Result {
+        FURTHER.reserve(count)
+    }
+
+    fn export(&self, kind: u32, sink: &mut Sink) {
+        let mut count = 0;
+        for index in 0..BUCKETS {
+            if count < 1 << 18 {
+                FURTHER.with_bucket(index, |object, Further { flow, socket }| {
+                    let [state, idle, high, low] = flow.state.to_words(clock::now());
+                    sink.put(kind, &[object.key() as u64, *socket as u64, state, idle, high, low], &[]);
+                    count += 1;
+                });
+            }
+        }
+    }
+
+    fn import(&self, record: &Record<'_>) -> Result {
+        let [key, socket, state @ ..] = record.first::<6>();
+        let entry = Further { flow: Flow::new(UdpFlow::from_words(state, clock::now())), socket: socket as usize };
+        FURTHER.adopt(key as usize, entry).or(Ok(()))
+    }
+}
+
+/// Passes on the keys of both hashes, the limit, and how many flows there were.
+pub(crate) fn export(sink: &mut Sink) {
+    let [a, b, low, high] = [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
+    let left = INHERITED_UNTIL.load(Relaxed).saturating_sub(clock::now());
+    sink.put(kind::FLOW_KEYS, &[low, high, left.into(), a, b, params::flows(), Size::Flows.exact()], &[]);
+}
+
+/// Takes them, or a record of version 2.
+pub(crate) fn import(record: &Record<'_>) -> Result {
+    let [low, high, left, a, b, limit, flows] = record.first();
+    if record.kind == kind::REPLY {
+        let [is_server, _, hash] = record.first();
+        let flow = UdpFlow::of((ANYWHERE, 0), 0);
+        flow.apply(if is_server != 0 { Event::Receive } else { Event::Send }, None, 0);
+        let ([state, ..], key) = (flow.to_words(0), hash & !0xFF);
+        let is_new = hash & INHERITED != 0 && ptrmap::read(|held| FURTHER.get(key as usize, held).is_none());
+        return if is_new { Passed.import(&Record { words: &[key, 0, state], ..*record }) } else { Ok(()) };
+    }
+    let is_current = record.kind == kind::FLOW_KEYS;
+    INHERITED_KEY.iter().zip([low, high]).for_each(|(to, from)| to.store(from, Relaxed));
+    INHERITED_UNTIL.store(clock::now() + if is_current { left as u32 } else { LIFETIME }, Relaxed);
+    if is_current {
+        SEED.iter().zip([a, b]).for_each(|(to, from)| to.store(from, Relaxed));
+        params::set_flows(limit);
+        count::add_many(Counted::FlowsEvicted as u32, flows.saturating_sub(Size::Flows.exact()));
+    }
+    Ok(())
+}
