@@ -114,3 +114,38 @@ fn counts_that_processors_collect_are_drained_exactly() {
         assert!(TABLE.is_empty());
     }
 }
+
+#[test]
+fn a_slot_counts_for_its_key_until_the_table_is_drained() {
+    static TABLE: BusyCounts<16, 1> = BusyCounts::new();
+    let slot = |key| TABLE.slot(5, &[key]);
+    let [one, two] = [1, 2].map(|key| slot(key).unwrap());
+    assert_eq!((slot(1), slot(2)), (Some(one), Some(two)));
+    for (processor, slot) in [(0, one), (0, two), (1, one), (LANES, one)] {
+        TABLE.count(processor, slot);
+    }
+    assert!((3..=17).any(|key| slot(key).is_none()));
+    let mut counts = Vec::new();
+    let take = |[key]: &[u64; 1], count| {
+        counts.extend((count != 0).then_some((*key, count)));
+        Ok::<_, ()>(())
+    };
+    TABLE.drain(take).unwrap();
+    counts.sort_unstable();
+    assert_eq!(counts, [(1, 3), (2, 1)]);
+    assert!(slot(17).is_some());
+}
+
+#[test]
+fn a_full_bucket_replaces_an_expired_hash_before_a_live_one() {
+    for expired in 0..4 {
+        let seen = Seen::<1>::new();
+        let flow = |n: u64| hash(SEED, &[n]);
+        let live = || (0..4).filter(|n| *n != expired);
+        (0..4).for_each(|n| seen.set(flow(n), 0, false));
+        live().for_each(|n| seen.set(flow(n), 1, true));
+        assert_eq!(seen.touch(flow(4), 2, false), (Age::Unseen, false));
+        assert_eq!(seen.get(flow(4), 2), (Age::Current, false));
+        assert!(live().all(|n| seen.get(flow(n), 2) == (Age::Previous, true)));
+    }
+}

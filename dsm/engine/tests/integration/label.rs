@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher24;
 use std::hash::Hasher;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-struct Sip;
+pub(crate) struct Sip;
 
 impl Prf for Sip {
     fn siphash_u64x1(key: &[u8; 16], word: u64) -> u64 {

@@ -2,6 +2,7 @@
 
 mod counting;
 mod files;
+mod flow;
 mod identifiers;
 mod identity;
 mod instance;
@@ -11,5 +12,7 @@ mod outside;
 mod packet;
 mod policy;
 mod release;
+mod seal;
+mod services;
 mod signers;
 mod version6;

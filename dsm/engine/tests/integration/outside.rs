@@ -195,3 +195,24 @@ fn a_rule_may_be_for_one_node() {
         assert_eq!(asked, permit, "node {snid}");
     }
 }
+
+#[test]
+fn an_address_is_two_words_and_a_mapped_one_is_of_ipv4() {
+    let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+    for (text, words, back) in [
+        ("192.0.2.1", Address(0, 0xFFFF_C000_0201), "192.0.2.1"),
+        (
+            "::ffff:192.0.2.1",
+            Address(0, 0xFFFF_C000_0201),
+            "192.0.2.1",
+        ),
+        ("::1", Address(0, 1), "::1"),
+        (
+            "2001:db8::ffff:0:2",
+            Address(0x2001_0DB8 << 32, 0xFFFF_0000_0002),
+            "2001:db8::ffff:0:2",
+        ),
+    ] {
+        assert_eq!((Address::of(ip(text)), words.to_ip()), (words, ip(back)));
+    }
+}

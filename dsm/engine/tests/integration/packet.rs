@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use dsi_engine::label::OPTION_TYPE;
+use dsi_engine::outside::Address;
 use dsi_engine::packet::rewrite::{self, Room};
 use dsi_engine::packet::{header_words, option_words, Ends, FlowWords, Headers, LabelWords};
 use dsi_engine::packet::{Tuple, Unreadable, ICMP, TCP, UDP};
@@ -158,6 +159,18 @@ proptest! {
         let number = |at: usize| u32::from_be_bytes(packet.rest[at..at + 4].try_into().unwrap()) * u32::from(is_tcp);
         prop_assert_eq!((headers.seq(), headers.ack()), (number(0), number(4)));
         prop_assert_eq!(headers.is_first(), is_tcp && packet.rest[9] & 0x12 == 0x02);
+    }
+
+    #[test]
+    fn endpoints_are_those_of_the_flow(packet in packet()) {
+        let (bytes, flow, ipv4) = (packet.bytes(), packet.flow, packet.ipv4());
+        let headers = parse(ipv4, &bytes);
+        let tuple = headers.tuple();
+        let ends = [(Address::of(flow.saddr), flow.sport), (Address::of(flow.daddr), flow.dport)];
+        prop_assert_eq!([headers.source(), headers.destination()], ends);
+        prop_assert_eq!([tuple.source(ipv4), tuple.destination(ipv4)], ends);
+        prop_assert_eq!(Address::of_words(ipv4, tuple.saddr).to_ip(), flow.saddr);
+        prop_assert!(!ipv4 || Ends::of(tuple).tuple() == tuple);
     }
 
     #[test]
