@@ -6,7 +6,7 @@
 
 pub(crate) mod handover;
 
-use super::snid_map::SnIdMap;
+use super::{snid_map::SnIdMap, snid_set::SnIdSet};
 use crate::engine::{label, Peer, ScId, SnId};
 use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
@@ -43,6 +43,8 @@ static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
 static BY_ID: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// This node's SnID, 0 before enrolment.
 static OWN: AtomicU32 = AtomicU32::new(0);
+/// The nodes that the manager's probes have reached with labels.
+pub(super) static VERIFIED: SnIdSet = SnIdSet::empty();
 
 struct PairKey {
     epoch: u8,
@@ -404,7 +406,7 @@ impl Map {
             }
             self.table.ids.remove(id.get());
             self.networks.remove(id);
-            super::transport::set_verified(id, false);
+            VERIFIED.set(id, false);
         }
         self.table.ids.remove(self.snid.get());
         self.nodes = SnIdMap::new();

@@ -3,8 +3,8 @@
 //! Which nodes labelled packets are known to reach. Some networks drop IP options, so until a policy is enforced, a
 //! label is sent only where the manager's probes have passed.
 
-use super::snid_set::SnIdSet;
-use super::{nodes, policy};
+use super::nodes::{self, VERIFIED};
+use super::policy;
 use crate::engine::{Mode, SnId};
 use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::{packet, transit};
@@ -13,8 +13,6 @@ use kernel::error::Result;
 
 /// Whether the manager verifies paths. Otherwise all count as verified.
 static PROBING: AtomicBool = AtomicBool::new(false);
-
-static VERIFIED: SnIdSet = SnIdSet::empty();
 
 /// The caller then invalidates the cached labels.
 pub(crate) fn set_probing(probing: bool) {
