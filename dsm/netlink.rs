@@ -23,7 +23,7 @@ use crate::state::{
 };
 use crate::sys::{
     addrs, cms,
-    genl::{self, attribute},
+    genl::{self, attribute, Port, Request},
     net, packet, params,
     secret::Secret,
     sync::{lock, ptrmap},
@@ -33,7 +33,7 @@ use crate::sys::{
 use core::net::IpAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{alloc::KVec, prelude::*};
-use transfer::{Port, TRANSFERS};
+use transfer::TRANSFERS;
 
 /// What commands and packet path share: anchor, node map, keys, policy. Made before the hooks are
 /// claimed, dropped after they have been given back.
@@ -192,57 +192,40 @@ pub(crate) fn sweep() {
     }
 }
 
-fn need<T>(value: Option<T>, attr: u16, name: &'static str) -> Result<T, Refusal> {
-    value.ok_or(Refusal::Missing { attr, name })
+/// A required attribute.
+fn need<'a>(request: &Request<'a>, attr: u16, name: &'static str) -> Result<&'a [u8], Refusal> {
+    request.bytes(attr).ok_or(Refusal::Missing { attr, name })
 }
 
-fn node_of(attr: u16, number: u32) -> Result<SnId, Refusal> {
-    SnId::node(number).ok_or(Refusal::SnidRange {
-        attr,
-        found: number,
-    })
+fn need_number(request: &Request<'_>, attr: u16, name: &'static str) -> Result<u32, Refusal> {
+    request.number(attr).ok_or(Refusal::Missing { attr, name })
 }
 
-/// What `config-set` carries.
-pub(crate) struct Config<'a> {
-    /// This node's id.
-    pub(crate) snid: Option<u32>,
-    /// Its cluster.
-    pub(crate) cluster: Option<&'a [u8; 16]>,
-    /// The policy signers' certificate.
-    pub(crate) anchor: Option<&'a [u8]>,
-    /// The phase of its life.
-    pub(crate) phase: Option<u32>,
+fn need_node(request: &Request<'_>, attr: u16) -> Result<SnId, Refusal> {
+    node_of(attr, need_number(request, attr, "snid")?)
+}
+
+fn node_of(attr: u16, found: u32) -> Result<SnId, Refusal> {
+    SnId::node(found).ok_or(Refusal::SnidRange { attr, found })
 }
 
 /// `config-set`. What can be refused for its value is looked at before anything is set; the anchor
 /// goes first, because only it cannot be taken back.
-pub(crate) fn config_set(config: &Config<'_>) -> Result<(), Refusal> {
-    if config.snid.is_none()
-        && config.cluster.is_none()
-        && config.anchor.is_none()
-        && config.phase.is_none()
-    {
-        return Err(Refusal::Missing {
-            attr: 0,
-            name: "snid, cluster, anchor or phase",
-        });
+pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let (snid, cluster) = (request.number(attribute::CONFIG_SNID), request.array::<16>(attribute::CONFIG_CLUSTER));
+    let (anchor, phase) = (request.bytes(attribute::CONFIG_ANCHOR), request.number(attribute::CONFIG_PHASE));
+    if snid.is_none() && cluster.is_none() && anchor.is_none() && phase.is_none() {
+        return Err(Refusal::Missing { attr: 0, name: "snid, cluster, anchor or phase" });
     }
-    let phase = config
-        .phase
-        .map(|found| Phase::from_number(found).ok_or(Refusal::UnknownPhase { found }))
-        .transpose()?;
-    let snid = config
-        .snid
-        .map(|snid| node_of(attribute::CONFIG_SNID, snid))
-        .transpose()?;
-    if let Some(cluster) = config.cluster {
+    let phase = phase.map(|found| Phase::from_number(found).ok_or(Refusal::UnknownPhase { found })).transpose()?;
+    let snid = snid.map(|snid| node_of(attribute::CONFIG_SNID, snid)).transpose()?;
+    if let Some(cluster) = cluster {
         policy::check_cluster(cluster)?;
     }
-    if let Some(anchor) = config.anchor {
+    if let Some(anchor) = anchor {
         signers::set_anchor(anchor)?;
     }
-    if let Some(cluster) = config.cluster {
+    if let Some(cluster) = cluster {
         policy::set_cluster(cluster)?;
     }
     if let Some(snid) = snid {
@@ -256,41 +239,33 @@ pub(crate) fn config_set(config: &Config<'_>) -> Result<(), Refusal> {
 }
 
 /// `signers-set`.
-pub(crate) fn signers_set(set: Option<&[u8]>, signature: Option<&[u8]>) -> Result<(), Refusal> {
-    let set = need(set, attribute::POLICY_DATA, "data")?;
-    let signature = need(signature, attribute::POLICY_SIGNATURE, "signature")?;
-    signers::change(set, signature)
+pub(crate) fn signers_set(request: &Request<'_>) -> Result<(), Refusal> {
+    signers::change(need(request, attribute::POLICY_DATA, "data")?, need(request, attribute::POLICY_SIGNATURE, "signature")?)
 }
 
 /// `node-release`.
-pub(crate) fn node_release(release: Option<&[u8]>, signature: Option<&[u8]>) -> Result<(), Refusal> {
-    let release = need(release, attribute::POLICY_DATA, "data")?;
-    let signature = need(signature, attribute::POLICY_SIGNATURE, "signature")?;
-    policy::release(release, signature)
+pub(crate) fn node_release(request: &Request<'_>) -> Result<(), Refusal> {
+    policy::release(need(request, attribute::POLICY_DATA, "data")?, need(request, attribute::POLICY_SIGNATURE, "signature")?)
 }
 
 /// `policy-begin`.
-pub(crate) fn policy_begin(port: Port, size: Option<u32>) -> Result<(), Refusal> {
-    let size = need(size, attribute::POLICY_SIZE, "size")?;
-    TRANSFERS.lock().begin(port, size)
+pub(crate) fn policy_begin(request: &Request<'_>) -> Result<(), Refusal> {
+    let size = need_number(request, attribute::POLICY_SIZE, "size")?;
+    TRANSFERS.lock().begin(request.port(), size)
 }
 
 /// `policy-data`.
-pub(crate) fn policy_data(
-    port: Port,
-    offset: Option<u32>,
-    data: Option<&[u8]>,
-) -> Result<(), Refusal> {
-    let offset = need(offset, attribute::POLICY_OFFSET, "offset")?;
-    let data = need(data, attribute::POLICY_DATA, "data")?;
-    TRANSFERS.lock().data(port, offset, data)
+pub(crate) fn policy_data(request: &Request<'_>) -> Result<(), Refusal> {
+    let offset = need_number(request, attribute::POLICY_OFFSET, "offset")?;
+    let data = need(request, attribute::POLICY_DATA, "data")?;
+    TRANSFERS.lock().data(request.port(), offset, data)
 }
 
 /// `policy-commit`; the version that is in force now. Closes the transaction in any case.
-pub(crate) fn policy_commit(port: Port, signature: Option<&[u8]>) -> Result<u64, Refusal> {
-    let transfer = TRANSFERS.lock().take(port);
+pub(crate) fn policy_commit(request: &Request<'_>) -> Result<u64, Refusal> {
+    let transfer = TRANSFERS.lock().take(request.port());
     let image = transfer.ok_or(Refusal::NoTransfer)?.complete()?;
-    let signature = need(signature, attribute::POLICY_SIGNATURE, "signature")?;
+    let signature = need(request, attribute::POLICY_SIGNATURE, "signature")?;
     let version = policy::install(image, signature)?;
     workload::assign_unit_sockets();
     revoke::what_is_forbidden();
@@ -310,46 +285,26 @@ pub(crate) fn port_released(port: Port) {
     drop(transfer);
 }
 
-/// What `node-set` carries.
-pub(crate) struct NodeRequest<'a> {
-    /// Node.
-    pub(crate) snid: Option<u32>,
-    /// Addresses as they came; the first [`MOST_ADDRESSES`] of them.
-    pub(crate) addresses: [Option<&'a [u8]>; MOST_ADDRESSES],
-    /// How many came.
-    pub(crate) count: u32,
-    /// Epoch of the key.
-    pub(crate) key_epoch: Option<u32>,
-    /// Key for packets to the node.
-    pub(crate) tx_key: Option<&'a [u8; 16]>,
-}
-
 /// `node-set`.
-pub(crate) fn node_set(request: &NodeRequest<'_>) -> Result<(), Refusal> {
-    let snid = need(request.snid, attribute::NODE_SNID, "snid")?;
-    let snid = node_of(attribute::NODE_SNID, snid)?;
-    if request.count as usize > MOST_ADDRESSES {
-        return Err(Refusal::Addresses {
-            found: request.count,
-            most: MOST_ADDRESSES,
-        });
+pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let snid = need_node(request, attribute::NODE_SNID)?;
+    let (count, sent) = request.addresses();
+    if count as usize > MOST_ADDRESSES {
+        return Err(Refusal::Addresses { found: count, most: MOST_ADDRESSES });
     }
     let mut addresses = KVec::new();
-    for bytes in request.addresses.iter().flatten() {
-        let address = if let Ok(four) = <[u8; 4]>::try_from(*bytes) {
+    for bytes in sent {
+        let address = if let Ok(four) = <[u8; 4]>::try_from(bytes) {
             IpAddr::from(four)
-        } else if let Ok(sixteen) = <[u8; 16]>::try_from(*bytes) {
+        } else if let Ok(sixteen) = <[u8; 16]>::try_from(bytes) {
             IpAddr::from(sixteen)
         } else {
             return Err(Refusal::AddressLength { found: bytes.len() });
         };
         addresses.push(address, GFP_KERNEL)?;
     }
-    let key = match (request.key_epoch, request.tx_key) {
-        (Some(epoch), Some(bytes)) => Some(Key {
-            epoch,
-            secret: Secret::new(*bytes),
-        }),
+    let key = match (request.number(attribute::NODE_KEY_EPOCH), request.array(attribute::NODE_TX_KEY)) {
+        (Some(epoch), Some(bytes)) => Some(Key { epoch, secret: Secret::new(*bytes) }),
         (None, None) => None,
         (Some(_), None) => return Err(Refusal::EpochWithoutKey),
         (None, Some(_)) => return Err(Refusal::KeyWithoutEpoch),
@@ -357,22 +312,23 @@ pub(crate) fn node_set(request: &NodeRequest<'_>) -> Result<(), Refusal> {
     if key.is_some() {
         ptrmap::read(|held| fetching::before_key(snid, held));
     }
-    let addresses = (request.count > 0).then_some(addresses);
+    let addresses = (count > 0).then_some(addresses);
     change_addresses(|map| map.set_node(NodeSet { snid, addresses, key }))
 }
 
 /// `node-del`.
-pub(crate) fn node_del(snid: Option<u32>) -> Result<(), Refusal> {
-    let snid = need(snid, attribute::NODE_SNID, "snid")?;
-    let snid = node_of(attribute::NODE_SNID, snid)?;
+pub(crate) fn node_del(request: &Request<'_>) -> Result<(), Refusal> {
+    let snid = need_node(request, attribute::NODE_SNID)?;
     change_addresses(|map| map.delete_node(snid).map(|()| true))
 }
 
 /// `networks-set`.
-pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) -> Result<(), Refusal> {
-    let snid = match snid {
+pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let networks = request.bytes(attribute::NETWORKS_NETWORKS).unwrap_or_default();
+    let unlisted = request.bytes(attribute::NETWORKS_UNLISTED).unwrap_or_default();
+    let snid = match request.number(attribute::NETWORKS_SNID) {
         None if unlisted.is_empty() => SnId::NONE,
-        snid => node_of(attribute::NETWORKS_SNID, need(snid, attribute::NETWORKS_SNID, "snid")?)?,
+        _ => need_node(request, attribute::NETWORKS_SNID)?,
     };
     let kind = if snid.is_none() { Kind::Private } else { Kind::Routed };
     let mut list = List::new();
@@ -382,25 +338,21 @@ pub(crate) fn networks_set(snid: Option<u32>, [networks, unlisted]: [&[u8]; 2]) 
 }
 
 /// `transport-set`.
-pub(crate) fn transport_set(
-    option: Option<u32>,
-    [probing, fetches]: [Option<u32>; 2],
-    [verified, unverified]: [&[u8]; 2],
-) -> Result<(), Refusal> {
-    match option {
+pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
+    match request.number(attribute::TRANSPORT_LABEL_OPTION) {
         Some(found) if !network::is_label_option(found) => return Err(Refusal::LabelOption { found }),
         Some(number) => packet::set_label_option(number as u8),
         None => {}
     }
-    if let Some(fetches) = fetches {
+    if let Some(fetches) = request.number(attribute::TRANSPORT_FETCHING) {
         transit::set_fetching(fetches != 0).map_err(|_| Refusal::NoMemory)?;
     }
-    for (list, is_verified) in [(verified, true), (unverified, false)] {
-        for bytes in list.chunks(2).filter_map(<[u8]>::first_chunk) {
+    for (attr, is_verified) in [(attribute::TRANSPORT_VERIFIED, true), (attribute::TRANSPORT_UNVERIFIED, false)] {
+        for bytes in request.bytes(attr).unwrap_or_default().chunks(2).filter_map(<[u8]>::first_chunk) {
             transport::set_verified(SnId::from_u16(u16::from_ne_bytes(*bytes)), is_verified);
         }
     }
-    if let Some(probing) = probing {
+    if let Some(probing) = request.number(attribute::TRANSPORT_PROBING) {
         transport::set_probing(probing != 0);
     }
     state::changed();
@@ -413,13 +365,10 @@ pub(crate) fn node_next(after: u32) -> Option<Shown> {
 }
 
 /// `key-set`.
-pub(crate) fn key_set(
-    epoch: Option<u32>,
-    secret: Option<&[u8; 16]>,
-    activate: bool,
-) -> Result<(), Refusal> {
-    let epoch = need(epoch, attribute::KEY_EPOCH, "epoch")?;
-    let secret = secret.map(|bytes| Secret::new(*bytes));
+pub(crate) fn key_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let epoch = need_number(request, attribute::KEY_EPOCH, "epoch")?;
+    let secret = request.array(attribute::KEY_SECRET).map(|bytes| Secret::new(*bytes));
+    let activate = request.array(attribute::KEY_ACTIVE).is_some_and(|[active]| *active != 0);
     change(|map| map.set_key(epoch, secret, activate))
 }
 

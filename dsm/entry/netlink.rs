@@ -7,48 +7,15 @@ use super::define::entries;
 use crate::counters;
 use crate::engine::ScId;
 use crate::hooks::{containers, programs};
-use crate::netlink::{self, transfer::Port};
+use crate::netlink;
 use crate::refusal::Refusal;
-use crate::sys::audit;
-use crate::sys::bindings::{self, dsm_nl_blob, dsm_nl_fault, dsm_nl_port, dsm_nl_u32};
+use crate::sys::{audit, errors};
+use crate::sys::bindings::{self, dsm_nl_fault, dsm_nl_port, dsm_nl_request};
+use crate::sys::genl::Request;
 use crate::sys::net::SockRef;
 use crate::sys::task::TaskRef;
 use crate::text::Text;
 use kernel::{ffi::c_int, prelude::*};
-
-/// The bytes of an attribute, `None` if it is absent.
-///
-/// # Safety
-///
-/// `blob` is as `genl.c` made it of a request that outlives `'a`.
-unsafe fn bytes<'a>(blob: &dsm_nl_blob) -> Option<&'a [u8]> {
-    if blob.data.is_null() {
-        return None;
-    }
-    // SAFETY: the attribute's payload, by the caller's promise.
-    Some(unsafe { core::slice::from_raw_parts(blob.data, blob.len as usize) })
-}
-
-/// As [`bytes`], for an attribute whose length the netlink policy fixes at 16.
-///
-/// # Safety
-///
-/// As for [`bytes`].
-unsafe fn sixteen<'a>(blob: &dsm_nl_blob) -> Option<&'a [u8; 16]> {
-    // SAFETY: as promised.
-    unsafe { bytes(blob) }.and_then(|bytes| bytes.try_into().ok())
-}
-
-fn number(number: &dsm_nl_u32) -> Option<u32> {
-    number.present.then_some(number.value)
-}
-
-fn port(port: &dsm_nl_port) -> Port {
-    Port {
-        net: port.net as usize,
-        portid: port.portid,
-    }
-}
 
 /// Tells the fault and returns the errno.
 fn answer(result: Result<(), Refusal>, command: &str, fault: &mut dsm_nl_fault) -> c_int {
@@ -111,137 +78,39 @@ entries! {
         true
     }
 
-    /// # Safety
-    ///
-    /// `request` and what it points at, and `fault`, are valid for the call.
-    fn dsm_nl_on_config(request: *const bindings::dsm_nl_config, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (request, fault) = unsafe { (&*request, &mut *fault) };
-        // SAFETY: as promised.
-        let (cluster, anchor) = unsafe { (sixteen(&request.cluster), bytes(&request.anchor)) };
-        let config = netlink::Config { snid: number(&request.snid), cluster, anchor, phase: number(&request.phase) };
-        answer(netlink::config_set(&config), "config-set", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments, and what they point at, are valid for the call.
-    fn dsm_nl_on_signers(set: *const dsm_nl_blob, signature: *const dsm_nl_blob, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (set, signature, fault) = unsafe { (bytes(&*set), bytes(&*signature), &mut *fault) };
-        answer(netlink::signers_set(set, signature), "signers-set", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments, and what they point at, are valid for the call.
-    fn dsm_nl_on_node_release(release: *const dsm_nl_blob, signature: *const dsm_nl_blob, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (release, signature, fault) = unsafe { (bytes(&*release), bytes(&*signature), &mut *fault) };
-        answer(netlink::node_release(release, signature), "node-release", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments are valid for the call.
-    fn dsm_nl_on_policy_begin(from: *const dsm_nl_port, size: *const dsm_nl_u32, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (from, size, fault) = unsafe { (&*from, &*size, &mut *fault) };
-        answer(netlink::policy_begin(port(from), number(size)), "policy-begin", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments, and what they point at, are valid for the call.
-    fn dsm_nl_on_policy_data(from: *const dsm_nl_port, offset: *const dsm_nl_u32, data: *const dsm_nl_blob, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (from, offset, data, fault) = unsafe { (&*from, &*offset, bytes(&*data), &mut *fault) };
-        answer(netlink::policy_data(port(from), number(offset), data), "policy-data", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments, and what they point at, are valid for the call.
-    fn dsm_nl_on_policy_commit(from: *const dsm_nl_port, signature: *const dsm_nl_blob, version: *mut u64, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (from, signature, version, fault) = unsafe { (&*from, bytes(&*signature), &mut *version, &mut *fault) };
-        let installed = netlink::policy_commit(port(from), signature).map(|new| *version = new);
-        answer(installed, "policy-commit", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The arguments are valid for the call.
-    fn dsm_nl_on_policy_abort(from: *const dsm_nl_port, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (from, fault) = unsafe { (&*from, &mut *fault) };
-        answer(netlink::policy_abort(port(from)), "policy-abort", fault)
-    }
-
-    /// # Safety
-    ///
-    /// The argument is valid for the call.
-    fn dsm_nl_on_release(from: *const dsm_nl_port) {
-        // SAFETY: as promised.
-        netlink::port_released(port(unsafe { &*from }));
-    }
-
-    /// # Safety
-    ///
-    /// `request` and what it points at, and `fault`, are valid for the call.
-    fn dsm_nl_on_node_set(request: *const bindings::dsm_nl_node_set, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (request, fault) = unsafe { (&*request, &mut *fault) };
-        let node = netlink::NodeRequest {
-            snid: number(&request.snid),
-            addresses: core::array::from_fn(|i| {
-                // SAFETY: as promised.
-                unsafe { bytes(&request.address[i]) }
-            }),
-            count: request.n_addresses,
-            key_epoch: number(&request.key_epoch),
-            // SAFETY: as promised.
-            tx_key: unsafe { sixteen(&request.tx_key) },
+    fn dsm_nl_on_command(raw: *const dsm_nl_request, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: `genl.c`'s request, its message and the fault are valid for the call.
+        let (command, request, fault) = unsafe { ((*raw).command, &Request::from_raw(&*raw), &mut *fault) };
+        let (name, result) = match command {
+            bindings::DSI_CMD_CONFIG_SET => ("config-set", netlink::config_set(request)),
+            bindings::DSI_CMD_SIGNERS_SET => ("signers-set", netlink::signers_set(request)),
+            bindings::DSI_CMD_NODE_RELEASE => ("node-release", netlink::node_release(request)),
+            bindings::DSI_CMD_POLICY_BEGIN => ("policy-begin", netlink::policy_begin(request)),
+            bindings::DSI_CMD_POLICY_DATA => ("policy-data", netlink::policy_data(request)),
+            bindings::DSI_CMD_POLICY_ABORT => ("policy-abort", netlink::policy_abort(request.port())),
+            bindings::DSI_CMD_NODE_SET => ("node-set", netlink::node_set(request)),
+            bindings::DSI_CMD_NODE_DEL => ("node-del", netlink::node_del(request)),
+            bindings::DSI_CMD_NETWORKS_SET => ("networks-set", netlink::networks_set(request)),
+            bindings::DSI_CMD_TRANSPORT_SET => ("transport-set", netlink::transport_set(request)),
+            bindings::DSI_CMD_KEY_SET => ("key-set", netlink::key_set(request)),
+            _ => return errors::not_supported().to_errno(),
         };
-        answer(netlink::node_set(&node), "node-set", fault)
+        answer(result, name, fault)
     }
 
-    /// # Safety
-    ///
-    /// The arguments are valid for the call.
-    fn dsm_nl_on_node_del(snid: *const dsm_nl_u32, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (snid, fault) = unsafe { (&*snid, &mut *fault) };
-        answer(netlink::node_del(number(snid)), "node-del", fault)
+    fn dsm_nl_on_policy_commit(raw: *const dsm_nl_request, version: *mut u64, fault: *mut dsm_nl_fault) -> c_int {
+        // SAFETY: as above, and so is the version.
+        let (request, version, fault) = unsafe { (Request::from_raw(&*raw), &mut *version, &mut *fault) };
+        answer(netlink::policy_commit(&request).map(|new| *version = new), "policy-commit", fault)
+    }
+
+    fn dsm_nl_on_release(from: *const dsm_nl_port) {
+        // SAFETY: the argument is valid for the call.
+        netlink::port_released(unsafe { *from }.into());
     }
 
     fn dsm_nl_on_sweep() {
         netlink::sweep();
-    }
-
-    /// # Safety
-    ///
-    /// `request` and what it points at, and `fault`, are valid for the call.
-    fn dsm_nl_on_networks_set(request: *const bindings::dsm_nl_networks, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (request, fault) = unsafe { (&*request, &mut *fault) };
-        // SAFETY: as promised.
-        let lists = unsafe { [bytes(&request.networks), bytes(&request.unlisted)] };
-        let result = netlink::networks_set(number(&request.snid), lists.map(Option::unwrap_or_default));
-        answer(result, "networks-set", fault)
-    }
-
-    /// # Safety
-    ///
-    /// `request` and what it points at, and `fault`, are valid for the call.
-    fn dsm_nl_on_transport_set(request: *const bindings::dsm_nl_transport, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (request, fault) = unsafe { (&*request, &mut *fault) };
-        // SAFETY: as promised.
-        let lists = unsafe { [bytes(&request.verified), bytes(&request.unverified)] };
-        let (option, flags) = (number(&request.label_option), [&request.probing, &request.fetching].map(number));
-        let result = netlink::transport_set(option, flags, lists.map(Option::unwrap_or_default));
-        answer(result, "transport-set", fault)
     }
 
     /// # Safety
@@ -259,17 +128,6 @@ entries! {
         to.has_key = from.key_epoch.is_some();
         to.key_epoch = from.key_epoch.unwrap_or(0);
         true
-    }
-
-    /// # Safety
-    ///
-    /// `request` and what it points at, and `fault`, are valid for the call.
-    fn dsm_nl_on_key_set(request: *const bindings::dsm_nl_key, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
-        let (request, fault) = unsafe { (&*request, &mut *fault) };
-        // SAFETY: as promised.
-        let secret = unsafe { sixteen(&request.secret) };
-        answer(netlink::key_set(number(&request.epoch), secret, request.active), "key-set", fault)
     }
 
     /// # Safety

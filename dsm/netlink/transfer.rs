@@ -5,6 +5,7 @@
 
 use crate::engine::image::MAX_LEN;
 use crate::refusal::Refusal;
+use crate::sys::genl::Port;
 use crate::sys::sync::lock::{self, Guarded};
 use kernel::{alloc::KVVec, prelude::*};
 
@@ -14,15 +15,6 @@ pub(super) static TRANSFERS: Guarded<lock::TRANSFERS, Transfers> =
 
 /// Most open transactions on the node.
 const MOST: usize = 4;
-
-/// A netlink socket, by what is unique about it while it is open.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Port {
-    /// Its network namespace, as a mere number.
-    pub(crate) net: usize,
-    /// Its port id in there.
-    pub(crate) portid: u32,
-}
 
 /// An image that is coming in.
 pub(crate) struct Transfer {

@@ -57,31 +57,25 @@ u64 dsm_nl_instance(void)
 
 /* Requests ------------------------------------------------------------------------------- */
 
-static struct dsm_nl_u32 get_u32(const struct genl_info *info, int attr)
+/* The core has checked the attributes against the command's policy. As there, the last one of a type counts. */
+static struct dsm_nl_request request_of(const struct genl_info *info)
 {
-	struct dsm_nl_u32 number = {};
+	struct dsm_nl_request request = { .command = info->genlhdr->cmd, .port = { genl_info_net(info), info->snd_portid } };
+	const struct nlattr *attr;
+	int rem;
 
-	if (info->attrs[attr]) {
-		number.present = true;
-		number.value = nla_get_u32(info->attrs[attr]);
+	nla_for_each_attr(attr, genlmsg_data(info->genlhdr), genlmsg_len(info->genlhdr), rem) {
+		const struct dsm_nl_blob blob = { .data = nla_data(attr), .len = nla_len(attr) };
+
+		if (nla_type(attr) < DSM_NL_ATTRS)
+			request.attr[nla_type(attr)] = blob;
+		if (request.command == DSI_CMD_NODE_SET && nla_type(attr) == DSI_A_NODE_ADDRESS) {
+			if (request.n_addresses < DSM_NL_ADDRESSES)
+				request.address[request.n_addresses] = blob;
+			request.n_addresses++;
+		}
 	}
-	return number;
-}
-
-static struct dsm_nl_blob blob_of(const struct nlattr *attr)
-{
-	struct dsm_nl_blob blob = {};
-
-	if (attr) {
-		blob.data = nla_data(attr);
-		blob.len = nla_len(attr);
-	}
-	return blob;
-}
-
-static struct dsm_nl_port port_of(const struct genl_info *info)
-{
-	return (struct dsm_nl_port){ .net = genl_info_net(info), .portid = info->snd_portid };
+	return request;
 }
 
 /* A key that has been taken must not lie about in the buffer that it came in. */
@@ -102,6 +96,15 @@ static int answer(struct genl_info *info, int ret, const struct dsm_nl_fault *fa
 			NL_SET_ERR_ATTR_MISS(info->extack, NULL, fault->attr);
 	}
 	return ret;
+}
+
+/* A command that Rust carries out, and that has no reply. */
+static int do_command(struct sk_buff *skb, struct genl_info *info)
+{
+	const struct dsm_nl_request request = request_of(info);
+	struct dsm_nl_fault fault = {};
+
+	return answer(info, dsm_nl_on_command(&request, &fault), &fault);
 }
 
 /* Not only the sender: a socket opened by somebody else must not borrow the sender's rights. */
@@ -273,19 +276,6 @@ static const struct nla_policy config_policy[] = {
 	[DSI_A_CONFIG_PHASE] = { .type = NLA_U32 },
 };
 
-static int do_config_set(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_fault fault = {};
-	struct dsm_nl_config request = {
-		.snid = get_u32(info, DSI_A_CONFIG_SNID),
-		.cluster = blob_of(info->attrs[DSI_A_CONFIG_CLUSTER]),
-		.anchor = blob_of(info->attrs[DSI_A_CONFIG_ANCHOR]),
-		.phase = get_u32(info, DSI_A_CONFIG_PHASE),
-	};
-
-	return answer(info, dsm_nl_on_config(&request, &fault), &fault);
-}
-
 static const struct nla_policy key_policy[] = {
 	[DSI_A_KEY_EPOCH] = { .type = NLA_U32 },
 	[DSI_A_KEY_SECRET] = NLA_POLICY_EXACT_LEN(DSM_NL_KEY),
@@ -294,17 +284,10 @@ static const struct nla_policy key_policy[] = {
 
 static int do_key_set(struct sk_buff *skb, struct genl_info *info)
 {
-	struct dsm_nl_fault fault = {};
-	struct dsm_nl_key request = {
-		.epoch = get_u32(info, DSI_A_KEY_EPOCH),
-		.secret = blob_of(info->attrs[DSI_A_KEY_SECRET]),
-		.active = info->attrs[DSI_A_KEY_ACTIVE] &&
-			  nla_get_u8(info->attrs[DSI_A_KEY_ACTIVE]),
-	};
-	int ret = dsm_nl_on_key_set(&request, &fault);
+	const int ret = do_command(skb, info);
 
 	wipe(info->attrs[DSI_A_KEY_SECRET]);
-	return answer(info, ret, &fault);
+	return ret;
 }
 
 /* Policy --------------------------------------------------------------------------------- */
@@ -316,47 +299,9 @@ static const struct nla_policy policy_policy[] = {
 	[DSI_A_POLICY_SIGNATURE] = { .type = NLA_BINARY },
 };
 
-static int do_signers_set(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_blob set = blob_of(info->attrs[DSI_A_POLICY_DATA]);
-	struct dsm_nl_blob signature = blob_of(info->attrs[DSI_A_POLICY_SIGNATURE]);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_signers(&set, &signature, &fault), &fault);
-}
-
-static int do_node_release(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_blob release = blob_of(info->attrs[DSI_A_POLICY_DATA]);
-	struct dsm_nl_blob signature = blob_of(info->attrs[DSI_A_POLICY_SIGNATURE]);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_node_release(&release, &signature, &fault), &fault);
-}
-
-static int do_policy_begin(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_u32 size = get_u32(info, DSI_A_POLICY_SIZE);
-	struct dsm_nl_port port = port_of(info);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_policy_begin(&port, &size, &fault), &fault);
-}
-
-static int do_policy_data(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_blob data = blob_of(info->attrs[DSI_A_POLICY_DATA]);
-	struct dsm_nl_u32 offset = get_u32(info, DSI_A_POLICY_OFFSET);
-	struct dsm_nl_port port = port_of(info);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_policy_data(&port, &offset, &data, &fault), &fault);
-}
-
 static int do_policy_commit(struct sk_buff *skb, struct genl_info *info)
 {
-	struct dsm_nl_blob signature = blob_of(info->attrs[DSI_A_POLICY_SIGNATURE]);
-	struct dsm_nl_port port = port_of(info);
+	const struct dsm_nl_request request = request_of(info);
 	struct dsm_nl_fault fault = {};
 	struct sk_buff *reply;
 	u64 version = 0;
@@ -372,7 +317,7 @@ static int do_policy_commit(struct sk_buff *skb, struct genl_info *info)
 		nlmsg_free(reply);
 		return -EMSGSIZE;
 	}
-	ret = dsm_nl_on_policy_commit(&port, &signature, &version, &fault);
+	ret = dsm_nl_on_policy_commit(&request, &version, &fault);
 	if (ret) {
 		nlmsg_free(reply);
 		return answer(info, ret, &fault);
@@ -380,14 +325,6 @@ static int do_policy_commit(struct sk_buff *skb, struct genl_info *info)
 	put_u64(reply, DSI_A_POLICY_VERSION, version);
 	genlmsg_end(reply, header);
 	return genlmsg_reply(reply, info);
-}
-
-static int do_policy_abort(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_port port = port_of(info);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_policy_abort(&port, &fault), &fault);
 }
 
 /* Batches -------------------------------------------------------------------------------- */
@@ -472,31 +409,10 @@ static const struct nla_policy node_policy[] = {
 
 static int do_node_set(struct sk_buff *skb, struct genl_info *info)
 {
-	struct dsm_nl_fault fault = {};
-	struct dsm_nl_node_set request = {
-		.snid = get_u32(info, DSI_A_NODE_SNID),
-		.key_epoch = get_u32(info, DSI_A_NODE_KEY_EPOCH),
-		.tx_key = blob_of(info->attrs[DSI_A_NODE_TX_KEY]),
-	};
-	const struct nlattr *attr;
-	int rem, ret;
+	const int ret = do_command(skb, info);
 
-	nla_for_each_attr_type(attr, DSI_A_NODE_ADDRESS, genlmsg_data(info->genlhdr), genlmsg_len(info->genlhdr), rem) {
-		if (request.n_addresses < DSM_NL_ADDRESSES)
-			request.address[request.n_addresses] = blob_of(attr);
-		request.n_addresses++;
-	}
-	ret = dsm_nl_on_node_set(&request, &fault);
 	wipe(info->attrs[DSI_A_NODE_TX_KEY]);
-	return answer(info, ret, &fault);
-}
-
-static int do_node_del(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_u32 snid = get_u32(info, DSI_A_NODE_SNID);
-	struct dsm_nl_fault fault = {};
-
-	return answer(info, dsm_nl_on_node_del(&snid, &fault), &fault);
+	return ret;
 }
 
 static const struct nla_policy networks_policy[] = {
@@ -505,18 +421,6 @@ static const struct nla_policy networks_policy[] = {
 	[DSI_A_NETWORKS_UNLISTED] = { .type = NLA_BINARY },
 };
 
-static int do_networks_set(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_fault fault = {};
-	struct dsm_nl_networks request = {
-		.snid = get_u32(info, DSI_A_NETWORKS_SNID),
-		.networks = blob_of(info->attrs[DSI_A_NETWORKS_NETWORKS]),
-		.unlisted = blob_of(info->attrs[DSI_A_NETWORKS_UNLISTED]),
-	};
-
-	return answer(info, dsm_nl_on_networks_set(&request, &fault), &fault);
-}
-
 static const struct nla_policy transport_policy[] = {
 	[DSI_A_TRANSPORT_LABEL_OPTION] = { .type = NLA_U32 },
 	[DSI_A_TRANSPORT_PROBING] = NLA_POLICY_MAX(NLA_U32, 1),
@@ -524,20 +428,6 @@ static const struct nla_policy transport_policy[] = {
 	[DSI_A_TRANSPORT_UNVERIFIED] = { .type = NLA_BINARY },
 	[DSI_A_TRANSPORT_FETCHING] = NLA_POLICY_MAX(NLA_U32, 1),
 };
-
-static int do_transport_set(struct sk_buff *skb, struct genl_info *info)
-{
-	struct dsm_nl_fault fault = {};
-	struct dsm_nl_transport request = {
-		.label_option = get_u32(info, DSI_A_TRANSPORT_LABEL_OPTION),
-		.probing = get_u32(info, DSI_A_TRANSPORT_PROBING),
-		.fetching = get_u32(info, DSI_A_TRANSPORT_FETCHING),
-		.verified = blob_of(info->attrs[DSI_A_TRANSPORT_VERIFIED]),
-		.unverified = blob_of(info->attrs[DSI_A_TRANSPORT_UNVERIFIED]),
-	};
-
-	return answer(info, dsm_nl_on_transport_set(&request, &fault), &fault);
-}
 
 static int put_node(struct sk_buff *skb, const struct netlink_callback *cb,
 		    const struct dsm_nl_node *node)
@@ -936,7 +826,7 @@ static const struct nla_policy container_policy[] = {
 
 static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
 {
-	const u32 scid = get_u32(info, DSI_A_CONTAINER_SCID).value;
+	const u32 scid = info->attrs[DSI_A_CONTAINER_SCID] ? nla_get_u32(info->attrs[DSI_A_CONTAINER_SCID]) : 0;
 	struct dsm_nl_fault fault = {};
 	int ret;
 
@@ -992,15 +882,20 @@ static const struct nla_policy capture_policy[] = {
 	[DSI_A_CAPTURE_PORT] = { .type = NLA_U32 },
 };
 
+/* Rust would take an attribute beyond a request's array for absent. */
+#define FITS(_policy) (ARRAY_SIZE(_policy) <= DSM_NL_ATTRS)
+static_assert(FITS(config_policy) && FITS(key_policy) && FITS(policy_policy) && FITS(node_policy) &&
+	      FITS(networks_policy) && FITS(transport_policy));
+
 static const struct genl_split_ops ops[] = {
 	BARE_DO(NULL, NULL, DSI_CMD_STATUS_GET, do_status_get),
-	MANAGER_DO(DSI_CMD_CONFIG_SET, do_config_set, config_policy),
-	MANAGER_DO(DSI_CMD_POLICY_BEGIN, do_policy_begin, policy_policy),
-	MANAGER_DO(DSI_CMD_POLICY_DATA, do_policy_data, policy_policy),
+	MANAGER_DO(DSI_CMD_CONFIG_SET, do_command, config_policy),
+	MANAGER_DO(DSI_CMD_POLICY_BEGIN, do_command, policy_policy),
+	MANAGER_DO(DSI_CMD_POLICY_DATA, do_command, policy_policy),
 	MANAGER_DO(DSI_CMD_POLICY_COMMIT, do_policy_commit, policy_policy),
-	BARE_DO(pre_admin, post_command, DSI_CMD_POLICY_ABORT, do_policy_abort),
+	BARE_DO(pre_admin, post_command, DSI_CMD_POLICY_ABORT, do_command),
 	MAP_DO(DSI_CMD_NODE_SET, do_node_set, node_policy),
-	MAP_DO(DSI_CMD_NODE_DEL, do_node_del, node_policy),
+	MAP_DO(DSI_CMD_NODE_DEL, do_command, node_policy),
 	{
 		.cmd = DSI_CMD_NODE_GET,
 		.start = dsm_nl_start_admin,
@@ -1017,16 +912,16 @@ static const struct genl_split_ops ops[] = {
 		.flags = GENL_CMD_CAP_DUMP,
 	},
 	ADMIN_DO(DSI_CMD_TASK_SET, do_task_set, task_policy),
-	MANAGER_DO(DSI_CMD_SIGNERS_SET, do_signers_set, policy_policy),
-	MAP_DO(DSI_CMD_NETWORKS_SET, do_networks_set, networks_policy),
-	MANAGER_DO(DSI_CMD_TRANSPORT_SET, do_transport_set, transport_policy),
+	MANAGER_DO(DSI_CMD_SIGNERS_SET, do_command, policy_policy),
+	MAP_DO(DSI_CMD_NETWORKS_SET, do_command, networks_policy),
+	MANAGER_DO(DSI_CMD_TRANSPORT_SET, do_command, transport_policy),
 	RECORDS_DUMP(DSI_CMD_RECORDS_TAKE),
 	RECORDS_DUMP(DSI_CMD_SOCKET_GET),
 	MANAGER_DO(DSI_CMD_LEVELS_SET, dsm_levels_set, levels_policy),
 	MANAGER_DO(DSI_CMD_CAPTURE_START, dsm_capture_start, capture_policy),
 	/* It is not frozen: a replacement waits for the hook that has asked. */
 	CHECKED_DO(check_manager, NULL, DSI_CMD_CONTAINER_ANSWER, do_container_answer, container_policy),
-	MANAGER_DO(DSI_CMD_NODE_RELEASE, do_node_release, policy_policy),
+	MANAGER_DO(DSI_CMD_NODE_RELEASE, do_command, policy_policy),
 	BARE_DO(pre_manager, post_command, DSI_CMD_BATCH_BEGIN, do_batch),
 	BARE_DO(pre_manager, post_map, DSI_CMD_BATCH_END, do_batch),
 };

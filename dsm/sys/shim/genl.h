@@ -20,6 +20,7 @@
 #define DSM_NL_GROUP_KEYS "keys"
 
 #define DSM_NL_KEY 16
+#define DSM_NL_ATTRS 8 /* above the number of every attribute that Rust reads */
 #define DSM_NL_ADDRESSES 8 /* of one node */
 #define DSM_NL_TEXT 80 /* NETLINK_MAX_FMTMSG_LEN, the terminating zero included */
 #define DSM_NL_COMM 16 /* TASK_COMM_LEN */
@@ -47,16 +48,18 @@ struct dsm_nl_address {
 	u8 len;
 };
 
-/* A number that may be absent. */
-struct dsm_nl_u32 {
-	bool present;
-	u32 value;
-};
-
 /* Who asks: a netlink socket, by what is unique about it. */
 struct dsm_nl_port {
 	const struct net *net;
 	u32 portid;
+};
+
+struct dsm_nl_request {
+	u32 command;
+	struct dsm_nl_port port;
+	struct dsm_nl_blob attr[DSM_NL_ATTRS]; /* by number */
+	u32 n_addresses; /* of node-set, as sent, so possibly more than address[] holds */
+	struct dsm_nl_blob address[DSM_NL_ADDRESSES];
 };
 
 struct dsm_nl_status {
@@ -81,47 +84,12 @@ struct dsm_nl_counter {
 	u64 value;
 };
 
-struct dsm_nl_config {
-	struct dsm_nl_u32 snid;
-	struct dsm_nl_blob cluster;
-	struct dsm_nl_blob anchor;
-	struct dsm_nl_u32 phase;
-};
-
-struct dsm_nl_node_set {
-	struct dsm_nl_u32 snid;
-	u32 n_addresses; /* as sent, so possibly more than address[] holds */
-	struct dsm_nl_blob address[DSM_NL_ADDRESSES];
-	struct dsm_nl_u32 key_epoch;
-	struct dsm_nl_blob tx_key;
-};
-
 struct dsm_nl_node {
 	u32 snid;
 	u32 n_addresses;
 	struct dsm_nl_address address[DSM_NL_ADDRESSES];
 	bool has_key;
 	u32 key_epoch;
-};
-
-struct dsm_nl_networks {
-	struct dsm_nl_u32 snid;
-	struct dsm_nl_blob networks;
-	struct dsm_nl_blob unlisted;
-};
-
-struct dsm_nl_transport {
-	struct dsm_nl_u32 label_option;
-	struct dsm_nl_u32 probing;
-	struct dsm_nl_u32 fetching;
-	struct dsm_nl_blob verified;
-	struct dsm_nl_blob unverified;
-};
-
-struct dsm_nl_key {
-	struct dsm_nl_u32 epoch;
-	struct dsm_nl_blob secret;
-	bool active;
 };
 
 /* A denial or, with only id, time, mode and policy_version in use, a change of the policy. */
@@ -198,26 +166,11 @@ void dsm_addrs_unwatch(void);
  */
 void dsm_nl_on_status(struct dsm_nl_status *status);
 bool dsm_nl_on_counter(u32 index, struct dsm_nl_counter *counter);
-int dsm_nl_on_config(const struct dsm_nl_config *request, struct dsm_nl_fault *fault);
-int dsm_nl_on_signers(const struct dsm_nl_blob *set, const struct dsm_nl_blob *signature,
-		      struct dsm_nl_fault *fault);
-int dsm_nl_on_node_release(const struct dsm_nl_blob *release, const struct dsm_nl_blob *signature,
-			   struct dsm_nl_fault *fault);
-int dsm_nl_on_policy_begin(const struct dsm_nl_port *port, const struct dsm_nl_u32 *size,
-			   struct dsm_nl_fault *fault);
-int dsm_nl_on_policy_data(const struct dsm_nl_port *port, const struct dsm_nl_u32 *offset,
-			  const struct dsm_nl_blob *data, struct dsm_nl_fault *fault);
-int dsm_nl_on_policy_commit(const struct dsm_nl_port *port, const struct dsm_nl_blob *signature,
-			    u64 *version, struct dsm_nl_fault *fault);
-int dsm_nl_on_policy_abort(const struct dsm_nl_port *port, struct dsm_nl_fault *fault);
+int dsm_nl_on_command(const struct dsm_nl_request *request, struct dsm_nl_fault *fault);
+int dsm_nl_on_policy_commit(const struct dsm_nl_request *request, u64 *version, struct dsm_nl_fault *fault);
 void dsm_nl_on_release(const struct dsm_nl_port *port);
-int dsm_nl_on_node_set(const struct dsm_nl_node_set *request, struct dsm_nl_fault *fault);
-int dsm_nl_on_node_del(const struct dsm_nl_u32 *snid, struct dsm_nl_fault *fault);
 void dsm_nl_on_sweep(void);
 bool dsm_nl_on_node_next(u32 after, struct dsm_nl_node *node);
-int dsm_nl_on_networks_set(const struct dsm_nl_networks *request, struct dsm_nl_fault *fault);
-int dsm_nl_on_transport_set(const struct dsm_nl_transport *request, struct dsm_nl_fault *fault);
-int dsm_nl_on_key_set(const struct dsm_nl_key *request, struct dsm_nl_fault *fault);
 /* May be called under rcu_read_lock. */
 u32 dsm_nl_on_task_get(const struct task_struct *task);
 /* The ScID that owns the peer of an AF_UNIX stream socket; 0 if there is none. */
