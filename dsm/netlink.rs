@@ -10,7 +10,7 @@ pub(crate) mod transfer;
 
 use crate::audit;
 use crate::counters::{self, Event};
-use crate::engine::{network, Mode, Phase, ScId, SnId};
+use crate::engine::{image, network, Phase, ScId, SnId};
 use crate::hooks::{containers, files::shared, identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
@@ -18,7 +18,7 @@ use crate::state::{
     keys::Key,
     launch,
     networks::{Kind, List},
-    nodes::{self, Map, NodeSet, Shown, MOST_ADDRESSES},
+    nodes::{self, Map, NodeSet, MOST_ADDRESSES},
     policy, program_signer, signers, sockets, tasks, transport,
 };
 use crate::sys::{
@@ -119,50 +119,24 @@ impl Drop for Family {
 }
 
 /// `status-get`, as far as it is not the counters.
-pub(crate) struct Status {
-    /// What becomes of a refusal.
-    pub(crate) mode: Mode,
-    /// Version of the policy in force, or 0.
-    pub(crate) policy_version: u64,
-    /// Installations so far.
-    pub(crate) policy_epoch: u64,
-    /// This node.
-    pub(crate) snid: SnId,
-    /// Its cluster.
-    pub(crate) cluster: Option<[u8; 16]>,
-    /// Epoch that is stamped with, or 0.
-    pub(crate) key_epoch: u32,
-    /// Nodes in the map.
-    pub(crate) nodes: usize,
-    /// Tasks with a ScID of their own.
-    pub(crate) tasks: u64,
-    /// Sockets with an entry.
-    pub(crate) sockets: u64,
-    /// Whether there is an anchor.
-    pub(crate) anchor: bool,
-    /// The phase of the node's life.
-    pub(crate) phase: Phase,
-    /// Changes of the signers since.
-    pub(crate) signers_version: u64,
-}
-
-/// `status-get`.
-pub(crate) fn status() -> Status {
-    let mut map = nodes::MAP.lock();
-    let map = map.as_mut();
-    Status {
-        mode: policy::mode(),
+pub(crate) fn status() -> genl::Status {
+    let map = nodes::MAP.lock();
+    let cluster = map.as_ref().and_then(|map| map.cluster().copied());
+    genl::Status {
+        mode: policy::mode().number(),
         policy_version: policy::version(),
         policy_epoch: policy::epoch(),
-        snid: nodes::own(),
-        cluster: map.as_ref().and_then(|map| map.cluster().copied()),
+        snid: nodes::own().get(),
+        has_cluster: cluster.is_some(),
+        cluster: cluster.unwrap_or_default(),
         key_epoch: map.as_ref().map_or(0, |map| map.key_epoch()),
-        nodes: map.as_ref().map_or(0, |map| map.count()),
+        nodes: map.as_ref().map_or(0, |map| map.count() as u32),
         tasks: tasks::count(),
         sockets: sockets::count(),
         anchor: signers::has_anchor(),
-        phase: policy::phase(),
+        phase: policy::phase().number(),
         signers_version: signers::version(),
+        image_format: image::FORMAT,
     }
 }
 
@@ -360,7 +334,7 @@ pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
 }
 
 /// One step of `node-get`: the node after `after`.
-pub(crate) fn node_next(after: u32) -> Option<Shown> {
+pub(crate) fn node_next(after: u32) -> Option<genl::Node> {
     nodes::MAP.lock().as_mut()?.next(after)
 }
 

@@ -9,7 +9,7 @@ use crate::engine::ScId;
 use crate::hooks::{containers, programs};
 use crate::netlink;
 use crate::refusal::Refusal;
-use crate::sys::{audit, errors};
+use crate::sys::errors;
 use crate::sys::bindings::{self, dsm_nl_fault, dsm_nl_port, dsm_nl_request};
 use crate::sys::genl::Request;
 use crate::sys::net::SockRef;
@@ -38,24 +38,7 @@ entries! {
     /// `status` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_status(status: *mut bindings::dsm_nl_status) {
         // SAFETY: as promised.
-        let to = unsafe { &mut *status };
-        let from = netlink::status();
-        to.mode = from.mode.number();
-        to.policy_version = from.policy_version;
-        to.policy_epoch = from.policy_epoch;
-        to.snid = from.snid.get();
-        if let Some(cluster) = from.cluster {
-            to.has_cluster = true;
-            to.cluster = cluster;
-        }
-        to.key_epoch = from.key_epoch;
-        to.nodes = from.nodes as u32;
-        to.tasks = from.tasks;
-        to.sockets = from.sockets;
-        to.anchor = from.anchor;
-        to.phase = from.phase.number();
-        to.signers_version = from.signers_version;
-        to.image_format = crate::engine::image::FORMAT;
+        *unsafe { &mut *status } = netlink::status();
     }
 
     /// # Safety
@@ -117,17 +100,9 @@ entries! {
     ///
     /// `node` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_node_next(after: u32, node: *mut bindings::dsm_nl_node) -> bool {
-        let Some(from) = netlink::node_next(after) else {
-            return false;
-        };
         // SAFETY: as promised.
         let to = unsafe { &mut *node };
-        to.snid = from.snid;
-        to.n_addresses = from.count as u32;
-        to.address = from.addresses.map(audit::address);
-        to.has_key = from.key_epoch.is_some();
-        to.key_epoch = from.key_epoch.unwrap_or(0);
-        true
+        netlink::node_next(after).map(|next| *to = next).is_some()
     }
 
     /// # Safety

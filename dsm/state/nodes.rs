@@ -13,7 +13,7 @@ use crate::state::keys::{Key, Keys, Ring};
 use crate::state::networks::{self, Kind, List, Networks};
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
-use crate::sys::{genl::attribute, prf::KernelPrf, secret::Secret};
+use crate::sys::{audit, genl::{self, attribute}, prf::KernelPrf, secret::Secret};
 use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -29,7 +29,7 @@ pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::N
 /// Most nodes of a map.
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
 /// Most addresses of a node.
-pub(crate) const MOST_ADDRESSES: usize = crate::sys::genl::MOST_ADDRESSES;
+pub(crate) const MOST_ADDRESSES: usize = genl::MOST_ADDRESSES;
 const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
 
 /// All of 127.0.0.0/8 stands under this one.
@@ -212,18 +212,6 @@ pub(crate) struct NodeSet {
     pub(crate) addresses: Option<KVec<IpAddr>>,
     /// A key for packets to it.
     pub(crate) key: Option<Key>,
-}
-
-/// A node as `node-get` shows it.
-pub(crate) struct Shown {
-    /// Node.
-    pub(crate) snid: u32,
-    /// Its addresses; the first `count` count.
-    pub(crate) addresses: [IpAddr; MOST_ADDRESSES],
-    /// Number of addresses.
-    pub(crate) count: usize,
-    /// Epoch of the key that packets to it are stamped with.
-    pub(crate) key_epoch: Option<u32>,
 }
 
 /// Node map, identity and keys: all that commands change. Lives in `sys::lock`.
@@ -539,24 +527,19 @@ impl Map {
     }
 
     /// The node after `after` in the order of ids.
-    pub(crate) fn next(&mut self, after: u32) -> Option<Shown> {
-        let from = SnId::node(after.checked_add(1)?)?;
-        let active = self.ring.active;
-        let own = self.snid;
-        let (snid, record) = self.nodes.iter_from(from).next()?;
-        let keys = if snid == own {
-            &self.ring.secrets
-        } else {
-            &record.keys
-        };
-        let mut shown = Shown {
+    pub(crate) fn next(&mut self, after: u32) -> Option<genl::Node> {
+        let (snid, record) = self.nodes.iter_from(SnId::node(after.checked_add(1)?)?).next()?;
+        let keys = if snid == self.snid { &self.ring.secrets } else { &record.keys };
+        let key = keys.best(self.ring.active);
+        let mut shown = genl::Node {
             snid: snid.get(),
-            addresses: [IpAddr::V4(Ipv4Addr::UNSPECIFIED); MOST_ADDRESSES],
-            count: record.addresses.len().min(MOST_ADDRESSES),
-            key_epoch: keys.best(active).map(|key| key.epoch),
+            n_addresses: record.addresses.len().min(MOST_ADDRESSES) as u32,
+            has_key: key.is_some(),
+            key_epoch: key.map_or(0, |key| key.epoch),
+            ..Default::default()
         };
-        for (to, from) in shown.addresses.iter_mut().zip(record.addresses.iter()) {
-            *to = *from;
+        for (to, from) in shown.address.iter_mut().zip(record.addresses.iter()) {
+            *to = audit::address(*from);
         }
         Some(shown)
     }

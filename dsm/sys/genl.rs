@@ -37,6 +37,11 @@ pub(crate) mod attribute {
     pub(crate) const KEY_ACTIVE: u16 = b::DSI_A_KEY_ACTIVE as u16;
 }
 
+/// The reply to `status-get`, without the hooks and the counters.
+pub(crate) type Status = bindings::dsm_nl_status;
+/// A node as `node-get` shows it.
+pub(crate) type Node = bindings::dsm_nl_node;
+
 /// A netlink socket, by what is unique about it while it is open: its network namespace, and its port id in there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Port(usize, u32);
