@@ -6,135 +6,128 @@
 
 use crate::engine::release::ReleaseError;
 use crate::sys::errors;
-use crate::sys::genl::attribute;
+use crate::sys::genl::attribute::*;
 use core::{fmt, net::IpAddr};
 use kernel::prelude::*;
 
-/// A command that was not carried out. Nothing has changed.
-#[derive(Clone, Copy)]
-pub(crate) enum Refusal {
-    /// An attribute that the command cannot do without.
-    Missing { attr: u16, name: &'static str },
-    /// Memory for it could not be had.
-    NoMemory,
-    /// A SnID that no node can have.
-    SnidRange { attr: u16, found: u32 },
-    /// `config-set` would give the node another cluster under a policy of the present one.
-    ClusterInForce,
-    /// Another anchor is loaded already.
-    AnchorTaken,
-    /// The anchor is no certificate that the kernel reads.
-    AnchorUnusable { error: i32 },
+/// Defines [`Refusal`] from rows of `fault => errno, attribute, message;`. The last two may use the fault's fields.
+macro_rules! refusals {
+    ($($(#[$doc:meta])* $name:ident $({ $($field:ident: $type:ty),+ })?
+        => $errno:expr, $attr:expr, $text:literal $(, $argument:expr)?;)+) => {
+        /// A command that was not carried out. Nothing has changed.
+        #[derive(Clone, Copy)]
+        pub(crate) enum Refusal {
+            $($(#[$doc])* $name $({ $($field: $type),+ })?,)+
+        }
+
+        impl Refusal {
+            /// The errno that says it best.
+            pub(crate) fn errno(&self) -> Error {
+                match self { $(Self::$name { .. } => $errno,)+ }
+            }
+
+            /// The attribute at fault, 0 if none is.
+            #[allow(unused_variables, reason = "few rows take it from a field")]
+            pub(crate) fn attribute(&self) -> u16 {
+                match *self { $(Self::$name $({ $($field),+ })? => $attr,)+ }
+            }
+        }
+
+        impl fmt::Display for Refusal {
+            #[allow(unused_variables, reason = "no message shows the attribute")]
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match *self { $(Self::$name $({ $($field),+ })? => write!(f, $text $(, $argument)?),)+ }
+            }
+        }
+    };
+}
+
+refusals! {
+    Missing { attr: u16, name: &'static str } => EINVAL, attr, "missing required attribute {name}";
+    NoMemory => ENOMEM, 0, "the kernel is out of memory: try again";
+    SnidRange { attr: u16, found: u32 } => EINVAL, attr, "invalid SnID {found}: use 1 to 65535";
+    ClusterInForce => EBUSY, CONFIG_CLUSTER, "cluster differs from the active policy's: reload dsm to change it";
+    AnchorTaken => EBUSY, CONFIG_ANCHOR, "a different anchor is already loaded: reload dsm to change it";
+    NoEcdsa => EINVAL, CONFIG_ANCHOR, "the kernel lacks ECDSA P-256: run modprobe ecdsa_generic";
+    AnchorUnusable { error: i32 } => EINVAL, CONFIG_ANCHOR,
+        "anchor is not a usable X.509 certificate (error {error}): send it in DER";
     /// The policy needs measurements of programs, and the kernel cannot make them.
-    NoIma,
-    /// A phase of which this module does not know.
-    UnknownPhase { found: u32 },
+    NoIma => errors::not_supported(), 0, "signed or pinned programs need IMA: boot with CONFIG_IMA and ima_hash=sha256";
+    UnknownPhase { found: u32 } => EINVAL, CONFIG_PHASE, "unknown phase {found}: use 0 to 3, or load a newer dsm";
 
-    /// An image of no or too many bytes.
-    ImageSize { found: u32, most: usize },
-    /// As many transactions as there may be are open.
-    Transfers { most: usize },
-    /// No transaction is open on this socket.
-    NoTransfer,
-    /// A chunk that is not the next one.
-    ChunkOffset { found: u32, next: usize },
-    /// A chunk that reaches beyond the size that was announced.
-    ChunkBeyond { end: usize, size: usize },
-    /// The chunks so far are not the whole image.
-    Incomplete { have: usize, size: usize },
-    /// There is no anchor to verify with.
-    NoAnchor,
-    /// There is no cluster to compare with.
-    NoCluster,
-    /// The signature is not one over this image.
-    SignatureWrong,
-    /// The signature is by nobody whom the anchor vouches for.
-    SignatureForeign,
-    /// The signature is no CMS that the kernel reads.
-    SignatureUnreadable { error: i32 },
-    /// The signature brings certificates along.
-    SignatureBrings,
-    /// Some of those who have to sign have.
-    SignaturesFew { count: usize, needed: usize },
-    /// A set of signers is no valid one.
-    Signers {
-        offset: usize,
-        expected: &'static str,
-    },
-    /// A set of signers does not follow the one in force.
-    SignersNotNext { found: u64, in_force: u64 },
+    ImageSize { found: u32, most: usize } => EFBIG, POLICY_SIZE, "invalid image size {found}: use 1 to {most} bytes";
+    Transfers { most: usize } => ENOSPC, 0, "{most} policy transactions are already open: wait or close their sockets";
+    NoTransfer => ENOENT, 0, "no policy transaction is open on this socket: send policy-begin first";
+    ChunkOffset { found: u32, next: usize } => EINVAL, POLICY_OFFSET,
+        "chunk at offset {found}, expected {next}: send chunks in order";
+    ChunkBeyond { end: usize, size: usize } => EINVAL, POLICY_DATA,
+        "chunk ends at {end}, image size is {size}: fix policy-begin's size";
+    Incomplete { have: usize, size: usize } => EINVAL, 0, "incomplete image, {have} of {size} bytes: send the rest before commit";
+    NoAnchor => of(ENOKEY), 0, "no policy anchor is loaded: use insmod anchor= or config-set anchor";
+    NoCluster => EINVAL, 0, "the node has no cluster: set it with config-set first";
+    SignatureWrong => of(EKEYREJECTED), POLICY_SIGNATURE,
+        "signature does not match the image: sign these exact bytes with -noattr";
+    SignatureForeign => of(ENOKEY), POLICY_SIGNATURE, "signer is not trusted by this node: sign with a current signer's key";
+    SignatureUnreadable { error: i32 } => errors::bad_message(), POLICY_SIGNATURE,
+        "signature is not usable CMS in DER (error {error}): sign detached, binary";
+    SignatureBrings => errors::bad_message(), POLICY_SIGNATURE,
+        "signature contains certificates, which are not trusted: sign with -nocerts";
+    SignaturesFew { count: usize, needed: usize } => of(ENOKEY), POLICY_SIGNATURE,
+        "only {count} of {needed} required signatures: have more signers sign it";
+    Signers { offset: usize, expected: &'static str } => errors::bad_message(), POLICY_DATA,
+        "signer set, byte {offset}: expected {expected}";
+    SignersNotNext { found: u64, in_force: u64 } => of(ESTALE), POLICY_DATA,
+        "signer set version {found} does not follow current version {in_force}: send the next one";
     /// The image is no valid one. The fix comes first: what does not fit may then be cut off.
-    Image {
-        offset: usize,
-        expected: &'static str,
-        found: u64,
-    },
-    /// The policy is for another cluster.
-    OtherCluster { found: [u8; 16] },
-    /// The policy is not newer than the one in force.
-    VersionNotRising { found: u64, in_force: u64 },
+    Image { offset: usize, expected: &'static str, found: u64 } => errors::bad_message(), 0,
+        "recompile; image byte {offset}: expected {expected}, found {found}";
+    OtherCluster { found: [u8; 16] } => of(EKEYREJECTED), 0,
+        "policy is for another cluster ({:08x}-...): compile it for this cluster",
+        u32::from_be_bytes([found[0], found[1], found[2], found[3]]);
+    VersionNotRising { found: u64, in_force: u64 } => of(ESTALE), 0,
+        "policy version {found} is not above active version {in_force}: increase it";
     /// The policy is older than the parameter `min_version`.
-    Superseded { found: u64, least: u64 },
+    Superseded { found: u64, least: u64 } => of(ESTALE), 0,
+        "policy {found} is older than {least}, which this node has had: get it from a server";
 
-    /// A release is not valid on this node.
-    Release(ReleaseError),
-    /// The signature is not one over this release.
-    ReleaseChanged,
-    /// The module has no SnID to compare a release with.
-    NoSnid,
+    Release { error: ReleaseError } => of(EKEYREJECTED), 0, "{error}";
+    ReleaseChanged => of(EKEYREJECTED), 0, "signature does not match the release: copy the file again, or get a new one";
+    NoSnid => EINVAL, 0, "the module has no SnID: start smd first";
     /// The SnID comes from a predecessor that did not record whether it has changed.
-    SnidUnpinned,
+    SnidUnpinned => EINVAL, 0, "this module has replaced one that knew no releases: reboot first";
 
-    /// A process's program cannot be measured.
-    Unmeasured { error: i32 },
-    /// A program without a management signature asks for the management zone.
-    UnsignedManager,
-    /// The zone does not permit the program of the process to be adopted.
-    UnverifiedProgram,
-    /// An answer about a container follows another policy than the active one.
-    OtherPolicy { found: u64, active: u64 },
-    /// It names a zone that has no container selector.
-    NoContainerZone { found: u32 },
+    Unmeasured { error: i32 } => of(EKEYREJECTED), 0, "IMA cannot measure the program (error {error}): boot with ima_hash=sha256";
+    UnsignedManager => of(EKEYREJECTED), 0, "the program is changed or not signed: reinstall the signed package dsi";
+    UnverifiedProgram => of(EKEYREJECTED), 0, "the program is neither signed nor pinned for this zone: sign or pin it";
+    OtherPolicy { found: u64, active: u64 } => of(ESTALE), 0, "the answer follows policy {found}, but {active} is active";
+    NoContainerZone { found: u32 } => EINVAL, 0, "the policy selects no container for ScID {found}";
 
-    /// The map has as many nodes as it may have.
-    Nodes { most: usize },
-    /// A node with too many addresses.
-    Addresses { found: u32, most: usize },
-    /// An address of another length than IPv4's or IPv6's.
-    AddressLength { found: usize },
-    /// An address that no single node can have.
-    AddressUnusable { address: IpAddr },
-    /// An address twice in one request.
-    AddressTwice { address: IpAddr },
-    /// An address of another node.
-    AddressTaken { address: IpAddr, snid: u32 },
-    /// Too many networks.
-    Networks { attr: u16, found: usize, most: usize },
-    /// An entry of a list of networks is truncated, or is no network.
-    NetworkInvalid { attr: u16, index: usize },
-    /// An option number that labels cannot use.
-    LabelOption { found: u32 },
-    /// A node that is not in the map.
-    UnknownNode { snid: u32 },
-    /// A new node must come with its addresses.
-    NewNodeWithoutAddress { snid: u32 },
-    /// A key without its epoch.
-    KeyWithoutEpoch,
-    /// An epoch without its key.
-    EpochWithoutKey,
-    /// The key to the node itself is derived, never set.
-    OwnKey,
+    Nodes { most: usize } => ENOSPC, 0, "the node map is full ({most} nodes): remove one with node-del";
+    Addresses { found: u32, most: usize } => ENOSPC, NODE_ADDRESS, "too many addresses ({found}): a node can have at most {most}";
+    AddressLength { found: usize } => of(EAFNOSUPPORT), NODE_ADDRESS,
+        "invalid address length {found}: use 4 bytes for IPv4, 16 for IPv6";
+    AddressUnusable { address: IpAddr } => EINVAL, NODE_ADDRESS, "invalid node address {address}: use a unicast address";
+    AddressTwice { address: IpAddr } => EINVAL, NODE_ADDRESS, "duplicate address {address}: send it once";
+    AddressTaken { address: IpAddr, snid: u32 } => EEXIST, NODE_ADDRESS,
+        "address {address} belongs to node {snid}: remove it there first";
+    Networks { attr: u16, found: usize, most: usize } => ENOSPC, attr, "too many networks ({found}): the limit is {most}";
+    NetworkInvalid { attr: u16, index: usize } => EINVAL, attr,
+        "network {index} is invalid: send a prefix without host bits, and its length";
+    LabelOption { found: u32 } => EINVAL, TRANSPORT_LABEL_OPTION,
+        "labels cannot use option {found}: choose a number from 153 to 255";
+    UnknownNode { snid: u32 } => ENOENT, NODE_SNID, "node {snid} is not in the node map: list nodes with node-get";
+    NewNodeWithoutAddress { snid: u32 } => EINVAL, NODE_ADDRESS, "node {snid} is new: send its addresses too";
+    KeyWithoutEpoch => EINVAL, NODE_KEY_EPOCH, "tx-key without key-epoch: send both";
+    EpochWithoutKey => EINVAL, NODE_TX_KEY, "key-epoch without tx-key: send both";
+    OwnKey => EINVAL, NODE_TX_KEY, "the key for this node itself is derived: omit tx-key";
 
-    /// Epochs count from 1.
-    EpochZero { attr: u16 },
-    /// An epoch older than both that are kept.
-    EpochOld { attr: u16, found: u32, oldest: u32 },
-    /// An epoch that a label could not tell from another that is kept.
-    EpochClash { attr: u16, found: u32, other: u32 },
-    /// An epoch to be activated that has no secret.
-    EpochUnknown { found: u32 },
-    /// Neither a secret nor an activation.
-    KeyWithoutEffect,
+    EpochZero { attr: u16 } => EINVAL, attr, "invalid key epoch 0: epochs start at 1";
+    EpochOld { attr: u16, found: u32, oldest: u32 } => of(ESTALE), attr,
+        "key epoch {found} is older than the oldest kept, {oldest}: use a later one";
+    EpochClash { attr: u16, found: u32, other: u32 } => EEXIST, attr,
+        "key epoch {found} collides with {other} in labels: use the next one";
+    EpochUnknown { found: u32 } => ENOENT, KEY_EPOCH, "key epoch {found} has no secret: send the secret with active";
+    KeyWithoutEffect => EINVAL, KEY_SECRET, "neither secret nor active=1 is set: send at least one";
 }
 
 impl From<kernel::alloc::AllocError> for Refusal {
@@ -143,79 +136,8 @@ impl From<kernel::alloc::AllocError> for Refusal {
     }
 }
 
-impl Refusal {
-    /// The errno that says it best.
-    pub(crate) fn errno(&self) -> Error {
-        match self {
-            Self::NoMemory => ENOMEM,
-            Self::NoIma => crate::sys::errors::not_supported(),
-            Self::Transfers { .. } | Self::Nodes { .. } | Self::Addresses { .. } => ENOSPC,
-            Self::Networks { .. } => ENOSPC,
-            Self::ImageSize { .. } => EFBIG,
-            Self::ClusterInForce | Self::AnchorTaken => EBUSY,
-            Self::NoTransfer | Self::UnknownNode { .. } | Self::EpochUnknown { .. } => ENOENT,
-            Self::NoAnchor | Self::SignatureForeign | Self::SignaturesFew { .. } => {
-                Error::from_errno(-ENOKEY)
-            }
-            Self::SignatureWrong
-            | Self::Release(_)
-            | Self::ReleaseChanged
-            | Self::OtherCluster { .. }
-            | Self::Unmeasured { .. }
-            | Self::UnsignedManager
-            | Self::UnverifiedProgram => Error::from_errno(-EKEYREJECTED),
-            Self::SignatureUnreadable { .. }
-            | Self::SignatureBrings
-            | Self::Image { .. }
-            | Self::Signers { .. } => errors::bad_message(),
-            Self::VersionNotRising { .. }
-            | Self::Superseded { .. }
-            | Self::OtherPolicy { .. }
-            | Self::SignersNotNext { .. }
-            | Self::EpochOld { .. } => Error::from_errno(-ESTALE),
-            Self::AddressTaken { .. } | Self::EpochClash { .. } => EEXIST,
-            Self::AddressLength { .. } => Error::from_errno(-EAFNOSUPPORT),
-            _ => EINVAL,
-        }
-    }
-
-    /// The attribute at fault, 0 if none is.
-    pub(crate) fn attribute(&self) -> u16 {
-        match *self {
-            Self::Missing { attr, .. }
-            | Self::SnidRange { attr, .. }
-            | Self::Networks { attr, .. }
-            | Self::NetworkInvalid { attr, .. }
-            | Self::EpochZero { attr }
-            | Self::EpochOld { attr, .. }
-            | Self::EpochClash { attr, .. } => attr,
-            Self::ClusterInForce => attribute::CONFIG_CLUSTER,
-            Self::AnchorTaken | Self::AnchorUnusable { .. } => attribute::CONFIG_ANCHOR,
-            Self::UnknownPhase { .. } => attribute::CONFIG_PHASE,
-            Self::ImageSize { .. } => attribute::POLICY_SIZE,
-            Self::ChunkOffset { .. } => attribute::POLICY_OFFSET,
-            Self::ChunkBeyond { .. } => attribute::POLICY_DATA,
-            Self::SignatureWrong
-            | Self::SignatureForeign
-            | Self::SignatureUnreadable { .. }
-            | Self::SignatureBrings
-            | Self::SignaturesFew { .. } => attribute::POLICY_SIGNATURE,
-            Self::Signers { .. } | Self::SignersNotNext { .. } => attribute::POLICY_DATA,
-            Self::Addresses { .. }
-            | Self::AddressLength { .. }
-            | Self::AddressUnusable { .. }
-            | Self::AddressTwice { .. }
-            | Self::AddressTaken { .. }
-            | Self::NewNodeWithoutAddress { .. } => attribute::NODE_ADDRESS,
-            Self::UnknownNode { .. } => attribute::NODE_SNID,
-            Self::LabelOption { .. } => attribute::TRANSPORT_LABEL_OPTION,
-            Self::KeyWithoutEpoch => attribute::NODE_KEY_EPOCH,
-            Self::EpochWithoutKey | Self::OwnKey => attribute::NODE_TX_KEY,
-            Self::EpochUnknown { .. } => attribute::KEY_EPOCH,
-            Self::KeyWithoutEffect => attribute::KEY_SECRET,
-            _ => 0,
-        }
-    }
+fn of(number: i32) -> Error {
+    Error::from_errno(-number)
 }
 
 const ENOKEY: i32 = 126;
@@ -231,193 +153,8 @@ pub(crate) mod errno {
     pub(crate) const KEY_REJECTED: i32 = super::EKEYREJECTED;
     /// It is not what it should be.
     pub(crate) const BAD_MESSAGE: i32 = 74;
+    /// The kernel lacks an algorithm.
+    pub(crate) const NO_ALGORITHM: i32 = 2;
     /// Memory could not be had.
     pub(crate) const NO_MEMORY: i32 = 12;
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            Self::Missing { name, .. } => write!(f, "missing required attribute {name}"),
-            Self::NoMemory => write!(f, "the kernel is out of memory: try again"),
-            Self::SnidRange { found, .. } => {
-                write!(f, "invalid SnID {found}: use 1 to 65535")
-            }
-            Self::UnknownPhase { found } => {
-                write!(f, "unknown phase {found}: use 0 to 3, or load a newer dsm")
-            }
-            Self::ClusterInForce => write!(
-                f,
-                "cluster differs from the active policy's: reload dsm to change it"
-            ),
-            Self::AnchorTaken => write!(
-                f,
-                "a different anchor is already loaded: reload dsm to change it"
-            ),
-            Self::NoIma => f.write_str("signed or pinned programs need IMA: boot with CONFIG_IMA and ima_hash=sha256"),
-            Self::AnchorUnusable { error: 2 } => f.write_str("the kernel lacks ECDSA P-256: run modprobe ecdsa_generic"),
-            Self::AnchorUnusable { error } => write!(
-                f,
-                "anchor is not a usable X.509 certificate (error {error}): send it in DER"
-            ),
-
-            Self::ImageSize { found, most } => {
-                write!(f, "invalid image size {found}: use 1 to {most} bytes")
-            }
-            Self::Transfers { most } => write!(
-                f,
-                "{most} policy transactions are already open: wait or close their sockets"
-            ),
-            Self::NoTransfer => write!(
-                f,
-                "no policy transaction is open on this socket: send policy-begin first"
-            ),
-            Self::ChunkOffset { found, next } => {
-                write!(f, "chunk at offset {found}, expected {next}: send chunks in order")
-            }
-            Self::ChunkBeyond { end, size } => write!(
-                f,
-                "chunk ends at {end}, image size is {size}: fix policy-begin's size"
-            ),
-            Self::Incomplete { have, size } => write!(
-                f,
-                "incomplete image, {have} of {size} bytes: send the rest before commit"
-            ),
-            Self::NoAnchor => write!(
-                f,
-                "no policy anchor is loaded: use insmod anchor= or config-set anchor"
-            ),
-            Self::NoCluster => write!(f, "the node has no cluster: set it with config-set first"),
-            Self::SignatureWrong => {
-                write!(
-                    f,
-                    "signature does not match the image: sign these exact bytes with -noattr"
-                )
-            }
-            Self::SignatureForeign => write!(
-                f,
-                "signer is not trusted by this node: sign with a current signer's key"
-            ),
-            Self::SignatureUnreadable { error } => write!(
-                f,
-                "signature is not usable CMS in DER (error {error}): sign detached, binary"
-            ),
-            Self::SignatureBrings => write!(
-                f,
-                "signature contains certificates, which are not trusted: sign with -nocerts"
-            ),
-            Self::SignaturesFew { count, needed } => write!(
-                f,
-                "only {count} of {needed} required signatures: have more signers sign it"
-            ),
-            Self::Signers { offset, expected } => {
-                write!(f, "signer set, byte {offset}: expected {expected}")
-            }
-            Self::SignersNotNext { found, in_force } => write!(
-                f,
-                "signer set version {found} does not follow current version {in_force}: send the next one"
-            ),
-            Self::Image {
-                offset,
-                expected,
-                found,
-            } => write!(
-                f,
-                "recompile; image byte {offset}: expected {expected}, found {found}"
-            ),
-            Self::OtherCluster { found } => {
-                write!(f, "policy is for another cluster (")?;
-                for byte in found.iter().take(4) {
-                    write!(f, "{byte:02x}")?;
-                }
-                write!(f, "-...): compile it for this cluster")
-            }
-            Self::VersionNotRising { found, in_force } => write!(
-                f,
-                "policy version {found} is not above active version {in_force}: increase it"
-            ),
-            Self::Superseded { found, least } => write!(
-                f,
-                "policy {found} is older than {least}, which this node has had: get it from a server"
-            ),
-
-            Self::Release(error) => write!(f, "{error}"),
-            Self::ReleaseChanged => f.write_str("signature does not match the release: copy the file again, or get a new one"),
-            Self::NoSnid => f.write_str("the module has no SnID: start smd first"),
-            Self::SnidUnpinned => f.write_str("this module has replaced one that knew no releases: reboot first"),
-
-            Self::Unmeasured { error } => write!(
-                f,
-                "IMA cannot measure the program (error {error}): boot with ima_hash=sha256"
-            ),
-            Self::UnsignedManager => write!(
-                f,
-                "the program is changed or not signed: reinstall the signed package dsi"
-            ),
-            Self::OtherPolicy { found, active } => write!(f, "the answer follows policy {found}, but {active} is active"),
-            Self::NoContainerZone { found } => write!(f, "the policy selects no container for ScID {found}"),
-            Self::UnverifiedProgram => write!(
-                f,
-                "the program is neither signed nor pinned for this zone: sign or pin it"
-            ),
-
-            Self::Nodes { most } => {
-                write!(f, "the node map is full ({most} nodes): remove one with node-del")
-            }
-            Self::Addresses { found, most } => {
-                write!(
-                    f,
-                    "too many addresses ({found}): a node can have at most {most}"
-                )
-            }
-            Self::AddressLength { found } => {
-                write!(f, "invalid address length {found}: use 4 bytes for IPv4, 16 for IPv6")
-            }
-            Self::AddressUnusable { address } => {
-                write!(f, "invalid node address {address}: use a unicast address")
-            }
-            Self::AddressTwice { address } => {
-                write!(f, "duplicate address {address}: send it once")
-            }
-            Self::AddressTaken { address, snid } => write!(
-                f,
-                "address {address} belongs to node {snid}: remove it there first"
-            ),
-            Self::Networks { found, most, .. } => {
-                write!(f, "too many networks ({found}): the limit is {most}")
-            }
-            Self::NetworkInvalid { index, .. } => {
-                write!(f, "network {index} is invalid: send a prefix without host bits, and its length")
-            }
-            Self::LabelOption { found } => {
-                write!(f, "labels cannot use option {found}: choose a number from 153 to 255")
-            }
-            Self::UnknownNode { snid } => {
-                write!(f, "node {snid} is not in the node map: list nodes with node-get")
-            }
-            Self::NewNodeWithoutAddress { snid } => {
-                write!(f, "node {snid} is new: send its addresses too")
-            }
-            Self::KeyWithoutEpoch => write!(f, "tx-key without key-epoch: send both"),
-            Self::EpochWithoutKey => write!(f, "key-epoch without tx-key: send both"),
-            Self::OwnKey => write!(
-                f,
-                "the key for this node itself is derived: omit tx-key"
-            ),
-
-            Self::EpochZero { .. } => write!(f, "invalid key epoch 0: epochs start at 1"),
-            Self::EpochOld { found, oldest, .. } => write!(
-                f,
-                "key epoch {found} is older than the oldest kept, {oldest}: use a later one"
-            ),
-            Self::EpochClash { found, other, .. } => write!(
-                f,
-                "key epoch {found} collides with {other} in labels: use the next one"
-            ),
-            Self::EpochUnknown { found } => {
-                write!(f, "key epoch {found} has no secret: send the secret with active")
-            }
-            Self::KeyWithoutEffect => write!(f, "neither secret nor active=1 is set: send at least one"),
-        }
-    }
 }

@@ -200,7 +200,7 @@ pub(crate) fn pin_first_snid(snid: SnId) {
 
 /// Verifies this node's release, and allows unloading until the next policy or replacement. The policy stays active.
 pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
-    let release = Release::parse(bytes).map_err(Refusal::Release)?;
+    let release = Release::parse(bytes).map_err(|error| Refusal::Release { error })?;
     let signers = signers::SIGNERS.lock();
     let trusted = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     let mut stay = INSTALL.lock();
@@ -216,7 +216,7 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         return Err(Refusal::NoSnid);
     }
     // A boot policy has version 0, under which every old release would be valid.
-    release.check(&cluster, snid, version().max(params::min_version())).map_err(Refusal::Release)?;
+    release.check(&cluster, snid, version().max(params::min_version())).map_err(|error| Refusal::Release { error })?;
     trusted.verify_release(bytes, signature)?;
     *stay = None;
     pr_notice!("the signers have released node {snid}: the module may be unloaded\n");

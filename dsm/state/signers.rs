@@ -80,6 +80,7 @@ pub(crate) fn set_anchor(der: &[u8]) -> Result<(), Refusal> {
 fn key(certificate: &[u8]) -> Result<cms::Signer, Refusal> {
     cms::Signer::new(certificate).map_err(|error| match -error.to_errno() {
         errno::NO_MEMORY => Refusal::NoMemory,
+        errno::NO_ALGORITHM => Refusal::NoEcdsa,
         error => Refusal::AnchorUnusable { error },
     })
 }
