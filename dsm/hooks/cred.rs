@@ -8,9 +8,9 @@
 //! them, copies of lent ones to the zone that lent them. Process context; making them may sleep.
 
 use super::{carry_out, is_open, refuse, Object, Question, Verdict};
-use crate::engine::{Class, Peer, Reason, ScId};
+use crate::engine::{Class, Reason, ScId};
 use crate::state::owners::CREDS;
-use crate::state::{self, nodes, policy, tasks};
+use crate::state::{self, policy, tasks};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::task::{self, CredRef};
@@ -76,18 +76,6 @@ pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
     if current.is_exempt() || owner == current {
         return Ok(());
     }
-    let own = nodes::own();
-    let peer = |scid| Peer { scid, snid: own };
-    carry_out(
-        policy::with(|policy, _| refuse(policy, Reason::NoPermission)),
-        &Question {
-            class: Class::Process,
-            permission: "use_credentials",
-            hook: "uring_override_creds",
-            source: peer(current),
-            target: peer(owner),
-            object: Object::None,
-        },
-    )
-    .map(drop)
+    let question = Question::local(Class::Process, "use_credentials", "uring_override_creds", [current, owner], Object::None);
+    carry_out(policy::with(|policy, _| refuse(policy, Reason::NoPermission)), &question)
 }

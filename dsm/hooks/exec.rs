@@ -10,9 +10,7 @@
 use super::workload::{self, Match};
 use super::{carry_out, containers, files, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::engine::instance::MAX_PATH;
-use crate::engine::{
-    xattr, Class, Decision, Peer, Policy, Reason, ScId, SystemPermission, Transition,
-};
+use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::state::launch::{self, Launch};
 use crate::state::{nodes, owners, policy, tasks};
 use crate::sys::container::Containment;
@@ -180,20 +178,7 @@ fn conclude(decision: Decision, ends: (ScId, ScId), hook: &'static str) -> Verdi
 }
 
 fn conclude_for(decision: Decision, (from, to): (ScId, ScId), hook: &'static str, object: Object<'_>) -> Verdict {
-    let own = nodes::own();
-    let peer = |scid| Peer { scid, snid: own };
-    carry_out(
-        decision,
-        &Question {
-            class: Class::Transition,
-            permission: "execute",
-            hook,
-            source: peer(from),
-            target: peer(to),
-            object,
-        },
-    )
-    .map(drop)
+    carry_out(decision, &Question::local(Class::Transition, "execute", hook, [from, to], object))
 }
 
 /// The exec can no longer fail. Its credentials are whose the process now is, also if a manager was

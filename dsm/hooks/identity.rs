@@ -26,7 +26,7 @@ pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
     }
     let ends = (subject, owner.unwrap_or(ScId::DEFAULT));
     let question = process::question(ends, ProcessPermission::UseFd, "unix_stream_connect");
-    carry_out(Decision::refused(Reason::NoPermission, 0), &question).map(drop)
+    carry_out(Decision::refused(Reason::NoPermission, 0), &question)
 }
 
 /// Shuts down the connections that a process has made in an earlier zone. Sleeps.

@@ -10,7 +10,7 @@
 
 use super::{carry_out, cred, is_open, recorded, unless_told, Object, Question, Verdict};
 use crate::engine::machine::Capability;
-use crate::engine::{decide, Class, Decision, Peer, ScId, SystemPermission, Told};
+use crate::engine::{decide, Class, Decision, ScId, SystemPermission, Told};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap;
@@ -64,27 +64,9 @@ fn decide_chroot(subject: ScId) -> Decision {
     })
 }
 
-fn conclude(
-    decision: Decision,
-    subject: ScId,
-    permission: SystemPermission,
-    hook: &'static str,
-) -> Verdict {
+fn conclude(decision: Decision, subject: ScId, permission: SystemPermission, hook: &'static str) -> Verdict {
     if decision.is_by_right() {
         return Ok(());
     }
-    let own = nodes::own();
-    let peer = |scid| Peer { scid, snid: own };
-    carry_out(
-        decision,
-        &Question {
-            class: Class::System,
-            permission: permission.name(),
-            hook,
-            source: peer(subject),
-            target: peer(ScId::KERNEL),
-            object: Object::None,
-        },
-    )
-    .map(drop)
+    carry_out(decision, &Question::local(Class::System, permission.name(), hook, [subject, ScId::KERNEL], Object::None))
 }

@@ -69,6 +69,12 @@ struct Question<'a> {
 }
 
 impl<'a> Question<'a> {
+    /// May one ScID of this node do this to another, or to itself?
+    fn local(class: Class, permission: &'static str, hook: &'static str, ends: [ScId; 2], object: Object<'a>) -> Self {
+        let [source, target] = ends.map(nodes::local);
+        Self { class, permission, hook, source, target, object }
+    }
+
     /// May a packet pass from one end to the other?
     fn of_packet(hook: &'static str, [source, target]: [Peer; 2], flow: &'a Flow, is_connection: bool, to_group: bool) -> Self {
         let permission = if is_connection { "connect" } else if to_group { "multicast" } else { "send" };
@@ -77,8 +83,7 @@ impl<'a> Question<'a> {
 
     /// May a process of one ScID do this with a socket of another or the same?
     fn of_call(hook: &'static str, ends: [ScId; 2], permission: SocketPermission, flow: Option<&'a Flow>) -> Self {
-        let ([source, target], object) = (ends.map(nodes::local), flow.map_or(Object::None, Object::Flow));
-        Self { class: Class::Socket, permission: permission.name(), hook, source, target, object }
+        Self::local(Class::Socket, permission.name(), hook, ends, flow.map_or(Object::None, Object::Flow))
     }
 }
 

@@ -9,7 +9,7 @@
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
 use super::{carry_out, carry_out_to, containers, is_open, recorded, refuse, unless_told, workload, Object, Question, Refused, Verdict};
-use crate::engine::{decide, Class, Decision, Peer, ProcessPermission, Reason, ScId, Told};
+use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, files, nodes, owners, policy, tasks};
 use crate::sys::files::root_of_superuser;
 use crate::sys::params;
@@ -48,30 +48,12 @@ pub(super) fn lost(subject: ScId, permission: ProcessPermission, hook: &'static 
     conclude(decision, (subject, ScId::DEFAULT), permission, hook)
 }
 
-fn conclude(
-    decision: Decision,
-    ends: (ScId, ScId),
-    permission: ProcessPermission,
-    hook: &'static str,
-) -> Verdict {
-    carry_out(decision, &question(ends, permission, hook)).map(drop)
+fn conclude(decision: Decision, ends: (ScId, ScId), permission: ProcessPermission, hook: &'static str) -> Verdict {
+    carry_out(decision, &question(ends, permission, hook))
 }
 
-pub(super) fn question(
-    (subject, target): (ScId, ScId),
-    permission: ProcessPermission,
-    hook: &'static str,
-) -> Question<'static> {
-    let own = nodes::own();
-    let peer = |scid| Peer { scid, snid: own };
-    Question {
-        class: Class::Process,
-        permission: permission.name(),
-        hook,
-        source: peer(subject),
-        target: peer(target),
-        object: Object::None,
-    }
+pub(super) fn question((subject, target): (ScId, ScId), permission: ProcessPermission, hook: &'static str) -> Question<'static> {
+    Question::local(Class::Process, permission.name(), hook, [subject, target], Object::None)
 }
 
 /// May the running process send the task a signal, or know that it could?
@@ -193,5 +175,5 @@ pub(crate) fn traced_by(tracer: TaskRef<'_>) -> Verdict {
     let ends = ptrmap::read(|held| (scid(tracer, held), tasks::current(held)));
     let permission = ProcessPermission::Trace;
     let question = question(ends, permission, "ptrace_traceme");
-    carry_out_to(decide(ends, permission), &question, false).map(drop)
+    carry_out_to(decide(ends, permission), &question, false)
 }

@@ -165,7 +165,7 @@ impl Judged {
         let ([source, target], flow) = (self.ends, packet.flow());
         flows::record_attempt(&Packets::on_their_way(self.ends, self.decision, &flow, self.permission == "multicast"), self.decision, held);
         let question = Question { class: Class::Network, permission: self.permission, hook, source, target, object: Object::Flow(&flow) };
-        carry_out(self.decision, &question).map(drop)
+        carry_out(self.decision, &question)
     }
 }
 

@@ -79,7 +79,7 @@ impl Access {
             object: Object::Path(self.name.as_bytes()),
             ..process::question(self.ends, self.permission, hook)
         };
-        carry_out(self.decision, &question).map(drop)
+        carry_out(self.decision, &question)
     }
 }
 

@@ -6,10 +6,10 @@ use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
 use crate::engine::files::{Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH};
 use crate::engine::instance::Name;
-use crate::engine::{machine, Class, Decision, Peer, Reason, ScId, Told};
+use crate::engine::{machine, Class, Decision, Reason, ScId, Told};
 use crate::hooks::{carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict};
 use crate::state::files::{self, View};
-use crate::state::{nodes, policy, records, tasks};
+use crate::state::{policy, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -182,15 +182,6 @@ impl<'a> Check<'a> {
             let what = Name::whole(path).hash() ^ Name::whole(permission.as_bytes()).hash();
             decision = unless_told(decision, &LOGGED, (self.zone, (what >> 32) as u32 ^ what as u32));
         }
-        let peer = |scid| Peer { scid, snid: nodes::own() };
-        let question = Question {
-            class: Class::System,
-            permission,
-            hook: self.hook,
-            source: peer(self.zone),
-            target: peer(owner),
-            object: Object::File(path),
-        };
-        carry_out(decision, &question).map(drop)
+        carry_out(decision, &Question::local(Class::System, permission, self.hook, [self.zone, owner], Object::File(path)))
     }
 }
