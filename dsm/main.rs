@@ -82,7 +82,7 @@ impl Hooks {
         let out = if sys::params::hooks_only() {
             None
         } else {
-            Some(sys::output::Out::register()?)
+            Some(sys::output::Out::new()?)
         };
         if let (Some(predecessor), Some(out)) = (predecessor, &out) {
             let taken = predecessor.take_over(&found, out);

@@ -3,25 +3,10 @@
 //! The time of day, and a call once a second.
 
 use super::bindings;
-use kernel::{error::to_result, prelude::*};
 
-/// While it lives, `dsm_clock_on_wake` is called.
-pub(crate) struct Clock(());
-
-impl Clock {
-    /// Sets it up; before the first policy is installed.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: process context, once.
-        to_result(unsafe { bindings::dsm_clock_init() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Clock {
-    fn drop(&mut self) {
-        // SAFETY: `new` came first.
-        unsafe { bindings::dsm_clock_exit() };
-    }
+guard! {
+    /// While it lives, `dsm_clock_on_wake` is called. Made before the first policy is installed.
+    Clock: dsm_clock_init, dsm_clock_exit
 }
 
 /// Seconds since 1970, UTC. Any context.

@@ -3,7 +3,6 @@
 //! The registration of the netlink family, its requests, and the numbers of its attributes.
 
 use super::bindings;
-use kernel::{error::to_result, prelude::*};
 
 /// Addresses that one node may have.
 pub(crate) const MOST_ADDRESSES: usize = bindings::DSM_NL_ADDRESSES as usize;
@@ -94,21 +93,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The family, while it is registered.
-pub(crate) struct Registration(());
-
-impl Registration {
-    /// Registers it: from here on commands come in.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: process context; what the commands use has been set up before.
-        to_result(unsafe { bindings::dsm_nl_register() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        // SAFETY: `new` registered it. Process context, no locks.
-        unsafe { bindings::dsm_nl_unregister() };
-    }
+guard! {
+    /// The family, while it is registered and commands come in.
+    Registration: dsm_nl_register, dsm_nl_unregister
 }

@@ -16,23 +16,9 @@ pub(crate) struct Found(());
 /// Made only by [`Found::claim`].
 pub(crate) struct Claimed(());
 
-/// The shim's counters for the tables.
-pub(crate) struct Memory(());
-
-impl Memory {
-    /// Sets them up, before the first table is used.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: the module's init is the only caller.
-        kernel::error::to_result(unsafe { bindings::dsm_mem_init() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Memory {
-    fn drop(&mut self) {
-        // SAFETY: set up by `new`; process context.
-        unsafe { bindings::dsm_mem_exit() };
-    }
+guard! {
+    /// The shim's counters and caches for the tables. Made before the first table is used.
+    Memory: dsm_mem_init, dsm_mem_exit
 }
 
 /// Looks for a vacant slot for each hook; says which hook has none.

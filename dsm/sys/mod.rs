@@ -13,6 +13,31 @@
 pub(crate) mod bindings {
     include!(env!("DSM_BINDINGS"));
 }
+
+/// Defines a value that keeps a part of the shim running: `new` calls the first function, and dropping it the second.
+macro_rules! guard {
+    ($(#[$doc:meta])* $name:ident: $start:ident, $stop:ident) => {
+        $(#[$doc])*
+        pub(crate) struct $name(());
+
+        impl $name {
+            /// Starts it. For the module's init, once.
+            pub(crate) fn new() -> kernel::error::Result<Self> {
+                // SAFETY: process context without locks, once; the init has set up what the part uses.
+                kernel::error::to_result(unsafe { $crate::sys::bindings::$start() })?;
+                Ok(Self(()))
+            }
+        }
+
+        impl Drop for $name {
+            fn drop(&mut self) {
+                // SAFETY: `new` came first. Process context without locks; the owner has stopped what uses the part.
+                unsafe { $crate::sys::bindings::$stop() };
+            }
+        }
+    };
+}
+
 pub(crate) mod addrs;
 pub(crate) mod audit;
 pub(crate) mod clock;

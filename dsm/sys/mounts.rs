@@ -7,29 +7,15 @@ use super::files::{Dentry, Link};
 use super::task::TaskRef;
 use core::ptr::NonNull;
 use kernel::alloc::KVVec;
-use kernel::error::to_result;
 use kernel::prelude::*;
 
 /// Bytes of the largest table that is read. The kernel's default limit is 100,000 mounts.
 const MAX_TABLE: usize = 256 << 20;
 
-/// Access to the tables, and the worker that calls `dsm_on_mounts_update` once a minute.
-pub(crate) struct Mounts(());
-
-impl Mounts {
-    /// Sets them up, before the first policy is installed.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: the module's init is the only caller.
-        to_result(unsafe { bindings::dsm_mounts_init() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Mounts {
-    fn drop(&mut self) {
-        // SAFETY: `new` came first. Its owner has stopped the hooks, and closed the watched table.
-        unsafe { bindings::dsm_mounts_exit() };
-    }
+guard! {
+    /// Access to the tables, and the worker that calls `dsm_on_mounts_update` once a minute. Made before the first policy is
+    /// installed. Its owner stops the hooks and closes the watched table before it drops this.
+    Mounts: dsm_mounts_init, dsm_mounts_exit
 }
 
 /// Has `dsm_on_mounts_update` called in a moment. Any context.

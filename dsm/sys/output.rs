@@ -8,7 +8,6 @@ use super::packet::Packet;
 use super::skb::Skb;
 use crate::engine::header6::HEADER_LEN;
 use crate::engine::packet::{LabelWords, Tuple};
-use kernel::{error::to_result, prelude::*};
 
 /// The kind of socket that has sent a packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -151,21 +150,7 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// The hook is registered while this lives.
-pub(crate) struct Out(());
-
-impl Out {
-    /// Starts to label packets.
-    pub(crate) fn register() -> Result<Self> {
-        // SAFETY: process context, once.
-        to_result(unsafe { bindings::dsm_out_register() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Out {
-    fn drop(&mut self) {
-        // SAFETY: registered by `register`.
-        unsafe { bindings::dsm_out_unregister() };
-    }
+guard! {
+    /// The hook is registered, and labels packets, while this lives.
+    Out: dsm_out_register, dsm_out_unregister
 }

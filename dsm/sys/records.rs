@@ -5,7 +5,6 @@
 use super::bindings;
 use super::sync::ptrmap::Object;
 use crate::engine::records::process;
-use kernel::{error::to_result, prelude::*};
 
 /// The running process' id; 0 where the kernel itself acts. Any context.
 #[inline(always)]
@@ -52,21 +51,7 @@ pub(crate) fn describe_socket(socket: &Object<'_>) -> bindings::dsm_socket_info 
     info
 }
 
-/// While it lives, `dsm_on_unanswered` is called for dropped packets.
-pub(crate) struct DropWatch(());
-
-impl DropWatch {
-    /// Process context.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: process context; the node map has been set up.
-        to_result(unsafe { bindings::dsm_drops_watch() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for DropWatch {
-    fn drop(&mut self) {
-        // SAFETY: `new` came first. Process context, no locks.
-        unsafe { bindings::dsm_drops_unwatch() };
-    }
+guard! {
+    /// While it lives, `dsm_on_unanswered` is called for dropped packets. It needs the node map.
+    DropWatch: dsm_drops_watch, dsm_drops_unwatch
 }

@@ -6,26 +6,11 @@ use super::bindings;
 use super::net::HeldSock;
 use super::task::TaskRef;
 use core::net::IpAddr;
-use kernel::error::to_result;
 use kernel::prelude::*;
 
-/// The workers that end connections, while the module may ask them to.
-pub(crate) struct Workers(());
-
-impl Workers {
-    /// Hires them; before the first command comes in.
-    pub(crate) fn new() -> Result<Self> {
-        // SAFETY: process context, once.
-        to_result(unsafe { bindings::dsm_sweep_init() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Workers {
-    fn drop(&mut self) {
-        // SAFETY: `new` came first; no command comes in any more.
-        unsafe { bindings::dsm_sweep_exit() };
-    }
+guard! {
+    /// The workers that end connections. They live from before the first command until after the last.
+    Workers: dsm_sweep_init, dsm_sweep_exit
 }
 
 /// What one change ends. Process context; sleeps.
