@@ -15,79 +15,46 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::prelude::*;
 use kernel::sync::{GlobalGuard, GlobalLock, GlobalLockBackend};
 
-kernel::sync::global_lock! {
-    /// Node map, identity and keys.
-    // SAFETY: `init` runs before any command, notifier or hook can.
-    pub(crate) unsafe(uninit) static NODES: Mutex<()> = ();
+/// Declares the locks together with their `init`, so that it misses none.
+macro_rules! locks {
+    ($($(#[$doc:meta])* $name:ident,)+) => {
+        $(kernel::sync::global_lock! {
+            $(#[$doc])*
+            // SAFETY: `init` runs before any command, notifier or hook can.
+            pub(crate) unsafe(uninit) static $name: Mutex<()> = ();
+        })+
+
+        /// Makes the locks usable. Only the first call does anything.
+        pub(crate) fn init() {
+            static DONE: AtomicBool = AtomicBool::new(false);
+            if !DONE.swap(true, Ordering::AcqRel) {
+                // SAFETY: once, by the swap; and the module's init is the only caller.
+                unsafe { $($name.init();)+ }
+            }
+        }
+    };
 }
 
-kernel::sync::global_lock! {
+locks! {
+    /// Node map, identity and keys.
+    NODES,
     /// Who signs policies. Held from the verification of a policy to its installation, so that
     /// none comes into force whose signer was revoked before.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static SIGNERS: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    SIGNERS,
     /// Held from the comparison with the policy in force to the swap.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static INSTALL: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    INSTALL,
     /// Images on their way in.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static TRANSFERS: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    TRANSFERS,
     /// Held while sockets are visited after a change.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static SWEEP: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    SWEEP,
     /// Held while the records are taken, or their levels are set.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static RECORDS: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    RECORDS,
     /// The key that signs programs. An exec takes it to verify a signature.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static PROGRAMS: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    PROGRAMS,
     /// Held while the links in listed paths are resolved.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static LINKS: Mutex<()> = ();
-}
-
-kernel::sync::global_lock! {
+    LINKS,
     /// Held while the mounts are read. A hook takes it if they have changed.
-    // SAFETY: as for `NODES`.
-    pub(crate) unsafe(uninit) static FILES: Mutex<()> = ();
-}
-
-/// Makes the locks usable. Only the first call does anything.
-pub(crate) fn init() {
-    static DONE: AtomicBool = AtomicBool::new(false);
-    if DONE.swap(true, Ordering::AcqRel) {
-        return;
-    }
-    // SAFETY: once, by the swap; and the module's init is the only caller.
-    unsafe {
-        NODES.init();
-        SIGNERS.init();
-        INSTALL.init();
-        TRANSFERS.init();
-        SWEEP.init();
-        RECORDS.init();
-        PROGRAMS.init();
-        LINKS.init();
-        FILES.init();
-    }
+    FILES,
 }
 
 /// A value that is reachable only while the lock `B` is held.
