@@ -4,6 +4,7 @@
 //! `crate::netlink`; the answers go back the same way. Each runs in process context.
 
 use super::define::entries;
+use super::errno;
 use crate::counters;
 use crate::engine::ScId;
 use crate::hooks::{containers, programs};
@@ -33,22 +34,16 @@ fn answer(result: Result<(), Refusal>, command: &str, fault: &mut dsm_nl_fault) 
 }
 
 entries! {
-    /// # Safety
-    ///
-    /// `status` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_status(status: *mut bindings::dsm_nl_status) {
-        // SAFETY: as promised.
+        // SAFETY: `status` is `genl.c`'s, valid and its alone.
         *unsafe { &mut *status } = netlink::status();
     }
 
-    /// # Safety
-    ///
-    /// `counter` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_counter(index: u32, counter: *mut bindings::dsm_nl_counter) -> bool {
         let Some((prefix, name)) = counters::name(index) else {
             return false;
         };
-        // SAFETY: as promised.
+        // SAFETY: `counter` is `genl.c`'s, valid and its alone.
         let to = unsafe { &mut *counter };
         to.name.fill(0);
         // The last byte stays zero.
@@ -96,36 +91,24 @@ entries! {
         netlink::sweep();
     }
 
-    /// # Safety
-    ///
-    /// `node` is `genl.c`'s, valid and its alone.
     fn dsm_nl_on_node_next(after: u32, node: *mut bindings::dsm_nl_node) -> bool {
-        // SAFETY: as promised.
+        // SAFETY: `node` is `genl.c`'s, valid and its alone.
         let to = unsafe { &mut *node };
         netlink::node_next(after).map(|next| *to = next).is_some()
     }
 
-    /// # Safety
-    ///
-    /// The task is not freed during the call. May be called under `rcu_read_lock`.
     fn dsm_nl_on_task_get(task: *const bindings::task_struct) -> u32 {
-        // SAFETY: as promised.
+        // SAFETY: the task is not freed during the call. May be called under `rcu_read_lock`.
         netlink::task_get(unsafe { TaskRef::from_raw(task) }).0
     }
 
-    /// # Safety
-    ///
-    /// The socket is not freed during the call.
     fn dsm_nl_on_peer_get(sk: *mut bindings::sock) -> u32 {
-        // SAFETY: as promised.
+        // SAFETY: the socket is not freed during the call.
         netlink::peer_get(unsafe { SockRef::from_raw(sk) }).map_or(0, |zone| zone.0)
     }
 
-    /// # Safety
-    ///
-    /// `fault` is valid for the call.
     fn dsm_nl_on_container_answer(version: u64, scid: u32, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
+        // SAFETY: `fault` is valid for the call.
         answer(containers::check_answer(version, ScId(scid)), "container-answer", unsafe { &mut *fault })
     }
 
@@ -133,21 +116,14 @@ entries! {
         programs::may_manage()
     }
 
-    /// # Safety
-    ///
-    /// The caller holds a reference on the task, and `fault` is valid for the call.
     fn dsm_nl_on_may_move(task: *const bindings::task_struct, scid: u32, adopt: bool, fault: *mut dsm_nl_fault) -> c_int {
-        // SAFETY: as promised.
+        // SAFETY: the caller holds a reference on the task, and `fault` is valid for the call.
         let (task, fault) = unsafe { (TaskRef::from_raw(task), &mut *fault) };
         answer(programs::may_move(task, ScId(scid), adopt), "task-set", fault)
     }
 
-    /// # Safety
-    ///
-    /// The caller holds a reference on the task.
     fn dsm_nl_on_task_set(task: *const bindings::task_struct, scid: u32, adopt: bool, port: u16) -> c_int {
-        // SAFETY: as promised.
-        let set = netlink::task_set(unsafe { TaskRef::from_raw(task) }, ScId(scid), adopt, port);
-        set.map_or_else(|error| error.to_errno(), |()| 0)
+        // SAFETY: the caller holds a reference on the task.
+        errno::status(netlink::task_set(unsafe { TaskRef::from_raw(task) }, ScId(scid), adopt, port))
     }
 }
