@@ -111,7 +111,7 @@ impl Drop for Hooks {
         };
         claimed.deafen();
         self.out = None;
-        claimed.disable().release();
+        claimed.release();
     }
 }
 
@@ -148,7 +148,7 @@ impl kernel::Module for Dsm {
             // A rule may have expired while the clocks were stopped.
             hooks::revoke::what_is_forbidden();
         }
-        pr_info!("loaded, {} hooks\n", sys::lsm::names().count());
+        pr_info!("loaded, {} hooks\n", sys::lsm::count());
         Ok(Self {
             _family: family,
             _clock: clock,

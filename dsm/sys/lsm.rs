@@ -48,23 +48,11 @@ impl Found {
     }
 }
 
-/// The names of the hooks that are claimed, in their order.
-pub(crate) fn names() -> impl Iterator<Item = &'static CStr> {
+/// How many hooks are claimed.
+pub(crate) fn count() -> u32 {
     // SAFETY: the count is a constant of the shim.
-    let count = unsafe { bindings::dsm_slots_count() };
-    (0..count).filter_map(|i| {
-        // SAFETY: any index may be asked for.
-        let name = unsafe { bindings::dsm_slots_name(i) };
-        if name.is_null() {
-            return None;
-        }
-        // SAFETY: not null, so a string constant of the shim.
-        Some(unsafe { CStr::from_char_ptr(name) })
-    })
+    unsafe { bindings::dsm_slots_count() }
 }
-
-/// Slots that nobody enters any more, though somebody may still be inside.
-pub(crate) struct Disabled(());
 
 impl Claimed {
     /// Ends new calls of the hook that refuses packets.
@@ -73,22 +61,14 @@ impl Claimed {
         unsafe { bindings::dsm_slots_disable_receive() };
     }
 
-    /// Ends new calls of the hooks.
-    pub(crate) fn disable(self) -> Disabled {
-        // SAFETY: the slots are claimed, by the type's invariant.
-        unsafe { bindings::dsm_slots_disable() };
-        Disabled(())
-    }
-}
-
-impl Disabled {
-    /// Waits for those still inside, then gives the slots back.
+    /// Ends new calls of the hooks, waits for those still inside, then gives the slots back.
     pub(crate) fn release(self) {
-        // SAFETY: `disable` came first. Whoever is inside without sleeping is waited for by the
+        // SAFETY: the slots are claimed, by the type's invariant. Whoever is inside without sleeping is waited for by the
         // grace periods, whoever sleeps by its count, and whoever returns from sleeping by the
         // last grace period; kfree_rcu has nothing of the module's to call, but the tables are to
         // be freed after the last of its entries.
         unsafe {
+            bindings::dsm_slots_disable();
             bindings::dsm_slots_quiesce();
             bindings::dsm_slots_release();
             bindings::dsm_sleepers_wait();

@@ -56,16 +56,6 @@ impl SockRef<'_> {
         self.0 as usize
     }
 
-    /// Notes that there is no state of a clone.
-    ///
-    /// # Safety
-    ///
-    /// Nobody else sees the clone yet.
-    unsafe fn lose(self) {
-        // SAFETY: by the caller's promise; the socket is not freed meanwhile, by the type's.
-        unsafe { bindings::dsm_sock_lose(self.0.cast_mut()) };
-    }
-
     /// Whether it is a clone that no state could be made of.
     #[cold]
     pub(crate) fn is_lost(self) -> bool {
@@ -115,8 +105,8 @@ impl<'a> Cloned<'a> {
 
     /// Notes that there is no state of it: nothing may pass through it, ever.
     pub(crate) fn lose(&self) {
-        // SAFETY: by the type's promise.
-        unsafe { self.0.lose() };
+        // SAFETY: by the type's promise, nobody else sees the clone yet, and it is not freed meanwhile.
+        unsafe { bindings::dsm_sock_lose(self.0.as_raw().cast_mut()) };
     }
 }
 

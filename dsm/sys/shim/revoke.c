@@ -178,16 +178,10 @@ bool dsm_flow_of(const struct sock *sk, struct dsm_flow *flow)
 	return true;
 }
 
-/* Where a look at a process' descriptors goes on, and what it has found. */
-struct found {
-	struct dsm_task_socks *out;
-};
-
 /* Takes a reference on the descriptor's socket, if it has one that is wanted. */
 static int on_fd(const void *p, struct file *file, unsigned int fd)
 {
-	const struct found *found = p;
-	struct dsm_task_socks *out = found->out;
+	struct dsm_task_socks *out = (struct dsm_task_socks *)p;
 	struct socket *socket = sock_from_file(file);
 	const struct sock *sk = socket ? socket->sk : NULL;
 
@@ -207,13 +201,12 @@ static int on_fd(const void *p, struct file *file, unsigned int fd)
 bool dsm_task_socks(const struct task_struct *ctask, struct dsm_task_socks *out)
 {
 	struct task_struct *task = (struct task_struct *)ctask;
-	struct found found = { .out = out };
 	int full = 0;
 
 	out->n = 0;
 	task_lock(task);
 	if (task->files)
-		full = iterate_fd(task->files, out->next, on_fd, &found);
+		full = iterate_fd(task->files, out->next, on_fd, out);
 	task_unlock(task);
 	return full;
 }
