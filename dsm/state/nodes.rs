@@ -192,6 +192,11 @@ pub(crate) fn own() -> SnId {
     SnId::node(OWN.load(Ordering::Relaxed)).unwrap_or(SnId::NONE)
 }
 
+/// This node's cluster, if it has been set. Sleeps.
+pub(crate) fn cluster() -> Result<[u8; 16], Refusal> {
+    MAP.lock().as_ref().and_then(|map| map.cluster).ok_or(Refusal::NoCluster)
+}
+
 /// A zone on this node.
 #[inline(always)]
 pub(crate) fn local(scid: ScId) -> Peer {

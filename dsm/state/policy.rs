@@ -159,15 +159,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     }
     // From the comparison with what is in force to the swap nobody else may install.
     let mut stay = INSTALL.lock();
-    let ours = nodes::MAP
-        .lock()
-        .as_ref()
-        .and_then(|map| map.cluster().copied())
-        .ok_or(Refusal::NoCluster)?;
-    if *meta.cluster() != ours {
-        return Err(Refusal::OtherCluster {
-            found: *meta.cluster(),
-        });
+    if *meta.cluster() != nodes::cluster()? {
+        return Err(Refusal::OtherCluster { found: *meta.cluster() });
     }
     let in_force = version();
     // A boot policy has version 0, and can only be the first.
@@ -204,8 +197,7 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let signers = signers::SIGNERS.lock();
     let trusted = signers.as_ref().ok_or(Refusal::NoAnchor)?;
     let mut stay = INSTALL.lock();
-    let cluster = nodes::MAP.lock().as_ref().and_then(|map| map.cluster().copied());
-    let cluster = cluster.ok_or(Refusal::NoCluster)?;
+    let cluster = nodes::cluster()?;
     let snid = match PINNED_SNID.load(Ordering::Relaxed) {
         // Nothing is at stake while root can unload the module anyway.
         pinned if stay.is_none() && pinned != release.snid.get() => nodes::own().get(),

@@ -91,12 +91,8 @@ pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let next = parse(set)?;
     let mut in_force = SIGNERS.lock();
     let in_force = in_force.as_mut().ok_or(Refusal::NoAnchor)?;
-    let cluster = nodes::MAP
-        .lock()
-        .as_ref()
-        .and_then(|map| map.cluster().copied());
     let found = next.cluster();
-    if cluster.ok_or(Refusal::NoCluster)? != found {
+    if nodes::cluster()? != found {
         return Err(Refusal::OtherCluster { found });
     }
     if in_force.version.checked_add(1) != Some(next.version()) {
