@@ -92,6 +92,7 @@ pub const SLOW: &[&str] = &[
     "mesh/encryption-required-by-a-rule-ok",
     "mesh/ten-thousand-peers-ok",
     "workloads/udp-replies-to-fifty-thousand-sockets-ok",
+    "workloads/udp-reply-during-a-flood-of-requests-that-evicts-flows-ok",
     "mesh/container-of-a-node-with-unmapped-addresses-ok",
     "mesh/card-that-drops-labelled-ipv6-tcp-gets-the-tunnel-ok",
     "mesh/card-that-drops-ipv4-headers-with-sack-gets-the-tunnel-ok",

@@ -51,6 +51,7 @@ pub const SUITE: Suite = Suite {
         "node-port-with-rules-for-nodes-denied-without-ok" => node_port,
         "outside-through-nat-denied-by-rule-ok" => outside,
         "unasked-datagram-to-outside-denied-the-answer-ok" => answer_after_refusal,
+        "datagram-to-a-backend-outside-denied-its-service-ok" => backend_outside,
         "replay-to-a-translated-port-denied-its-own-ok" => replay,
         "connection-to-a-service-aborted-when-its-rule-goes-its-twin-ok" => revoked,
         "filter-in-user-space-other-denied-app-ok" => queue::filter,
@@ -322,6 +323,31 @@ fn answer_after_refusal(cluster: &mut Cluster) -> TestResult {
         );
         stranger.sh(&client)?.ok()?.says("answer").map(drop)
     })
+}
+
+/// After NAT, both datagrams have the same addresses and ports. The verdict for one is not the other's.
+fn backend_outside(cluster: &mut Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let [service, backend] = ["10.99.0.1:80", "10.77.0.3:5432"];
+    let rules = format!("nat output 'ip daddr 10.99.0.1 dnat ip to {backend}'");
+    for (allowed, denied) in [(service, backend), (backend, service)] {
+        let to = allowed.replace(':', r#"" udp=""#);
+        enforce(cluster, "", &format!(r#"<allow from="app" to="{to}"/>"#))?;
+        let steps = format!(
+            "/srv/{APP}/dsi-sock-probe socket,s,2,2,0 send,s,first,{allowed} send,s,cached,{allowed} \
+             failing,send,s,other,{denied} send,s,last,{allowed}"
+        );
+        let mark = munster.kernel_mark();
+        with_rules(cluster, "munster", &rules, || {
+            munster.sh(&steps)?.ok().map(drop)
+        })?;
+        Denial::wait(
+            munster,
+            mark,
+            &format!("denied sscid={APP} ssnid=1 tscid=outside"),
+        )?;
+    }
+    Ok(())
 }
 
 /// A label for one port opens no other, even if both lead to the same server.

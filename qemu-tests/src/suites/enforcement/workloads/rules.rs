@@ -5,6 +5,7 @@ use crate::support::enrol::in_zone;
 use crate::support::policies::{Counters, Denial, until};
 use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes};
 use crate::support::traffic::unanswered;
+use dsi_harness::check;
 use dsi_harness::cluster::{Cluster, address6};
 use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
@@ -258,6 +259,34 @@ pub(super) fn many_pending(cluster: &mut Cluster) -> TestResult {
     client.wait_line("answered").map(drop)
 }
 
+/// More clients ask than the table of flows holds. The pending flow, which is not its socket's first, is in that table.
+pub(super) fn flooded(cluster: &mut Cluster) -> TestResult {
+    const LIMIT: &str = "/sys/module/dsm/parameters/flows";
+    enforce(cluster, UDP)?;
+    let munster = cluster.node("munster")?;
+    munster
+        .sh(&format!("! echo 65535 > {LIMIT} && echo 65536 > {LIMIT}"))?
+        .ok()?;
+    let steps = format!(
+        "{} until,{GO} send,s,answer,127.0.0.1:4000",
+        serve(2, "127.0.0.1")
+    );
+    let _server = start(munster, DB, &steps)?;
+    let steps = request(2, "127.0.0.9:53") + " send,s,question,127.0.0.1:53 say,ready recv,s";
+    let client = start(munster, APP, &steps.replace(ALLOWED_MS, "0"))?;
+    let before = Counters::of(munster)?;
+    for source in ["127.0.0.2", "127.0.0.3"] {
+        let steps = format!(
+            "each,10001,45000,socket/s/2/2/0,bind/s/{source}:%,send/s/flood/127.0.0.1:53,close/s"
+        );
+        run(munster, APP, &steps)?.ok()?;
+    }
+    let evicted = Counters::of(munster)?.rise(&before, "flows-evicted")?;
+    check!(evicted > 0, "70,000 flows were kept");
+    munster.write(GO, "")?;
+    client.wait_line("answer").map(drop)
+}
+
 /// Colby's default zone plays a machine outside, on an address that the node map lacks.
 const PLAYS_OUTSIDE: &str =
     r#"<allow from="default" to="outside"/><allow from="outside" to="default"/>"#;
@@ -277,6 +306,29 @@ pub(super) fn outside_replies(cluster: &mut Cluster) -> TestResult {
     let _server = start(munster, DB, &steps)?;
     let steps = request(2, &format!("{}:53", munster.ip)).replace("0.0.0.0", OUTSIDE) + " recv,s";
     run(colby, "", &steps)?.ok()?.says("answer").map(drop)
+}
+
+/// A machine outside has spoken first, and then only db may.
+pub(super) fn outside_roles_swapped(cluster: &mut Cluster) -> TestResult {
+    let allow = |from, to| format!(r#"{PLAYS_OUTSIDE}<allow from="{from}" to="{to}"/>"#);
+    enforce(cluster, &allow(OUTSIDE, "db"))?;
+    let (munster, colby) = nodes(cluster)?;
+    let ours = format!("{}:53", munster.ip);
+    let steps = format!(
+        "{} until,{GO} send,s,question,{OUTSIDE}:4000 recv,s",
+        serve(2, "0.0.0.0")
+    );
+    let db = start(munster, DB, &steps)?;
+    let steps = request(2, &ours).replace("0.0.0.0", OUTSIDE)
+        + &format!(" say,ready until,{GO} send,s,stray,{ours} recv,s send,s,answer,{ours}");
+    let _theirs = start(colby, "", &steps)?;
+    db.wait_line("question")?;
+    enforce(cluster, &allow("db", OUTSIDE))?;
+    let mark = munster.kernel_mark();
+    colby.write(GO, "")?;
+    Denial::wait(munster, mark, "denied sscid=outside")?;
+    munster.write(GO, "")?;
+    db.wait_line("answer").map(drop)
 }
 
 pub(super) fn unsolicited_to_outside(cluster: &mut Cluster) -> TestResult {
