@@ -92,7 +92,7 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
         } else {
             counters::add(if sender.label.is_some() { Counted::InLabelled } else { Counted::InBare });
         }
-    } else if let Some(pair) = pair {
+    } else if let Some(pair) = pair.filter(|_| !packet.to_group()) {
         // Anybody can send without a label from a node's address.
         if decision.reason == Reason::NoPermission || decision.reason == Reason::NoLabel && nodes::get(packet.saddr(), held).is_none() {
             pair.apply(Event::ReceiveRefused, held);
