@@ -14,7 +14,7 @@ use crate::engine::{Flow, Reason, ScId, SocketPermission};
 use crate::state::sockets::{self, Socket, Tcp, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::verdicts::Service;
-use crate::state::{self, launch, nodes, policy, tasks};
+use crate::state::{self, clock, launch, nodes, policy, tasks};
 use crate::sys::net::{Destination, SockView};
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::transit;
@@ -193,7 +193,9 @@ impl Call<'_> {
     fn send_datagram(&self, udp: &Udp) -> Verdict {
         let (view, is_known) = (self.view, self.is_known(Use::Send));
         let pair = view.peer().filter(|_| !is_open(self.generation)).map(|peer| Pair::of(udp, peer, self.held));
-        if is_known && pair.and_then(|pair| pair.flow).is_some_and(|flow| flow.may_send(self.generation, view.local_port(), view.to_group())) {
+        let is_cached = |flow: &&sockets::Flow| is_known && flow.may_send(self.generation, view.local_port(), view.to_group());
+        if let Some(flow) = pair.and_then(|pair| pair.flow).filter(is_cached) {
+            flow.state.renew(clock::now());
             return Ok(());
         }
         let grant = self.check(SocketPermission::Send, view.local_port(), is_known)?;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Memory, locks, grace periods and counters for the state tables. The locks are leaves: nothing
- * is called while one is held but the table's own list work. They never sleep, not on the rt flavour
+ * Memory, locks, grace periods and counters for the state tables. A lock is held only for
+ * the table's own list work, and a flow's also to look up its socket. They never sleep, not on the rt flavour
  * either: unloading does not wait for a task that sleeps in a hook, unless the hook says so.
  * There the kernel's own spinlocks do sleep, so a hook takes them as a reader of RCU, who is waited for.
  */
