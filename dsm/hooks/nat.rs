@@ -24,6 +24,10 @@ const HOOK: &str = "transit";
 /// Decides what becomes of the label of a translated packet.
 #[inline(always)]
 pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    if transit.is_in_user_namespace() && transit.before().daddr != packet.daddr() && nodes::get(packet.daddr(), held).is_some() {
+        // The namespace's owner could send another zone's label anywhere. As it is, its receiver denies it.
+        return Fate::Keep;
+    }
     let translation = translation(packet, transit);
     match translation.as_ref().and_then(Translation::label) {
         Some(words) => {

@@ -197,6 +197,11 @@ impl Transit<'_> {
         self.raw.from_inside
     }
 
+    /// Whether it has arrived in a user's network namespace, whose NAT rules that user may write.
+    pub(crate) fn is_in_user_namespace(&self) -> bool {
+        self.raw.by_user
+    }
+
     /// Whether it has entered the node outside the tunnel. Set only if the policy requires encryption.
     pub(crate) fn entered_in_plaintext(&self) -> bool {
         self.raw.plain_in

@@ -134,6 +134,7 @@ static noinline unsigned int passes(struct sk_buff *skb, const struct nf_hook_st
 		.forwarded = skb->skb_iif,
 		.opens = opens(skb),
 		.from_inside = !skb->skb_iif || (in && (netif_is_bridge_master(in) || is_pipe(in))),
+		.by_user = skb->skb_iif && state->net->user_ns != &init_user_ns,
 	};
 
 	passage.origin_kind = find_origin(skb, &passage.origin);

@@ -34,6 +34,7 @@ struct dsm_passage {
 	bool forwarded;
 	bool opens;
 	bool from_inside;
+	bool by_user;
 	bool plain_in;
 	bool plain_out;
 };

@@ -52,6 +52,7 @@ pub const SUITE: Suite = Suite {
         "outside-through-nat-denied-by-rule-ok" => outside,
         "unasked-datagram-to-outside-denied-the-answer-ok" => answer_after_refusal,
         "datagram-to-a-backend-outside-denied-its-service-ok" => backend_outside,
+        "forwarded-in-a-user-namespace-denied-in-a-container-ok" => user_namespace,
         "replay-to-a-translated-port-denied-its-own-ok" => replay,
         "connection-to-a-service-aborted-when-its-rule-goes-its-twin-ok" => revoked,
         "filter-in-user-space-other-denied-app-ok" => queue::filter,
@@ -348,6 +349,44 @@ fn backend_outside(cluster: &mut Cluster) -> TestResult {
         )?;
     }
     Ok(())
+}
+
+/// Whoever owns a namespace writes its NAT rules, and must not turn app's packets to it into packets to the database.
+fn user_namespace(cluster: &mut Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    enforce(cluster, "", RULE)?;
+    let _servers = Servers::start(cluster, CONTAINED)?;
+    let owner = [
+        "unshare",
+        "-Un",
+        "sh",
+        "-c",
+        "echo ready; exec sleep infinity",
+    ];
+    let owner = colby.spawn("owner", &owner)?;
+    owner.wait_line("ready")?;
+    let script = format!(
+        "{NAT}
+ip netns attach owned {}
+ip link add owned master box up type veth peer name eth0 netns owned
+ip netns exec owned sysctl -qw net.ipv6.conf.eth0.accept_dad=0
+ip -n owned link set eth0 up
+ip -n owned addr add 172.17.0.4/24 dev eth0
+ip -n owned addr add fd17::4/64 dev eth0 nodad
+for name in one owned; do inside=\"ip netns exec $name\"
+$inside sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+{PUBLISH}
+done",
+        owner.pid()
+    );
+    colby.sh(&script)?.ok()?;
+    route(HOST, ["172.17.0.2", "fd17::2"], 81).allows(cluster, APP)?;
+    let head = format!("denied sscid={APP} ssnid=2 tscid={DB} tsnid=2");
+    route(HOST, ["172.17.0.4", "fd17::4"], 81).denies(cluster, APP, colby, &head, "bad-mac")?;
+    colby
+        .sh("ip netns del owned && ip netns exec one nft flush ruleset")?
+        .ok()
+        .map(drop)
 }
 
 /// A label for one port opens no other, even if both lead to the same server.
