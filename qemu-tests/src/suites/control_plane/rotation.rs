@@ -313,9 +313,9 @@ fn reloaded(cluster: &mut Cluster) -> TestResult {
     }
     let before = status(limerick)?;
     check_eq!(before["mode"], "enforcing", "mode");
-    limerick
-        .sh(&format!("rmmod dsm && insmod {GUEST_MODULE}"))?
-        .ok()?;
+    // The kernel holds the module during each of the manager's netlink dumps.
+    let reload = format!("until rmmod dsm; do sleep 0.1; done; insmod {GUEST_MODULE}");
+    limerick.sh(&reload)?.ok()?;
     until("limerick to have everything back", || {
         let now = status(limerick)?;
         let same = |name: &str| now[name] == before[name];
