@@ -94,7 +94,8 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
         }
     } else if let Some(pair) = pair.filter(|_| !packet.to_group()) {
         // Anybody can send without a label from a node's address.
-        if decision.reason == Reason::NoPermission || decision.reason == Reason::NoLabel && nodes::get(packet.saddr(), held).is_none() {
+        let is_outside = sender.peer == Peer::OUTSIDE && sender.fault.is_none() && nodes::get(packet.saddr(), held).is_none();
+        if decision.reason == Reason::NoPermission || is_outside && !decision.permit {
             pair.apply(Event::ReceiveRefused, held);
         }
     }

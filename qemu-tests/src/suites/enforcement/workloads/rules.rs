@@ -326,7 +326,7 @@ pub(super) fn outside_roles_swapped(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &allow("db", OUTSIDE))?;
     let mark = munster.kernel_mark();
     colby.write(GO, "")?;
-    Denial::wait(munster, mark, "denied sscid=outside")?;
+    Denial::wait(munster, mark, "denied sscid=2 ssnid=2 tscid=40")?;
     munster.write(GO, "")?;
     db.wait_line("answer").map(drop)
 }
