@@ -133,35 +133,33 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
             sockets::owner(peer, held),
         )
     });
-    let is_by_right = match (ours, theirs) {
-        (Some(ours), Some(theirs)) if subject == ours => theirs == ours || either([(own, ours), (peer, theirs)], hook)?,
-        _ => false,
-    };
-    if is_by_right {
+    if let Some((ours, theirs)) = ours.filter(|ours| *ours == subject).zip(theirs) {
+        if theirs != ours {
+            either([(own, ours), (peer, theirs)], hook)?;
+        }
         // A connection keeps its peer, and both ends keep their zones.
         ptrmap::read(|held| sockets::other(own.key(), held).map(|own| own.allowed.store(generation, Ordering::Relaxed)));
     }
     Ok(())
 }
 
-/// May the owner of either end of a connection connect to the other end? Which one did is not recorded. Returns
-/// whether the answer may be cached.
+/// May the owner of either end of a connection connect to the other end? Which one did is not recorded.
 #[inline(never)] // The names take room on the stack.
-fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Result<bool, Refused> {
+fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
         let permission = ProcessPermission::UnixConnect;
         Access::check((subject, target), permission, server, || client.init_listens())
     };
     let forth = check(own, peer);
     if forth.decision.is_by_right() {
-        return Ok(true);
+        return Ok(());
     }
     let back = check(peer, own);
     // Where the decisions are alike, the end that has a name is the server.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
     let (first, second) = if is_server { (back, forth) } else { (forth, back) };
     let access = if first.decision.or(|| second.decision) == first.decision { first } else { second };
-    access.conclude(hook).map(|()| access.decision.is_by_right())
+    access.conclude(hook)
 }
 
 /// May the process send datagrams to a socket?
