@@ -14,7 +14,7 @@ use crate::{is_set, policy, run_program, selects};
 /// The module's parameter `sockets=`. Only `tcp_near_limit` comes near it.
 pub const SOCKET_LIMIT: u64 = 65_536;
 /// Sockets that are left below the limit during `tcp_near_limit`.
-const ROOM: u64 = 64;
+const ROOM: u64 = SOCKET_LIMIT / 32;
 /// Datagrams of a flood between the plugin's marks.
 const FLOOD: u64 = 4 * 500;
 
