@@ -72,7 +72,7 @@ pub(crate) fn sends_other(sock: SockRef<'_>) {
     ptrmap::read(|held| sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held))));
 }
 
-/// May the process read what the ICMP errors of a socket quote? That is data from whoever writes it, which nobody can check.
+/// May the process read what the ICMP errors of a socket quote? The sender chooses that data, and it cannot be verified.
 /// A zone that may make sockets without labels could as well read the ICMP messages themselves. `more`: the call gets more
 /// errors than the quotes can be taken from here, and is refused instead.
 pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {

@@ -54,7 +54,7 @@ impl<const N: usize> SeqCell<N> {
         (self.sequence.load(Ordering::Relaxed) == before).then_some(found)
     }
 
-    /// Puts other words in the first places, for [`Self::behind`], unless somebody else is doing so.
+    /// Stores a key and its value for [`Self::behind`]. Does nothing during a concurrent write.
     #[inline(always)]
     pub(crate) fn set_both<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L]) {
         const { assert!(M + L <= N) };
