@@ -73,8 +73,11 @@ fn stress(answer: &File, full: &mut Full, name: &str) -> Result<(), Failure> {
         }
         "tcp_near_limit" => {
             // Until the sockets of earlier workloads are freed.
-            sleep(Duration::from_secs(5));
-            let held = SOCKET_LIMIT - ROOM - full.known("socket")?;
+            let mut known = u64::MAX;
+            while std::mem::replace(&mut known, full.known("socket")?) > known {
+                sleep(Duration::from_secs(1));
+            }
+            let held = SOCKET_LIMIT - ROOM - known;
             let mut holder = Companion::start("hold_unused", &held.to_string())?;
             run()?;
             full.risen()?.expect_none(&["sockets-full"])?;
