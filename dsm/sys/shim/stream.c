@@ -68,6 +68,16 @@ bool dsm_handshake_starts(const struct sock *sk, const struct sk_buff *skb, u32 
 	return request;
 }
 
+/* Whether TCP could make a connection of this acknowledgement alone. */
+static bool has_cookie(const struct sk_buff *skb)
+{
+	if (!IS_ENABLED(CONFIG_SYN_COOKIES))
+		return false;
+	if (skb->protocol == htons(ETH_P_IP))
+		return __cookie_v4_check(ip_hdr(skb), tcp_hdr(skb));
+	return IS_ENABLED(CONFIG_IPV6) && __cookie_v6_check(ipv6_hdr(skb), tcp_hdr(skb));
+}
+
 /*
  * Whether a segment for a listener belongs to no connection and to no handshake, nor can be the end
  * of one that only a cookie knows: TCP answers it by a reset, and nothing else comes of it. A segment
@@ -87,7 +97,7 @@ bool dsm_segment_stray(const struct sock *sk, const struct sk_buff *skb)
 		return false;
 	found = known(sk, skb);
 	if (!found)
-		return tcp_synq_no_recent_overflow(sk);
+		return !has_cookie(skb);
 	connected = sk_fullsock(found);
 	sock_gen_put(found);
 	return connected;

@@ -80,6 +80,8 @@ const TESTS: &[Test] = tests! {
     "syn-cookies-over-ipv6-20-to-20-ok" => |c| cookies(c, V6, true),
     "syn-cookie-with-a-label-that-is-not-its-own-denied" => |c| cookie_end_denied(c, V4),
     "syn-cookie-with-a-label-that-is-not-its-own-over-ipv6-denied" => |c| cookie_end_denied(c, V6),
+    "stray-segment-while-syn-cookies-are-sent-reset-ok" => |c| stray_among_cookies(c, V4),
+    "stray-segment-while-syn-cookies-are-sent-over-ipv6-reset-ok" => |c| stray_among_cookies(c, V6),
     "syn-cookie-by-hand-ok" => |c| cookie_end_allowed(c, V4),
     "syn-cookie-by-hand-over-ipv6-ok" => |c| cookie_end_allowed(c, V6),
     "fast-open-10-to-20-denied" => |c| fast_open(c, V4, false),
@@ -1451,6 +1453,24 @@ fn cookie_end_allowed(cluster: &mut Cluster, to: &'static str) -> TestResult {
             "the number that was drawn is no cookie"
         );
         cookie_brought_back(cluster, mark, &cookie_end(to, from, theirs, "12345678"))
+    })
+}
+
+/// The late segment of a closed connection holds no cookie, so it is not mistaken for the forged end of a handshake.
+fn stray_among_cookies(cluster: &mut Cluster, to: &'static str) -> TestResult {
+    let from = 6042;
+    enforce(cluster, &by_handshake())?;
+    with_cookies(cluster, |colby| {
+        let (mark, theirs) = opened(cluster, to, from)?;
+        let before = Counters::of(colby)?;
+        cookie_end(to, from, theirs ^ 0x0055_5555, "late").send_with(cluster, &[])?;
+        until("a reset", || {
+            let answers = answers(cluster, mark, to, from)?;
+            Ok(answers.iter().any(|answer| answer.flags() & RST != 0))
+        })?;
+        let refusals = Counters::of(colby)?.refusals(&before)?;
+        check!(refusals.is_empty(), "refused: {refusals:?}");
+        Ok(())
     })
 }
 

@@ -79,9 +79,6 @@ pub const LOADS: [Load; 4] = [
 /// With `full`, also checks that the policy was enforced on each.
 pub fn run(answer: &mut File, mut full: Option<&mut Full>, loads: &[Load]) -> Result<(), Failure> {
     prepare(answer)?;
-    // For two minutes after the jiffies wrap, at 300 s, every listener accepts SYN cookies, so the module denies late
-    // segments of closed connections. The guest's clock skips idle time.
-    sleep(Duration::from_secs(430));
     let is_profiled = crate::is_set("dsi_bench_profile");
     let is_selected = |load: &&Load| crate::selects(|name| name == load.name);
     for load in loads.iter().filter(is_selected) {
