@@ -9,8 +9,10 @@ use crate::suite::TestResult;
 use crate::vm::Phase;
 
 /// Has kmemleak look through all memory, twice: what is on its way between two places at the first look is not lost.
+/// It takes a lock for each object, so the caches are dropped and lockdep's proofs end first.
 const SCAN: &str =
     "mountpoint -q /sys/kernel/debug || mount -t debugfs debugfs /sys/kernel/debug || exit 1
+echo 2 >/proc/sys/vm/drop_caches; echo 0 >/proc/sys/kernel/prove_locking
 cd /sys/kernel/debug && echo scan >kmemleak && echo scan >kmemleak && cat kmemleak";
 
 /// How long looking through all memory may take in an emulated guest.
