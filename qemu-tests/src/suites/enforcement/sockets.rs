@@ -1408,6 +1408,7 @@ pub(super) fn families_allowed(
     first: &str,
 ) -> TestResult {
     const EPROTONOSUPPORT: i32 = 93;
+    const ESOCKTNOSUPPORT: i32 = 94;
     const EAFNOSUPPORT: i32 = 97;
     enforce(cluster, &policy(rules))?;
     let (_, colby) = nodes(cluster)?;
@@ -1426,6 +1427,8 @@ pub(super) fn families_allowed(
         // The module lets it be asked for, and the kernel has none.
         let errno = if numbers.starts_with("43,") {
             EAFNOSUPPORT
+        } else if name.starts_with("dccp") {
+            ESOCKTNOSUPPORT
         } else {
             EPROTONOSUPPORT
         };
