@@ -40,7 +40,6 @@
 #include <net/if.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdint.h>
@@ -49,7 +48,6 @@
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <time.h>
@@ -58,7 +56,7 @@
 
 #include "workload.h"
 
-enum { CLIENTS = 16, BATCHES = 21, PORT_HOLD = 4005, PORT_OLD = 4006 };
+enum { CLIENTS = 16, BATCHES = 21, PORT_OLD = 4006 };
 
 static const char *self;
 static const char *only; // the operations to measure, separated by commas; NULL: all
@@ -174,8 +172,7 @@ static struct sockaddr_in address(in_addr_t host, int port)
 	return a;
 }
 
-// Where a server is.
-static struct sockaddr_in local(int port)
+struct sockaddr_in far_address(int port)
 {
 	return address(way.far, port);
 }
@@ -195,13 +192,12 @@ static int bound_at(int type, struct sockaddr_in a)
 	return s;
 }
 
-// A server's socket.
-static int bound(int type, int port)
+int far_socket(int type, int port)
 {
 	int s;
 
 	enter(way.far_net);
-	s = bound_at(type, local(port));
+	s = bound_at(type, far_address(port));
 	enter(way.near_net);
 	return s;
 }
@@ -366,11 +362,11 @@ static void measure_exec(void)
 // A connected pair of UDP sockets at two ports from `port` on, and of TCP sockets through the port after them.
 static void pairs(int port, int udp[2], int tcp[2])
 {
-	struct sockaddr_in to[3] = { local(port), local(port + 1), local(port + 2) };
-	int one = 1, l = bound(SOCK_STREAM, port + 2);
+	struct sockaddr_in to[3] = { far_address(port), far_address(port + 1), far_address(port + 2) };
+	int one = 1, l = far_socket(SOCK_STREAM, port + 2);
 
 	for (int i = 0; i < 2; i++)
-		udp[i] = bound(SOCK_DGRAM, port + i);
+		udp[i] = far_socket(SOCK_DGRAM, port + i);
 	for (int i = 0; i < 2; i++)
 		must(connect(udp[i], (struct sockaddr *)&to[1 - i], sizeof(to[0])));
 	must(listen(l, 1));
@@ -467,7 +463,7 @@ static void tcp_connect(in_addr_t host)
 {
 	int one = 1;
 
-	listener = bound(SOCK_STREAM, PORT_TCP);
+	listener = far_socket(SOCK_STREAM, PORT_TCP);
 	must(listen(listener, 16));
 	listener_address = address(host, PORT_TCP);
 	a = must(socket(AF_INET, SOCK_STREAM, 0));
@@ -483,7 +479,7 @@ static void measure_path(const char *prefix, const char *host)
 	socklen_t len = sizeof(addr_a);
 
 	way.prefix = prefix;
-	b = bound(SOCK_DGRAM, PORT_B);
+	b = far_socket(SOCK_DGRAM, PORT_B);
 	addr_b = address(inet_network(host), PORT_B);
 	a = must(socket(AF_INET, SOCK_DGRAM, 0));
 	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
@@ -522,8 +518,8 @@ static void measure_outside(const char *name)
 	way.far = inet_network("192.0.2.2");
 	way.near_net = must(open(OUTSIDE "1", O_RDONLY));
 	way.far_net = must(open(OUTSIDE "2", O_RDONLY));
-	b = bound(SOCK_DGRAM, PORT_B);
-	addr_b = local(PORT_B);
+	b = far_socket(SOCK_DGRAM, PORT_B);
+	addr_b = far_address(PORT_B);
 	a = must(socket(AF_INET, SOCK_DGRAM, 0));
 	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
 	measure(name, 400, 1, udp_query);
@@ -535,8 +531,8 @@ static void measure_network(void)
 
 	addr_a = address(way.near, PORT_A);
 	a = first = bound_at(SOCK_DGRAM, addr_a);
-	b = bound(SOCK_DGRAM, PORT_B);
-	addr_b = local(PORT_B);
+	b = far_socket(SOCK_DGRAM, PORT_B);
+	addr_b = far_address(PORT_B);
 	measure("udp_unconn", 1000, 1, udp_unconnected);
 	for (int i = 0; i < CLIENTS; i++) {
 		clients[i] = must(socket(AF_INET, SOCK_DGRAM, 0));
@@ -603,104 +599,6 @@ static void measure_all(void)
 		way.prefix = "";
 	}
 	measure_shapes();
-}
-
-static __attribute__((noreturn)) void echo(int port)
-{
-	struct sockaddr_in from;
-	int s = bound(SOCK_DGRAM, port);
-
-	say_ready();
-	for (;;) {
-		socklen_t len = sizeof(from);
-		ssize_t n = must(recvfrom(s, buffer, sizeof(buffer), 0, (struct sockaddr *)&from, &len));
-
-		must(sendto(s, buffer, n, 0, (struct sockaddr *)&from, len));
-	}
-}
-
-static __attribute__((noreturn)) void stay(void)
-{
-	say_ready();
-	for (;;)
-		pause();
-}
-
-// Connections that are open beside the workload and carry nothing. Each client has an address and port of its own choice,
-// so that there are enough of them; many clients at one address have different ports.
-static __attribute__((noreturn)) void hold(int sockets)
-{
-	enum { PORTS = 20000, FIRST = 10000 };
-	struct sockaddr_in to = local(PORT_HOLD);
-	int one = 1, l = bound(SOCK_STREAM, PORT_HOLD);
-
-	must(listen(l, 16));
-	for (int i = 0; i < sockets / 2; i++) {
-		struct sockaddr_in from = local(FIRST + i % PORTS);
-		int c = must(socket(AF_INET, SOCK_STREAM, 0));
-
-		from.sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1 + i / PORTS);
-		must(setsockopt(c, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)));
-		must(bind(c, (struct sockaddr *)&from, sizeof(from)));
-		must(connect(c, (struct sockaddr *)&to, sizeof(to)));
-		must(accept(l, NULL, NULL));
-	}
-	stay();
-}
-
-static __attribute__((noreturn)) void hold_udp(int sockets)
-{
-	struct sockaddr_in to = local(PORT_HOLD);
-	int sink = bound(SOCK_DGRAM, PORT_HOLD);
-
-	for (int i = 0; i < sockets; i++) {
-		int s = must(socket(AF_INET, SOCK_DGRAM, 0));
-
-		exactly(sendto(s, buffer, PAYLOAD, 0, (struct sockaddr *)&to, sizeof(to)), PAYLOAD);
-		exactly(recv(sink, buffer, PAYLOAD, 0), PAYLOAD);
-	}
-	stay();
-}
-
-static __attribute__((noreturn)) void hold_unused(int sockets)
-{
-	for (int i = 0; i < sockets; i++)
-		must(socket(AF_INET, SOCK_STREAM, 0));
-	stay();
-}
-
-static __attribute__((noreturn)) void hold_processes(int processes)
-{
-	for (int i = 0; i < processes; i++) {
-		pid_t p = must(fork());
-
-		if (p == 0) {
-			must(prctl(PR_SET_PDEATHSIG, SIGKILL));
-			for (;;)
-				pause();
-		}
-	}
-	stay();
-}
-
-static int reach(int port, const char *from, int user)
-{
-	struct sockaddr_in to = local(port), here = local(0);
-	struct pollfd p = { .events = POLLIN };
-	int s;
-
-	must(setuid(user));
-	p.fd = s = socket(AF_INET, SOCK_DGRAM, 0);
-	if (s < 0 && errno == EPERM)
-		return 3;
-	must(s);
-	here.sin_addr.s_addr = inet_addr(from);
-	must(bind(s, (struct sockaddr *)&here, sizeof(here)));
-	must(sendto(s, buffer, PAYLOAD, 0, (struct sockaddr *)&to, sizeof(to)));
-	if (must(poll(&p, 1, 2000)) == 0)
-		return 3;
-	exactly(recv(s, buffer, PAYLOAD, 0), PAYLOAD);
-	return 0;
 }
 
 int main(int argc, char **argv)

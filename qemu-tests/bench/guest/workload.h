@@ -5,6 +5,7 @@
 #ifndef WORKLOAD_H
 #define WORKLOAD_H
 
+#include <netinet/in.h>
 #include <stdbool.h>
 
 enum { PAYLOAD = 64, BULK = 64 * 1024, PORT_A = 4001, PORT_B = 4002, PORT_TCP = 4003 };
@@ -18,9 +19,19 @@ __attribute__((noreturn)) void die(const char *what);
 bool is_selected(const char *what);
 void measure(const char *what, int n, double units, void (*op)(void));
 void start(const char *program, const char *task, const char *argument);
+struct sockaddr_in far_address(int port);
+int far_socket(int type, int port);
 void say_ready(void);
 void profile_begin(void);
 void profile_end(void);
+
+// companions.c
+__attribute__((noreturn)) void echo(int port);
+__attribute__((noreturn)) void hold(int sockets);
+__attribute__((noreturn)) void hold_udp(int sockets);
+__attribute__((noreturn)) void hold_unused(int sockets);
+__attribute__((noreturn)) void hold_processes(int processes);
+int reach(int port, const char *from, int user);
 
 // shapes.c
 void measure_shapes(void);
