@@ -55,7 +55,8 @@ const TESTS: &[Test] = programs! {
     "reuseport-addr-any": "./reuseport_addr_any.sh",
     "reuseaddr-conflict": "./reuseaddr_conflict",
     "reuseaddr-ports-exhausted": "./reuseaddr_ports_exhausted.sh",
-    "bind-wildcard": "./bind_wildcard",
+    // In its own namespace, so that no socket of an earlier program holds one of its ports.
+    "bind-wildcard": "./in_netns.sh ./bind_wildcard",
     "bind-timewait": "./bind_timewait",
     "sk-bind-sendto-listen": "./sk_bind_sendto_listen",
     "sk-connect-zero-addr": "./sk_connect_zero_addr",
