@@ -103,7 +103,8 @@ DEFINE_STATIC_CALL(dsm_lookup, dsm_no_lookup);
 /* The address of a symbol, or 0. `hold` may take a reference on its module, which cannot be freed meanwhile. */
 unsigned long dsm_find_symbol(const char *name, bool (*hold)(unsigned long address))
 {
-	struct kprobe probe = { .symbol_name = "kallsyms_lookup_name" };
+	/* Arming it could start the kprobe optimizer, which holds text_mutex while it waits for Tasks RCU. */
+	struct kprobe probe = { .symbol_name = "kallsyms_lookup_name", .flags = KPROBE_FLAG_DISABLED };
 	unsigned long address;
 
 	if (register_kprobe(&probe))

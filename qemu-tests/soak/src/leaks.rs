@@ -74,15 +74,12 @@ pub(crate) fn owns_something() -> Outcome<()> {
 /// The kernel keeps copies of keys that are made in its first five minutes, and of the anchor with them, in case that a
 /// policy of IMA comes that wants them measured.
 const KEPT_BY_IMA: &str = "ima_queue_key";
-/// The first kprobe gives the kernel's own `ftrace_ops` a trampoline, which all later ones share.
-const KEPT_BY_FTRACE: &str = "arch_ftrace_update_trampoline";
 
 /// What the module, which is away, has made.
 fn left() -> Outcome<Vec<String>> {
     // The paths that the module has looked up stay cached. One that it still holds is not dropped.
     fs::write("/proc/sys/vm/drop_caches", "2").map_err(at("drop_caches"))?;
-    let is_kept = |piece: &str| piece.contains(KEPT_BY_IMA) || piece.contains(KEPT_BY_FTRACE);
-    let mut found = traces(|piece| is_nameless(piece) && !is_kept(piece))?;
+    let mut found = traces(|piece| is_nameless(piece) && !piece.contains(KEPT_BY_IMA))?;
     let areas = fs::read_to_string("/proc/vmallocinfo").map_err(at("vmallocinfo"))?;
     let areas = areas.lines().filter(|line| {
         line.split_whitespace()
