@@ -26,9 +26,14 @@ pub(crate) fn select(needs: &[Need], images: &Images) {
     SLOWDOWN.set(if is_slow { DEBUG_SLOWDOWN } else { 1 });
 }
 
+/// Whether the selected rate is not the host's.
+pub(crate) fn is_slowed() -> bool {
+    SLOWDOWN.get() != 1
+}
+
 /// Makes QEMU run at the selected rate.
 pub(crate) fn configure(qemu: &mut Command) -> Result<(), Fault> {
-    if SLOWDOWN.get() == 1 {
+    if !is_slowed() {
         return Ok(());
     }
     // The loader would only print a warning.

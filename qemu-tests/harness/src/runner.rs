@@ -200,8 +200,8 @@ impl Ready {
     /// Starts nodes, from the snapshot where they fit it. The first caller that needs the snapshot takes it.
     fn start(&self, nodes: &[NodeSpec], dir: &Path) -> Result<Cluster, Fault> {
         let boots = [&self.boot, self.second.as_ref().unwrap_or(&self.boot)];
-        // The debug kernel's suites run at different clock rates, which a kernel measures only when it boots.
-        let must_boot = self.boot.images.is_debug() || self.second.is_some();
+        // A kernel measures its clock's rate only when it boots.
+        let must_boot = clock::is_slowed() || self.second.is_some();
         if must_boot || !nodes.iter().any(Snapshot::fits) {
             return Cluster::boot_or_restore(nodes, boots, dir, None);
         }
