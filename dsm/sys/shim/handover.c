@@ -221,6 +221,8 @@ static int try_quiesce(void)
 		return -ENOMEM;
 	synchronize_rcu();
 	init_completion(&grace->completion);
+	/* The lock's key and name for lockdep are in this module, which the lock may outlive. */
+	lockdep_set_notrack_class(&grace->completion.wait.lock);
 	/* The callback is the kernel's own, because it may run after this module is gone. */
 	call_rcu_tasks(&grace->head, wakeme_after_rcu);
 	if (wait_for_completion_timeout(&grace->completion, GRACE_TIMEOUT)) {
