@@ -1488,7 +1488,9 @@ fn sctp(cluster: &mut Cluster, keep: bool) -> TestResult {
             let said = process.output()?;
             check_eq!(code, Some(12), "exit code of '{said}'");
             check!(said.ends_with(&format!("send errno={EACCES}\n")), "{said}");
-            Denial::wait(node, mark, "denied sscid=10")?.says("perm", "create_unmediated")?;
+            // The association's heartbeats are denied too, and may come first.
+            let line = node.wait_kernel_line(mark, "perm=create_unmediated")?;
+            check!(line.contains("dsm: denied sscid=10 "), "{line}");
         }
         if keep {
             server.wait_line("recv ok another")?;
