@@ -64,7 +64,17 @@ void dsm_describe_process(struct dsm_process_texts *texts)
 	memset(texts->cgroup + len, 0, sizeof(texts->cgroup) - len);
 }
 
-/* Of a TCP or UDP socket. The fields may be those of different moments. */
+/* Unlike sock_i_ino() on 6.12, this neither takes a lock nor runs softirqs. sockfs frees its inodes by RCU. */
+static u64 inode_of(const struct sock *sk)
+{
+	struct socket *socket;
+
+	guard(rcu)();
+	socket = READ_ONCE(sk->sk_socket);
+	return socket ? SOCK_INODE(socket)->i_ino : 0;
+}
+
+/* Of a TCP or UDP socket, with interrupts off. The fields may be those of different moments. */
 void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info)
 {
 	struct in6_addr local, peer;
@@ -79,7 +89,7 @@ void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info)
 #endif
 	dsm_words6(&local, info->local);
 	dsm_words6(&peer, info->peer);
-	info->inode = sock_i_ino((struct sock *)sk);	/* on 6.12 it takes the socket's callback lock */
+	info->inode = inode_of(sk);
 	info->port = READ_ONCE(sk->sk_num);
 	info->peer_port = be16_to_cpu(READ_ONCE(sk->sk_dport));
 	info->protocol = sk->sk_type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP;
