@@ -238,20 +238,29 @@ pub(super) fn roles_swapped(cluster: &mut Cluster) -> TestResult {
     app.wait_line("answer").map(drop)
 }
 
+/// The step that repeats others for `count` ports. The debug kernel gets fewer, or the first flows would expire meanwhile.
+fn each_port(cluster: &Cluster, count: u16) -> String {
+    let count = match cluster.images.is_debug() {
+        true => 1_000,
+        false => count,
+    };
+    format!("each,10001,{}", 10_000 + count)
+}
+
 /// All requests are pending before the first is answered. Each reply waits in its socket.
 pub(super) fn many_pending(cluster: &mut Cluster) -> TestResult {
-    const EACH: &str = "each,10001,60000";
+    let each = each_port(cluster, 50_000);
     enforce(cluster, UDP)?;
     let munster = cluster.node("munster")?;
     let limits = "sysctl fs.file-max=100000 net.ipv4.udp_mem='100000 100000 100000'";
     munster.sh(limits)?.ok()?;
     let steps = format!(
-        "socket,s,2,2,0 bind,s,127.0.0.1:53 say,ready until,{GO} {EACH},send/s/answer/127.0.0.1:%"
+        "socket,s,2,2,0 bind,s,127.0.0.1:53 say,ready until,{GO} {each},send/s/answer/127.0.0.1:%"
     );
     let _server = start(munster, DB, &steps)?;
     let steps = format!(
-        "{EACH},socket/%/2/2/0,bind/%/127.0.0.1:%,timeout/%/{ALLOWED_MS},send/%/question/127.0.0.1:53 \
-         say,ready {EACH},recv/% say,answered"
+        "{each},socket/%/2/2/0,bind/%/127.0.0.1:%,timeout/%/{ALLOWED_MS},send/%/question/127.0.0.1:53 \
+         say,ready {each},recv/% say,answered"
     );
     let client = in_unit(APP, &format!("{PROBE} {steps}"));
     let client = spawn(munster, &format!("ulimit -n 60000 && {client}"))?;
@@ -275,14 +284,18 @@ pub(super) fn flooded(cluster: &mut Cluster) -> TestResult {
     let steps = request(2, "127.0.0.9:53") + " send,s,question,127.0.0.1:53 say,ready recv,s";
     let client = start(munster, APP, &steps.replace(ALLOWED_MS, "0"))?;
     let before = Counters::of(munster)?;
+    let each = each_port(cluster, 35_000);
     for source in ["127.0.0.2", "127.0.0.3"] {
-        let steps = format!(
-            "each,10001,45000,socket/s/2/2/0,bind/s/{source}:%,send/s/flood/127.0.0.1:53,close/s"
-        );
+        let steps =
+            format!("{each},socket/s/2/2/0,bind/s/{source}:%,send/s/flood/127.0.0.1:53,close/s");
         run(munster, APP, &steps)?.ok()?;
     }
     let evicted = Counters::of(munster)?.rise(&before, "flows-evicted")?;
-    check!(evicted > 0, "70,000 flows were kept");
+    let is_over_limit = !cluster.images.is_debug();
+    check!(
+        (evicted > 0) == is_over_limit,
+        "{evicted} flows were evicted"
+    );
     munster.write(GO, "")?;
     client.wait_line("answer").map(drop)
 }
