@@ -4,7 +4,7 @@
 use crate::compile::{self, CompileError, CompileInput};
 use crate::diagnostics::Diagnostics;
 use crate::model::names::Names;
-use crate::model::{Dsp, Files, ProtocolRules};
+use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets, View};
 use crate::parse::{self, Edition};
 
 /// A checked policy with all that the language can express. The functions that take or return a [`Dsp`] refuse a
@@ -18,6 +18,10 @@ pub struct Document {
     pub files: Files,
     /// What the rules of [`Dsp::rules`] say about IP protocols.
     pub protocols: ProtocolRules,
+    /// What the rules of [`Dsp::rules`] cover beyond their bodies.
+    pub scopes: Scopes,
+    /// The named sets of addresses and ports.
+    pub sets: Sets,
 }
 
 impl From<Dsp> for Document {
@@ -26,6 +30,8 @@ impl From<Dsp> for Document {
             dsp,
             files: Files::default(),
             protocols: ProtocolRules::new(),
+            scopes: Scopes::new(),
+            sets: Sets::default(),
         }
     }
 }
@@ -39,24 +45,39 @@ impl Document {
 
     /// The image of the policy, ready to be signed.
     pub fn compile(&self, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
-        compile::versioned(&self.dsp, &self.files, &self.protocols, input)
+        compile::versioned(self.view(), &self.files, input)
     }
 
     /// The image of a boot policy. It has version 0, which only a kernel without a policy accepts.
     pub fn compile_for_boot(&self, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
-        compile::for_boot(&self.dsp, &self.files, &self.protocols, cluster_uuid)
+        compile::for_boot(self.view(), &self.files, cluster_uuid)
     }
 
     /// The warnings about the document, which was parsed from `bytes` under `name`; `None` if there are none. `now` is in
     /// seconds since 1970.
     pub fn warnings(&self, name: &str, bytes: &[u8], now: u64) -> Option<Diagnostics> {
-        let files = Some(&self.files);
-        crate::check::all_warnings(name, bytes, &self.dsp, files, &self.protocols, now)
+        crate::check::all_warnings(name, bytes, self, now)
     }
 
     /// The names of its zones, nodes and rules.
     pub fn names(&self) -> Names {
-        Names::with_files(&self.dsp, &self.files)
+        Names::of_all(&self.dsp, &self.files, &self.sets)
+    }
+
+    pub(crate) const fn view(&self) -> View<'_> {
+        View {
+            dsp: &self.dsp,
+            protocols: &self.protocols,
+            scopes: &self.scopes,
+        }
+    }
+
+    /// Whether the meaning or location of a rule depends on more than the [`Dsp`].
+    pub(crate) fn exceeds_dsp(&self) -> bool {
+        !(self.files.rules.is_empty()
+            && self.protocols.is_empty()
+            && self.scopes.is_empty()
+            && self.sets.is_empty())
     }
 
     /// The number of its rules.

@@ -10,5 +10,5 @@ pub const MAX_SOURCE_LEN: usize = 64 << 20;
 /// Characters of the longest name of a zone or node, and of the longest id of a rule.
 pub const MAX_NAME: usize = 64;
 
-/// Most ranges that all groups together may hold, those of the groups in them included; a bound on memory.
+/// Most members that may be copied out of all groups and sets together, nested ones included; a bound on memory.
 pub const MAX_GROUPED: usize = 4_000_000;

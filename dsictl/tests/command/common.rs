@@ -100,3 +100,22 @@ impl ClusterExt for Cluster {
             .into()
     }
 }
+
+/// Runs `dsictl` with each text as a file, after the other arguments.
+pub fn run_with_files(arguments: &[&str], texts: &[&str]) -> Run {
+    let directory = tempfile::tempdir().unwrap();
+    let mut arguments = Vec::from_iter(arguments.iter().map(|it| (*it).to_owned()));
+    for (n, text) in texts.iter().enumerate() {
+        let path = directory.path().join(n.to_string());
+        std::fs::write(&path, text).unwrap();
+        arguments.push(path.display().to_string());
+    }
+    dsictl(&arguments)
+}
+
+#[track_caller]
+pub fn shows(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part}\nin\n{text}");
+    }
+}

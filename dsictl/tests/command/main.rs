@@ -35,6 +35,7 @@ mod release;
 mod released;
 mod retry;
 mod rollback;
+mod sets;
 mod signer;
 mod text;
 mod ui;

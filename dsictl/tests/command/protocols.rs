@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The attribute `protocols` in `policy can`, `test`, `diff` and `learn`, and in `explain`.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
-use crate::common::{Run, dsictl};
+use crate::common::{run_with_files as run, shows};
 
 const RULES: &str = r#"
   <allow id="pair" from="lb" to="lb" protocols="vrrp"/>
@@ -19,25 +17,6 @@ fn policy(rules: &str) -> String {
         r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open">
   <zone name="lb" ScID="10"/><zone name="gw" ScID="20"/>{rules}</DSP>"#
     )
-}
-
-/// Runs `dsictl` with each text as a file, after the other arguments.
-fn run(arguments: &[&str], texts: &[&str]) -> Run {
-    let directory = tempfile::tempdir().unwrap();
-    let mut arguments = Vec::from_iter(arguments.iter().map(|it| (*it).to_owned()));
-    for (n, text) in texts.iter().enumerate() {
-        let path = directory.path().join(n.to_string());
-        fs::write(&path, text).unwrap();
-        arguments.push(path.display().to_string());
-    }
-    dsictl(&arguments)
-}
-
-#[track_caller]
-fn shows(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part}\nin\n{text}");
-    }
 }
 
 fn socket(zone: u32, protocol: &str) -> Value {

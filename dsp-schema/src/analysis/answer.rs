@@ -7,7 +7,7 @@ use super::operation::{AccessRequest, Family, Operation};
 use super::partition::{Held, Parts, survey};
 use super::paths::{ByPath, covers};
 use super::processes::{Job, conditions, describe_outcomes, jobs};
-use super::question::{Question, When};
+use super::question::{Question, When, Within};
 use super::set::Set;
 use super::space::{SOURCE_NODE, Space};
 use dsi_engine::{Decision, Reason, ScId, SnId};
@@ -160,10 +160,16 @@ impl Compiled {
 
     /// Answers a question for the time, phase and process in `when`.
     pub fn answer_at(&self, question: &Question, when: &When) -> Answer {
+        self.answer_within(question, when, &Within::default())
+    }
+
+    /// The same, for the addresses and ports in `within`.
+    pub fn answer_within(&self, question: &Question, when: &When, within: &Within) -> Answer {
         match question {
             Question::Permission { .. } | Question::Unix { .. } => match question.scope() {
                 Some((access, space)) => {
-                    self.permission(access, when.within(space), question.path())
+                    let space = within.narrow(question, &access, when.within(space));
+                    self.permission(access, space, question.path())
                 }
                 None => several(BTreeMap::new()),
             },

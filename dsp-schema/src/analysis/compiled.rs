@@ -5,7 +5,7 @@ use super::claims::Claims;
 use crate::Document;
 use crate::compile::{CompileError, CompileInput};
 use crate::model::names::Names;
-use crate::model::{Dsp, Files, ProcessFilter, ProtocolRules, Rule};
+use crate::model::{Dsp, Files, ProcessFilter, ProtocolRules, Rule, Scopes};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
@@ -35,6 +35,7 @@ pub struct Compiled {
     pub(super) dsp: Dsp,
     pub(super) files: Files,
     protocols: ProtocolRules,
+    scopes: Scopes,
     pub(super) names: Names,
     pub(super) image: Vec<u8>,
     pub(super) meta: PolicyMeta,
@@ -82,6 +83,7 @@ impl Compiled {
             dsp: document.dsp,
             files: document.files,
             protocols: document.protocols,
+            scopes: document.scopes,
             image: Vec::new(),
             meta: image.meta(),
             claims: Claims::of(image, zones),
@@ -103,7 +105,12 @@ impl Compiled {
         &self.protocols
     }
 
-    /// The parsed document, without its file rules and protocols.
+    /// What the rules of the document cover beyond their bodies.
+    pub fn scopes(&self) -> &Scopes {
+        &self.scopes
+    }
+
+    /// The parsed document, without its file rules, protocols and scopes.
     pub fn document(&self) -> &Dsp {
         &self.dsp
     }

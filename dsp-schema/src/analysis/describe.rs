@@ -3,6 +3,7 @@
 
 use super::operation::AccessRequest;
 use super::set::Set;
+use super::sets::{Vocabulary, addresses_of, ports_of};
 use super::space::{IPV4, Space};
 use crate::model::names::Names;
 use crate::text::rfc3339;
@@ -10,6 +11,7 @@ use dsi_engine::{Phase, ScId, SnId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::OnceLock;
 
 /// The most members of a set that a sentence lists; JSON has all of them.
 const SHOWN: usize = 6;
@@ -86,6 +88,8 @@ pub struct Describer<'n> {
     before: Option<&'n Names>,
     /// The ScIDs whose zone name belongs to a different ScID in the other of the two compared policies.
     moved: BTreeSet<u32>,
+    /// Cache of [`Self::vocabularies`].
+    vocabularies: OnceLock<[Vocabulary; 2]>,
 }
 
 impl<'n> Describer<'n> {
@@ -95,6 +99,7 @@ impl<'n> Describer<'n> {
             names,
             before: None,
             moved: BTreeSet::new(),
+            vocabularies: OnceLock::new(),
         }
     }
 
@@ -112,6 +117,7 @@ impl<'n> Describer<'n> {
             names,
             before: Some(before),
             moved,
+            vocabularies: OnceLock::new(),
         }
     }
 
@@ -177,13 +183,33 @@ impl<'n> Describer<'n> {
 
     /// Summarizes a set of ports; `None` if it equals `whole`. The word `none` stands for packets without a port.
     pub fn ports(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
-        SetSummary::of(set, whole, |set| {
-            let with = set.minus(&Set::one(0));
-            let mut spelt = runs(&with, |port| port.to_string());
-            if set.contains(0) {
-                spelt.push("none".to_owned());
-            }
-            spelt
+        SetSummary::of(set, whole, ports)
+    }
+
+    /// Like [`Self::addresses`], with the names of the policy's sets. It is for people; JSON has the members.
+    pub fn named_addresses(&self, set: &Set, whole: &Set) -> Option<SetSummary> {
+        let [names, _] = self.vocabularies();
+        SetSummary::of(set, whole, |set| names.spell(set, networks))
+    }
+
+    /// Formats ports with the names of the policy's sets.
+    pub fn named_ports(&self, set: &Set) -> Vec<String> {
+        let [_, names] = self.vocabularies();
+        names.spell(set, ports)
+    }
+
+    /// The named sets of addresses and of ports.
+    fn vocabularies(&self) -> &[Vocabulary; 2] {
+        let (sets, before) = (&self.names.sets, self.before.map(|names| &names.sets));
+        self.vocabularies.get_or_init(|| {
+            [
+                Vocabulary::of(
+                    &sets.addresses,
+                    before.map(|it| &it.addresses),
+                    addresses_of,
+                ),
+                Vocabulary::of(&sets.ports, before.map(|it| &it.ports), ports_of),
+            ]
         })
     }
 
@@ -231,11 +257,13 @@ impl<'n> Describer<'n> {
         space: &Space,
         whole: &Space,
     ) -> (String, String) {
-        let [from, to] = access
-            .port_dimensions()
-            .map(|port| ports_text(self.ports(&space.0[port], &whole.0[port])));
+        let [from, to] = access.port_dimensions().map(|port| {
+            ports_text(SetSummary::of(&space.0[port], &whole.0[port], |set| {
+                self.named_ports(set)
+            }))
+        });
         let end = |scid: ScId, name: String, nodes: &Set, all: &Set| match scid {
-            ScId::OUTSIDE => match self.addresses(space.addresses(), whole.addresses()) {
+            ScId::OUTSIDE => match self.named_addresses(space.addresses(), whole.addresses()) {
                 None => "outside".to_owned(),
                 Some(SetSummary::Only(only)) if only.len() == 1 => format!("outside:{}", only[0]),
                 Some(brief) => format!("outside ({brief})"),
@@ -261,6 +289,12 @@ impl<'n> Describer<'n> {
             ) + &to,
         )
     }
+}
+
+fn ports(set: &Set) -> Vec<String> {
+    let mut spelt = runs(&set.minus(&Set::one(0)), |port| port.to_string());
+    spelt.extend(set.contains(0).then(|| "none".to_owned()));
+    spelt
 }
 
 fn ports_text(brief: Option<SetSummary>) -> String {

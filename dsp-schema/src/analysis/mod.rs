@@ -32,6 +32,7 @@ mod proposal;
 mod protocols;
 mod question;
 mod set;
+mod sets;
 mod space;
 mod syntax;
 mod workloads;
@@ -57,7 +58,7 @@ pub use protocols::{
     ProtocolAnalysis, ProtocolChange, ProtocolDifference, ProtocolExpectation, ProtocolPeer,
     ProtocolQuestion, protocol_difference,
 };
-pub use question::{End, Expectation, Program, Question, When};
+pub use question::{End, Expectation, Program, Question, When, Within};
 pub use set::Set;
 pub use space::{Point, Space};
 pub use syntax::Expectations;

@@ -4,9 +4,9 @@
 use super::operation::{AccessRequest, Operation};
 use super::paths::SocketPath;
 use super::set::Set;
-use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME, network};
+use super::sets::addresses_of;
+use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME};
 use crate::model::ProcessFilter;
-use dsi_engine::outside::{Address, IPV4_PREFIX};
 use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
 
@@ -36,12 +36,7 @@ impl End {
 
     /// The addresses of its network, if it has one.
     pub(super) fn addresses(&self) -> Option<Set> {
-        let (address, bits) = self.network?;
-        let prefix = match address {
-            IpAddr::V4(_) => IPV4_PREFIX + bits,
-            IpAddr::V6(_) => bits,
-        };
-        Some(network(Address::of(address), prefix))
+        Some(addresses_of(&[self.network?]))
     }
 }
 
@@ -177,6 +172,41 @@ impl When {
         }
         if let Some(time) = self.time {
             space.0[TIME] = Set::one(u128::from(time));
+        }
+        space
+    }
+}
+
+/// The named sets that a question is limited to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Within {
+    pub(super) addresses: Option<Set>,
+    /// The ports of the subject and of the object.
+    pub(super) ports: [Option<Set>; 2],
+}
+
+impl Within {
+    /// Whether it leaves the question as it is.
+    pub fn is_any(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Narrows the region of a question about an access.
+    pub(super) fn narrow(
+        &self,
+        question: &Question,
+        access: &AccessRequest,
+        mut space: Space,
+    ) -> Space {
+        let mut ports = access.port_dimensions();
+        if matches!(question, Question::Permission { receive: true, .. }) {
+            ports.reverse();
+        }
+        let limits = ports.into_iter().zip(&self.ports);
+        for (dimension, set) in limits.chain([(ADDRESS, &self.addresses)]) {
+            if let Some(set) = set {
+                space.0[dimension] = space.0[dimension].intersection(set);
+            }
         }
         space
     }

@@ -4,7 +4,7 @@
 use super::{containers, workloads};
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
 use crate::model::members::Zones;
-use crate::model::{Permissions, ProtocolRules, Rule, RuleBody};
+use crate::model::{Permissions, Rule, RuleBody, View};
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -42,12 +42,12 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
 /// file and cover exactly the same zones and nodes, by whatever names, under the same conditions. A narrower rule is an
 /// exception instead. Between two files, a deny overrides a grant as usual, so that no author can make another's file
 /// invalid.
-pub(super) fn contradictions(rules: &[&Rule], protocols: &ProtocolRules, faults: &mut Collector) {
+pub(super) fn contradictions(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     transitions(rules, faults);
-    labels(rules, faults);
+    labels(view, rules, faults);
     workloads::ties(rules, faults);
     containers::ties(rules, faults);
-    accesses(rules, protocols, faults);
+    accesses(view, rules, faults);
 
     let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
         RuleBody::SocketPermission {
@@ -70,7 +70,7 @@ pub(super) fn contradictions(rules: &[&Rule], protocols: &ProtocolRules, faults:
             place,
             permissions,
         } => Some((
-            (rule.part, rule.condition, ends, *place),
+            (rule.part, rule.condition, ends, *place, view.scope(rule)),
             *permissions,
             rule,
         )),
@@ -109,13 +109,13 @@ pub(super) fn contradictions(rules: &[&Rule], protocols: &ProtocolRules, faults:
 }
 
 /// Reports an `<allow>` and a `<deny>` with the same lists. If any list differs, the `<deny>` is an exception.
-fn accesses(rules: &[&Rule], protocols: &ProtocolRules, faults: &mut Collector) {
+fn accesses(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for &rule in rules {
         let RuleBody::Access(access) = &rule.body else {
             continue;
         };
-        let written = protocols.get(&rule.id);
+        let written = view.protocols.get(&rule.id);
         let access = written.map_or(&**access, |it| &it.access);
         let key = (
             rule.part,
@@ -221,20 +221,21 @@ fn transitions(rules: &[&Rule], faults: &mut Collector) {
 
 /// Reports port ranges that overlap with different ScIDs. In the order of first ports, a range conflicts if it starts
 /// within the furthest-reaching range so far, or within the furthest-reaching range of another ScID.
-fn labels(rules: &[&Rule], faults: &mut Collector) {
+fn labels(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     for (protocol, name) in [(6, "tcp"), (17, "udp")] {
-        let mut ranges: Vec<_> = rules
-            .iter()
-            .filter_map(|&rule| match rule.body {
-                RuleBody::SocketLabel {
-                    protocol: p,
-                    first,
-                    last,
-                    new,
-                } if p == protocol => Some((first, last, new.0, rule)),
-                _ => None,
-            })
-            .collect();
+        let mut ranges = Vec::new();
+        for &rule in rules {
+            if matches!(rule.body, RuleBody::SocketLabel { protocol: own, .. } if own == protocol) {
+                view.pieces(rule, |piece, _| {
+                    if let RuleBody::SocketLabel {
+                        first, last, new, ..
+                    } = *piece
+                    {
+                        ranges.push((first, last, new.0, rule));
+                    }
+                });
+            }
+        }
         ranges.sort_by_key(|(first, _, _, rule)| (*first, rule.id));
         // The port range that reaches furthest so far, and the one that reaches furthest among those with a different
         // ScID.

@@ -7,7 +7,7 @@
 //! unilaterally. It has no effect and causes a warning.
 
 use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Ends, Permissions, Place, Rule, RuleBody, lower};
+use crate::model::{Dsp, Ends, Permissions, Place, Rule, RuleBody, View};
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, SnId};
 use std::collections::{BTreeMap, HashMap};
@@ -20,6 +20,7 @@ type Ports = Option<(u16, u16)>;
 
 /// The grants of each part to other parts, indexed to find the matching grant.
 pub(crate) struct Sides<'d> {
+    view: View<'d>,
     owners: Owners,
     granted: HashMap<Side<'d>, (United, Places)>,
 }
@@ -28,13 +29,14 @@ pub(crate) struct Sides<'d> {
 type Side<'d> = (usize, Kind, Condition, Option<&'d str>);
 
 impl<'d> Sides<'d> {
-    pub(crate) fn of(dsp: &'d Dsp) -> Self {
+    pub(crate) fn of(view: View<'d>) -> Self {
+        let dsp = view.dsp;
         let owners = Owners::of(dsp);
         let mut sides: HashMap<_, United> = HashMap::new();
         // The main document's rules come before those of the parts in the rule list.
         let main = dsp.rules.partition_point(|rule| rule.part == 0);
         for rule in &dsp.rules[main..] {
-            lower::pieces(&rule.body, |piece, path| {
+            view.pieces(rule, |piece, path| {
                 let Some(said) = Said::of(piece, path) else {
                     return;
                 };
@@ -50,6 +52,7 @@ impl<'d> Sides<'d> {
             (key, (side, places))
         };
         Self {
+            view,
             owners,
             granted: sides.into_iter().map(placed).collect(),
         }
@@ -60,11 +63,11 @@ impl<'d> Sides<'d> {
     #[inline]
     pub(crate) fn effects<'r>(
         &self,
-        dsp: &Dsp,
         rule: &'r Rule,
         mut each: impl FnMut(&RuleBody, Option<&'r str>),
     ) {
-        lower::pieces(&rule.body, |piece, path| {
+        let dsp = self.view.dsp;
+        self.view.pieces(rule, |piece, path| {
             match dsp
                 .part(rule)
                 .and_then(|_| self.narrowed(dsp, rule, piece, path))
@@ -133,7 +136,7 @@ impl<'d> Sides<'d> {
     /// number and the long-form element.
     pub(crate) fn unanswered(&self, rule: &Rule) -> BTreeMap<(usize, &'static str), u16> {
         let mut unanswered = BTreeMap::new();
-        lower::pieces(&rule.body, |piece, path| {
+        self.view.pieces(rule, |piece, path| {
             let Some(said) = Said::of(piece, path) else {
                 return;
             };

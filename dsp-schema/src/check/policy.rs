@@ -6,29 +6,28 @@ use super::consent::Sides;
 use super::size::{Size, crowded};
 use super::{containers, delegation, workloads};
 use crate::diagnostics::Collector;
-use crate::model::{Dsp, ProtocolRules, Rule};
+use crate::model::{Rule, View};
 
 /// Reports the errors of a policy as a whole.
-pub(crate) fn policy(dsp: &Dsp, protocols: &ProtocolRules, faults: &mut Collector) {
+pub(crate) fn policy(view: View<'_>, faults: &mut Collector) {
     // A policy that is too large to expand gets no further checks, because they would expand it.
     let mut size = Size::default();
-    let mut rules = dsp.rules.iter();
-    match rules.find_map(|rule| size.overflow(rule, &rule.body, None)) {
+    let mut rules = view.dsp.rules.iter();
+    match rules.find_map(|rule| size.overflow(rule, &rule.body, None, view.scope(rule))) {
         Some(fault) => faults.push(fault),
-        None => expanded(dsp, dsp.rules.iter(), protocols, faults),
+        None => expanded(view, view.dsp.rules.iter(), faults),
     }
 }
 
 /// Runs the remaining checks on a policy that has passed the size check. Only `suspects` are searched for contradictions.
 pub(crate) fn expanded<'d>(
-    dsp: &'d Dsp,
+    view: View<'d>,
     suspects: impl Iterator<Item = &'d Rule>,
-    protocols: &ProtocolRules,
     faults: &mut Collector,
 ) {
-    let suspects: Vec<&Rule> = suspects.collect();
+    let (dsp, suspects) = (view.dsp, Vec::from_iter(suspects));
     // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
-    if let Some(fault) = crowded(dsp, &suspects) {
+    if let Some(fault) = crowded(view, &suspects) {
         return faults.push(fault);
     }
     // Without parts, every rule applies as written.
@@ -36,16 +35,18 @@ pub(crate) fn expanded<'d>(
         delegation::faults(dsp, faults);
         workloads::delegated(dsp, faults);
         containers::delegated(dsp, faults);
-        let (sides, mut size) = (Sides::of(dsp), Size::default());
+        let (sides, mut size) = (Sides::of(view), Size::default());
         for rule in &dsp.rules {
             let mut overflow = None;
-            sides.effects(dsp, rule, |piece, path| {
-                overflow = overflow.take().or_else(|| size.overflow(rule, piece, path));
+            sides.effects(rule, |piece, path| {
+                overflow = overflow
+                    .take()
+                    .or_else(|| size.overflow(rule, piece, path, None));
             });
             if let Some(fault) = overflow {
                 return faults.push(fault);
             }
         }
     }
-    contradictions(&suspects, protocols, faults);
+    contradictions(view, &suspects, faults);
 }

@@ -7,7 +7,7 @@ use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Report};
 use crate::model::members::Zones;
 use crate::model::names::Names;
 use crate::model::short_form::{Access, Peers};
-use crate::model::{Dsp, ProtocolRules, Rule, RuleBody, as_ports, lower};
+use crate::model::{Dsp, ProtocolRules, Rule, RuleBody, View, as_ports};
 use dsi_engine::outside::Address;
 use dsi_engine::{ScId, SocketPermission};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,23 +53,27 @@ pub(crate) struct Effect<'d> {
 
 /// The effects of all rules on protocols, in the order of the rules. There are none on `default`, whose sockets are not
 /// checked.
-pub(crate) fn effects<'d>(dsp: &'d Dsp, protocols: &ProtocolRules) -> Vec<Effect<'d>> {
+pub(crate) fn effects(view: View<'_>) -> Vec<Effect<'_>> {
+    let View { dsp, protocols, .. } = view;
     let mut found = Vec::new();
     if protocols.is_empty() {
         return found;
     }
     let ports = as_ports(dsp, protocols);
-    let sides = Sides::of(&ports);
+    let sides = Sides::of(View {
+        dsp: &ports,
+        ..view
+    });
     for shadow in &ports.rules {
         let rule = &dsp.rules[shadow.id as usize - 1];
-        sides.effects(&ports, shadow, |piece, _| add(dsp, rule, piece, &mut found));
+        sides.effects(shadow, |piece, _| add(dsp, rule, piece, &mut found));
     }
     // A `<deny>` without traffic attributes covers every protocol, but only with addresses: it must not cut a zone off
     // from all nodes. Zones without a grant need no entries for it.
     let granted = BTreeSet::from_iter(found.iter().filter(|it| it.allow).map(|it| it.zone));
     for (rule, _) in bare_denies(dsp) {
         let mut all = Vec::new();
-        lower::pieces(&rule.body, |piece, _| {
+        view.pieces(rule, |piece, _| {
             if matches!(piece, RuleBody::NetworkPermission { ends, .. } if ends.has_outside()) {
                 add(dsp, rule, piece, &mut all);
             }
@@ -123,27 +127,33 @@ fn add<'d>(dsp: &Dsp, rule: &'d Rule, piece: &RuleBody, found: &mut Vec<Effect<'
 
 /// Reports rules that are too large or exceed their part's delegation. It waits until the policy has no other errors,
 /// which it would repeat.
-pub(crate) fn errors(dsp: &Dsp, protocols: &ProtocolRules, faults: &mut Collector) {
-    if !protocols.is_empty() && faults.is_empty() {
-        super::policy(&as_ports(dsp, protocols), protocols, faults);
+pub(crate) fn errors(view: View<'_>, faults: &mut Collector) {
+    if !view.protocols.is_empty() && faults.is_empty() {
+        let dsp = &as_ports(view.dsp, view.protocols);
+        super::policy(View { dsp, ..view }, faults);
     }
 }
 
 /// Warns of rules that do less, or more, than they seem to.
-pub(super) fn warnings(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
+pub(super) fn warnings(view: View<'_>, found: &mut Collector) {
+    let View { dsp, protocols, .. } = view;
     if protocols.is_empty() {
         return;
     }
-    let effects = effects(dsp, protocols);
-    between_parts(dsp, protocols, found);
+    let effects = effects(view);
+    between_parts(view, found);
     without_effect(dsp, protocols, found);
     without_labels(dsp, protocols, &effects, found);
     overridden(&effects, found);
 }
 
-fn between_parts(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
+fn between_parts(view: View<'_>, found: &mut Collector) {
+    let View { dsp, protocols, .. } = view;
     let mut ports = as_ports(dsp, protocols);
-    let sides = Sides::of(&ports);
+    let sides = Sides::of(View {
+        dsp: &ports,
+        ..view
+    });
     for rule in ports.rules.iter().filter(|rule| rule.part != 0) {
         for (part, _) in sides.unanswered(rule).into_keys() {
             let kind = DiagnosticKind::Unanswered {

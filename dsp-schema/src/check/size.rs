@@ -4,15 +4,15 @@
 use crate::diagnostics::{Diagnostic, DiagnosticKind};
 use crate::model::expand::{Merged, Placed};
 use crate::model::names::Names;
-use crate::model::{Dsp, Permissions, Rule, RuleBody, lower};
+use crate::model::{Permissions, Rule, RuleBody, Scope, View};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
 
 /// The error for the first rule that gives one source and target more port ranges than the kernel scans.
-pub(super) fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Diagnostic> {
+pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Diagnostic> {
     let mut placed = Merged::default();
     for rule in rules {
-        lower::pieces(&rule.body, |piece, _| {
+        view.pieces(rule, |piece, _| {
             if let RuleBody::NetworkPermission {
                 ends,
                 place: Some(place),
@@ -30,7 +30,7 @@ pub(super) fn crowded(dsp: &Dsp, rules: &[&Rule]) -> Option<Diagnostic> {
         .chunk_by(|a, b| pair(a) == pair(b))
         .filter_map(|same| same.get(MAX_BUCKET_LEN as usize))
         .min_by_key(|(.., rule)| rule & !CONDITIONAL)?;
-    let names = Names::of(dsp);
+    let names = Names::of(view.dsp);
     let kind = DiagnosticKind::TooManyPorts {
         source: names.spell_context(placed.tuple.source.0),
         target: names.spell_context(placed.tuple.target.0),
@@ -60,13 +60,17 @@ impl Size {
         rule: &Rule,
         body: &RuleBody,
         path: Option<&str>,
+        scope: Option<&Scope>,
     ) -> Option<Diagnostic> {
         let (factors, bytes) = body.size(path);
-        self.0 += bytes;
+        let more = scope.into_iter().flat_map(Scope::factors);
+        let times = |product: u128, factor: u64| product.saturating_mul(factor.into());
+        self.0 = self.0.saturating_add(more.clone().fold(bytes, times));
+        let factors = factors.into_iter().chain(more);
         (self.0 > MAX_LEN as u128).then(|| {
             let kind = DiagnosticKind::TooManyEntries {
-                parts: factors.into_iter().filter(|factor| *factor > 1).collect(),
-                combinations: factors.into_iter().map(u128::from).product(),
+                parts: factors.clone().filter(|factor| *factor > 1).collect(),
+                combinations: factors.fold(1, times),
                 bytes: self.0,
             };
             Diagnostic::new(kind, rule.span.clone())

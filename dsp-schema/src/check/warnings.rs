@@ -4,10 +4,11 @@
 
 use super::consent::Sides;
 use super::{containers, workloads};
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Source};
+use crate::Document;
+use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::{encoding, files};
 use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Files, Permissions, Place, ProtocolRules, Rule, RuleBody, lower};
+use crate::model::{Dsp, Permissions, Place, ProtocolRules, Rule, RuleBody, Sets, View};
 use crate::text::rfc3339;
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{
@@ -26,32 +27,41 @@ const MOST_STEPS: usize = 100_000_000;
 /// The warnings about a document that was parsed from `bytes` under `name`; `None` if there are none. `now` is in
 /// seconds since 1970.
 pub fn warnings(name: &str, bytes: &[u8], dsp: &Dsp, now: u64) -> Option<Diagnostics> {
-    all_warnings(name, bytes, dsp, None, &ProtocolRules::new(), now)
+    of_rules(name, bytes, View::of(dsp), now, Collector::default())
 }
 
-/// The same, with those about files if `file_rules` is given.
+/// The same, with those about files and sets.
 pub(crate) fn all_warnings(
     name: &str,
     bytes: &[u8],
-    dsp: &Dsp,
-    file_rules: Option<&Files>,
-    protocols: &ProtocolRules,
+    document: &Document,
     now: u64,
 ) -> Option<Diagnostics> {
     let mut found = Collector::default();
-    if let Some(file_rules) = file_rules {
-        super::files::warnings(dsp, file_rules, now, &mut found);
-    }
+    super::files::warnings(&document.dsp, &document.files, now, &mut found);
+    unused_sets(&document.sets, &mut found);
+    of_rules(name, bytes, document.view(), now, found)
+}
+
+/// Adds the warnings about rules to those that were `found` already.
+fn of_rules(
+    name: &str,
+    bytes: &[u8],
+    view: View<'_>,
+    now: u64,
+    mut found: Collector,
+) -> Option<Diagnostics> {
+    let View { dsp, protocols, .. } = view;
     ended(dsp, now, &mut found);
     unused(dsp, protocols, &mut found);
-    idle(dsp, protocols, &mut found);
-    super::protocols::warnings(dsp, protocols, &mut found);
+    idle(view, &mut found);
+    super::protocols::warnings(view, &mut found);
     workloads::repeated(dsp, &mut found);
     containers::repeated(dsp, &mut found);
     containers::engines(dsp, &mut found);
     unhosted(dsp, &mut found);
     across(dsp, &mut found);
-    unanswered(dsp, &mut found);
+    unanswered(view, &mut found);
     if found.is_empty() {
         return None;
     }
@@ -124,6 +134,19 @@ fn unused(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
             let kind = DiagnosticKind::UnusedGroup { name: name.clone() };
             found.push(Diagnostic::new(kind, span.clone()));
         }
+    }
+}
+
+/// Warns of sets that nothing refers to.
+fn unused_sets(sets: &Sets, found: &mut Collector) {
+    let addresses = sets.addresses.iter();
+    let addresses = addresses.map(|(name, set)| (name, set.used, &set.span));
+    let ports = sets.ports.iter();
+    let ports = ports.map(|(name, set)| (name, set.used, &set.span));
+    for (name, _, span) in addresses.chain(ports).filter(|(_, used, _)| !used) {
+        let message = format!("the set {name} is never used");
+        let help = "name it in a rule, or remove it";
+        found.report(Report::new("unused-set", message, help, span.clone()));
     }
 }
 
@@ -229,7 +252,8 @@ fn names(rule: &Rule, class: &str, bits: u16) -> Vec<&'static str> {
 
 /// Warns of grants that denies override completely, and of rules that only repeat an earlier one. What a `<zone>`
 /// implies is left out, because it is meant to be overridden.
-fn idle(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
+fn idle(view: View<'_>, found: &mut Collector) {
+    let View { dsp, protocols, .. } = view;
     let mut said: Vec<(&Rule, Said<'_>)> = Vec::new();
     for rule in &dsp.rules {
         let is_compared = match &rule.body {
@@ -239,10 +263,12 @@ fn idle(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
                 let [.., services] = access.factors();
                 services * networks.max(1) as u64 <= MOST_PIECES
             }
-            _ => true,
+            _ => view.scope(rule).is_none_or(|scope| {
+                (scope.networks.len().max(1) * scope.ports.len().max(1)) as u64 <= MOST_PIECES
+            }),
         };
         if is_compared {
-            lower::pieces(&rule.body, |piece, path| {
+            view.pieces(rule, |piece, path| {
                 said.extend(Said::of(piece, path).map(|said| (rule, said)));
             });
         }
@@ -427,8 +453,8 @@ pub(super) fn across(dsp: &Dsp, found: &mut Collector) {
 }
 
 /// Warns of a part's grants that the other part does not match.
-fn unanswered(dsp: &Dsp, found: &mut Collector) {
-    let sides = Sides::of(dsp);
+fn unanswered(view: View<'_>, found: &mut Collector) {
+    let (dsp, sides) = (view.dsp, Sides::of(view));
     for rule in dsp.rules.iter().filter(|rule| rule.part != 0) {
         for ((part, class), bits) in sides.unanswered(rule) {
             let kind = DiagnosticKind::Unanswered {

@@ -7,7 +7,7 @@ mod tables;
 
 pub use tables::CompileInput;
 
-use crate::model::{Dsp, Files, ProtocolRules};
+use crate::model::{Dsp, Files, View};
 use dsi_engine::image::ConditionEntry;
 use image::{NetworkSettings, WriteError};
 use tables::contents;
@@ -25,48 +25,41 @@ pub enum CompileError {
 
 /// The image of a policy without file rules and protocols, ready to be signed.
 pub fn compile(dsp: &Dsp, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
-    versioned(dsp, &Files::default(), &ProtocolRules::new(), input)
+    versioned(View::of(dsp), &Files::default(), input)
 }
 
 /// The image of a boot policy without file rules and protocols. It has version 0, which only a kernel without a policy
 /// accepts.
 pub fn compile_for_boot(dsp: &Dsp, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, CompileError> {
-    for_boot(dsp, &Files::default(), &ProtocolRules::new(), cluster_uuid)
+    for_boot(View::of(dsp), &Files::default(), cluster_uuid)
 }
 
 pub(crate) fn versioned(
-    dsp: &Dsp,
+    dsp: View<'_>,
     files: &Files,
-    protocols: &ProtocolRules,
     input: &CompileInput,
 ) -> Result<Vec<u8>, CompileError> {
     if input.version == 0 {
         return Err(CompileError::VersionZero);
     }
-    write(dsp, files, protocols, input)
+    write(dsp, files, input)
 }
 
 pub(crate) fn for_boot(
-    dsp: &Dsp,
+    dsp: View<'_>,
     files: &Files,
-    protocols: &ProtocolRules,
     cluster_uuid: [u8; 16],
 ) -> Result<Vec<u8>, CompileError> {
     let input = CompileInput {
         cluster_uuid,
         version: 0,
     };
-    write(dsp, files, protocols, &input)
+    write(dsp, files, &input)
 }
 
-fn write(
-    dsp: &Dsp,
-    files: &Files,
-    protocols: &ProtocolRules,
-    input: &CompileInput,
-) -> Result<Vec<u8>, CompileError> {
+fn write(dsp: View<'_>, files: &Files, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
     let (mut contents, extensions) = contents(dsp, input);
-    contents.outsides.extend(protocols::entries(dsp, protocols));
+    contents.outsides.extend(protocols::entries(dsp));
     contents.rules += files.rules.len() as u32;
     let conditional = files.rules.iter().filter(|it| !it.condition.is_none());
     contents

@@ -4,7 +4,7 @@
 use crate::check::protocols::{Peer, effects};
 use crate::model::expand::{Merged, Placed};
 use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Ends, Permissions, Place, ProtocolRules};
+use crate::model::{Ends, Permissions, Place, View};
 use dsi_engine::ScId;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::protocols::{GRANTED, WITH_NODES, WITH_OUTSIDE};
@@ -14,9 +14,9 @@ use std::net::{IpAddr, Ipv6Addr};
 const NO_NETWORK: Option<(IpAddr, u8)> = Some((IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0));
 
 /// The entries; none for a policy without the attribute.
-pub(super) fn entries(dsp: &Dsp, protocols: &ProtocolRules) -> Vec<OutsideEntry> {
+pub(super) fn entries(dsp: View<'_>) -> Vec<OutsideEntry> {
     let mut placed = Merged::<Placed>::default();
-    for effect in effects(dsp, protocols) {
+    for effect in effects(dsp) {
         let mut add = |is_client, network, bit: u16| {
             let [source, target] = match is_client {
                 true => [effect.zone, ScId::OUTSIDE],

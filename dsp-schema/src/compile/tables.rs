@@ -8,7 +8,7 @@ use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
 use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::Selector;
-use crate::model::{Dsp, Permissions, ProcessFilter, Rule, RuleBody};
+use crate::model::{Dsp, Permissions, ProcessFilter, Rule, RuleBody, View};
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
@@ -36,19 +36,20 @@ pub struct CompileInput {
 }
 
 /// The entries of a policy's image.
-pub(super) fn contents(dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions) {
+pub(super) fn contents(view: View<'_>, input: &CompileInput) -> (Contents, Extensions) {
+    let dsp = view.dsp;
     let mut tables = Tables {
         rules: &dsp.rules,
         ..Tables::default()
     };
-    let sides = Sides::of(dsp);
+    let sides = Sides::of(view);
     for rule in &dsp.rules {
         if !rule.condition.is_none() {
             tables
                 .conditions
                 .push(ConditionEntry::of(rule.id, &rule.condition));
         }
-        sides.effects(dsp, rule, |piece, path| tables.add(rule, piece, path));
+        sides.effects(rule, |piece, path| tables.add(rule, piece, path));
         if rule.encrypted {
             tables.add_encryption(rule);
         }

@@ -14,8 +14,11 @@ mod process;
 mod program;
 mod protocols;
 mod rule;
+mod scope;
+mod sets;
 pub mod short_form;
 mod size;
+mod view;
 
 pub use container::ContainerSelector;
 pub use files::{FilePath, FileRule, Files, ListedPath, PathError};
@@ -28,3 +31,6 @@ pub use program::ProgramDigest;
 pub(crate) use protocols::as_ports;
 pub use protocols::{ProtocolRule, ProtocolRules, spell_protocol};
 pub use rule::{Ends, Permissions, Place, Rule, RuleBody};
+pub use scope::{Scope, Scopes};
+pub use sets::{NamedSet, Network, PortRange, Sets};
+pub(crate) use view::View;

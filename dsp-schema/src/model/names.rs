@@ -3,6 +3,7 @@
 
 use super::files::Files;
 use super::policy::Dsp;
+use super::sets::Sets;
 use dsi_engine::ScId;
 use std::collections::BTreeMap;
 
@@ -30,6 +31,8 @@ pub struct Names {
     ranges: BTreeMap<u32, (u32, String)>,
     nodes: BTreeMap<u32, String>,
     rules: Vec<RuleName>,
+    #[serde(skip)]
+    pub(crate) sets: Sets,
 }
 
 impl Names {
@@ -64,12 +67,14 @@ impl Names {
                     comment: rule.comment.clone(),
                 })
                 .collect(),
+            sets: Sets::default(),
         }
     }
 
-    /// The same, with the rules for files.
-    pub(crate) fn with_files(dsp: &Dsp, files: &Files) -> Self {
+    /// The same, with the rules for files and the named sets.
+    pub(crate) fn of_all(dsp: &Dsp, files: &Files, sets: &Sets) -> Self {
         let mut names = Self::of(dsp);
+        names.sets = sets.clone();
         names.rules.extend(files.rules.iter().map(|rule| {
             let part = rule.part.checked_sub(1).and_then(|at| dsp.parts.get(at));
             RuleName {

@@ -21,7 +21,7 @@ pub(super) struct Read {
 }
 
 impl Reader<'_> {
-    /// The contexts and groups that the children of a file's root declare, in their order.
+    /// The contexts and groups that the children of a file's root declare, in their order. Also declares its sets.
     pub(super) fn declarations(&mut self, children: &[Node<'_, '_>]) -> Read {
         let mut read = Read::default();
         // A second `<contexts>` has already been reported as an error.
@@ -35,6 +35,7 @@ impl Reader<'_> {
                 self.contexts(*node, &mut read);
             }
         }
+        self.sets(children);
         read
     }
 

@@ -11,11 +11,14 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::{Dsp, Files, ProtocolRules};
+use crate::model::{Dsp, Files, ProtocolRules, Scopes};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::ops::Range;
+
+/// The first elements and attributes that were added to their lists after [`Dsp`] was released.
+const LATER: &[&str] = &["files", "paths", "protocols", "addresses"];
 
 /// Which elements and attributes a parser knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +30,16 @@ pub(crate) enum Edition {
 }
 
 impl Edition {
-    /// The known ones of a list of names whose last one a [`Dsp`] cannot hold.
+    /// The known ones of a list of names. Those that a [`Dsp`] cannot hold come last, and begin with one of [`LATER`].
     pub(super) fn known(self, names: &'static [&'static str]) -> &'static [&'static str] {
-        &names[..names.len() - usize::from(self == Self::Released)]
+        let later = names.iter().position(|name| LATER.contains(name));
+        &names[..later
+            .filter(|_| self == Self::Released)
+            .unwrap_or(names.len())]
     }
 }
 
-/// Parses and checks a document that has no file rules and no `protocols`, as [`Document::parse`] does. It refuses any other.
+/// Parses and checks a document that a [`Dsp`] can hold, as [`Document::parse`] does. It refuses any other.
 pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
     Ok(document(name, bytes, Edition::Released)?.dsp)
 }
@@ -66,16 +72,11 @@ pub(super) fn checked(
         return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
     let mut draft = draft(name, &files, edition)?;
-    if let Some(dsp) = draft.dsp {
-        check::policy(&dsp, &draft.protocols, &mut draft.faults);
-        check::protocols::errors(&dsp, &draft.protocols, &mut draft.faults);
-        check::files::errors(&dsp, &draft.files, &mut draft.faults);
+    if let Some(document) = draft.document {
+        check::policy(document.view(), &mut draft.faults);
+        check::protocols::errors(document.view(), &mut draft.faults);
+        check::files::errors(&document.dsp, &document.files, &mut draft.faults);
         if draft.faults.is_empty() {
-            let document = Document {
-                dsp,
-                files: draft.files,
-                protocols: draft.protocols,
-            };
             return Ok((document, draft.setting));
         }
     }
@@ -89,9 +90,7 @@ fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> D
 /// A document whose rules have been parsed, but not yet checked against each other.
 pub(super) struct Draft {
     pub(super) source: Source,
-    pub(super) dsp: Option<Dsp>,
-    pub(super) files: Files,
-    pub(super) protocols: ProtocolRules,
+    pub(super) document: Option<Document>,
     pub(super) setting: Setting,
     pub(super) faults: Collector,
 }
@@ -147,16 +146,22 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
         edition,
         files: Files::default(),
         protocols: ProtocolRules::new(),
+        scopes: Scopes::new(),
     };
     let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
+    let document = dsp.map(|dsp| Document {
+        dsp,
+        files: reader.files,
+        protocols: reader.protocols,
+        scopes: reader.scopes,
+        sets: std::mem::take(&mut reader.declared.sets),
+    });
     let setting = Setting {
         declared: reader.declared,
         namespaces: namespaces.unwrap_or_default(),
     };
     Ok(Draft {
-        dsp,
-        files: reader.files,
-        protocols: reader.protocols,
+        document,
         setting,
         faults: reader.faults,
         source,

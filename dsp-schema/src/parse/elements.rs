@@ -11,6 +11,7 @@ use std::ops::Range;
 const XSI: &str = "http://www.w3.org/2001/XMLSchema-instance";
 
 /// The trimmed text of an element or attribute, and its location.
+#[derive(Clone)]
 pub(crate) struct Value {
     pub(crate) text: String,
     pub(crate) span: Range<usize>,

@@ -13,7 +13,7 @@
 //! are applied again.
 //!
 //! Only children of `<rules>` in UTF-8 are cut. The short form is interleaved with declarations and is always parsed
-//! again. A document with `<files>` or `protocols` is parsed whole.
+//! again. A document with rules or sets that a [`Dsp`] cannot hold is parsed whole.
 
 use super::document::{Draft, Edition, Setting, checked, draft};
 use super::reader::Declared;
@@ -25,7 +25,7 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::Tally;
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::{Dsp, Files, ProtocolRules, Rule, RuleBody};
+use crate::model::{Dsp, Files, Rule, RuleBody, View};
 use dsi_engine::{Condition, ScId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -133,7 +133,9 @@ impl IncrementalParser {
 
     /// Parses incrementally; `None` if the whole document must be parsed.
     fn partly(self, name: &str, former: &[u8], bytes: &[u8], edits: &[[u32; 3]]) -> Option<Self> {
-        if former.len() != self.len || bytes.len() > MAX_SOURCE_LEN {
+        // A cut would lose the scopes of its rules.
+        let has_sets = !self.document.sets.is_empty();
+        if former.len() != self.len || bytes.len() > MAX_SOURCE_LEN || has_sets {
             return None;
         }
         let (old, new) = (Packed::of(name, former)?, Packed::of(name, bytes)?);
@@ -176,17 +178,13 @@ impl IncrementalParser {
         dsp.rules = self.document.dsp.rules;
         let suspects = splice(&mut dsp.rules, read, &moves)?;
         let mut faults = Collector::default();
-        let (suspects, protocols) = (
-            suspects.iter().map(|n| &dsp.rules[*n]),
-            ProtocolRules::new(),
-        );
-        check::expanded(&dsp, suspects, &protocols, &mut faults);
+        let suspects = suspects.iter().map(|n| &dsp.rules[*n]);
+        check::expanded(View::of(&dsp), suspects, &mut faults);
         check::files::errors(&dsp, &files, &mut faults);
         faults.is_empty().then_some(Self {
             document: Document {
-                dsp,
                 files,
-                protocols,
+                ..dsp.into()
             },
             edition: self.edition,
             setting,
@@ -322,7 +320,7 @@ struct Rest {
 }
 
 impl Rest {
-    /// Parses the document without its cuts. `None` if that has an error, a `<files>` or `protocols`, or nothing was cut.
+    /// Parses the document without its cuts. `None` if that has an error or exceeds a [`Dsp`], or if nothing was cut.
     fn read(name: &str, new: &Packed<'_>, cuts: &[Cut], edition: Edition) -> Option<Self> {
         if cuts.is_empty() {
             return None;
@@ -337,15 +335,16 @@ impl Rest {
         });
         let files: Vec<File> = files.collect();
         let Draft {
-            dsp,
-            files: file_rules,
-            protocols,
+            document,
             setting,
             faults,
             ..
         } = draft(name, &files, edition).ok()?;
-        let dsp = dsp
-            .filter(|_| faults.is_empty() && file_rules.rules.is_empty() && protocols.is_empty())?;
+        let Document {
+            dsp,
+            files: file_rules,
+            ..
+        } = document.filter(|it| faults.is_empty() && !it.exceeds_dsp())?;
         let anchors = seams(cuts).map(|seam| {
             let found = dsp
                 .rules

@@ -18,6 +18,7 @@ mod protocols;
 mod reader;
 mod root;
 mod rules;
+mod sets;
 mod short_form;
 mod values;
 

@@ -5,7 +5,7 @@
 use super::document::Edition;
 use crate::diagnostics::{Collector, Id, Source};
 use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Files, ProtocolRules};
+use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets};
 use dsi_engine::ScId;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -26,7 +26,9 @@ pub(super) struct Declared {
     pub(super) user: u32,
     /// Cache of [`Self::all`].
     pub(super) all: OnceLock<Zones>,
-    /// The number of ScID ranges that the short form's lists have copied out of groups so far.
+    /// The named sets of addresses and ports.
+    pub(super) sets: Sets,
+    /// The number of members that lists have copied out of groups and sets so far.
     pub(super) copied: usize,
 }
 
@@ -111,6 +113,8 @@ pub(crate) struct Reader<'s> {
     pub(super) files: Files,
     /// The rules with `protocols` that have been read.
     pub(super) protocols: ProtocolRules,
+    /// The scopes of the rules that have been read.
+    pub(super) scopes: Scopes,
 }
 
 impl<'s> Reader<'s> {
@@ -128,6 +132,7 @@ impl<'s> Reader<'s> {
             edition: Edition::Current,
             files: Files::default(),
             protocols: ProtocolRules::new(),
+            scopes: Scopes::new(),
         }
     }
 

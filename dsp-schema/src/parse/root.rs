@@ -14,10 +14,26 @@ use roxmltree::{Document, Node};
 
 /// The children of `<DSP>`: the sections, which occur once, and then the short form.
 const CHILDREN: &[&str] = &[
-    "includes", "contexts", "nodes", "rules", "zone", "allow", "deny",
+    "includes",
+    "contexts",
+    "nodes",
+    "rules",
+    "zone",
+    "allow",
+    "deny",
+    "addresses",
+    "ports",
 ];
 /// The children of `<part>`.
-const PART_CHILDREN: &[&str] = &["contexts", "rules", "zone", "allow", "deny"];
+const PART_CHILDREN: &[&str] = &[
+    "contexts",
+    "rules",
+    "zone",
+    "allow",
+    "deny",
+    "addresses",
+    "ports",
+];
 
 /// XML namespace prefixes, each with its namespace.
 pub(super) type Namespaces = Vec<(Option<String>, String)>;
@@ -32,7 +48,7 @@ impl Reader<'_> {
         self.check_root(root)?;
         let settings = self.settings(root);
 
-        let children = self.elements(root, CHILDREN);
+        let children = self.elements(root, self.edition.known(CHILDREN));
         let [includes, _, nodes, rules] = self.slots(root, &children, CHILDREN);
         let includes = includes.map_or_else(Vec::new, |section| self.includes(section));
         let main = self.declarations(&children);
@@ -52,7 +68,7 @@ impl Reader<'_> {
             };
             self.turn_to(n + 1, *file);
             self.attributes(*root, &[]);
-            let children = self.elements(*root, PART_CHILDREN);
+            let children = self.elements(*root, self.edition.known(PART_CHILDREN));
             let [_, rules] = self.slots(*root, &children, PART_CHILDREN);
             read.push(self.declarations(&children));
             rules_of.push((*file, rules, children));

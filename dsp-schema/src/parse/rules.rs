@@ -2,17 +2,20 @@
 //! Reads the rules: which values each kind of rule has, and the body that they form. The syntax of values is handled
 //! elsewhere.
 
+use super::elements::Value;
 use super::reader::Reader;
+use super::sets::Member;
 use super::values::Zone;
 use crate::diagnostics::{DiagnosticKind, Position};
 use crate::model::members::Zones;
-use crate::model::{Ends, Place, Rule, RuleBody};
+use crate::model::{Ends, Place, Rule, RuleBody, Scope};
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };
 use roxmltree::Node;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 const RULES: &[&str] = &[
     "socket_label",
@@ -246,6 +249,26 @@ impl Reader<'_> {
         })
     }
 
+    /// The value of an element, or the first member of the set that it names. The rule's scope gets all members.
+    fn first_member<T: Member>(
+        &mut self,
+        node: Node<'_, '_>,
+        read: fn(&mut Self, &Value) -> Option<T>,
+        list: fn(&mut Scope) -> &mut Arc<[T]>,
+    ) -> Option<T> {
+        let value = self.value(node)?;
+        let members = self.members(&value, read)?;
+        let first = members[0];
+        if members.len() > 1 {
+            *list(self.scopes.entry(self.declared.user).or_default()) = members;
+        }
+        Some(first)
+    }
+
+    fn first_port_range(&mut self, node: Node<'_, '_>) -> Option<(u16, u16)> {
+        self.first_member(node, Self::ports, |it| &mut it.ports)
+    }
+
     pub(super) fn socket_label(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
         let [protocol, port, new] =
             self.children(node, &["protocol", "port", "new_ScID"], [true; 3]);
@@ -255,9 +278,7 @@ impl Reader<'_> {
                 self.keyword(&value, "protocol", &["udp", "tcp"])
                     .map(|word| if word == "udp" { 17 } else { 6 })
             });
-        let ports = port
-            .and_then(|node| self.value(node))
-            .and_then(|value| self.ports(&value));
+        let ports = port.and_then(|node| self.first_port_range(node));
         let new = new.and_then(|node| self.scid(node, Zone::Inside));
         let (first, last) = ports?;
         Some(RuleBody::SocketLabel {
@@ -335,11 +356,13 @@ impl Reader<'_> {
         }
         // Each value is `Some(None)` if it is absent, and `None` if it is invalid.
         let network = match address {
-            Some(node) => self.value(node).and_then(|v| self.network(&v)).map(Some),
+            Some(node) => self
+                .first_member(node, Self::network, |it| &mut it.networks)
+                .map(Some),
             None => Some(None),
         };
         let ports = match port {
-            Some(node) => self.value(node).and_then(|v| self.ports(&v)).map(Some),
+            Some(node) => self.first_port_range(node).map(Some),
             None => Some(None),
         };
         let place = network

@@ -4,12 +4,12 @@
 use super::elements::Value;
 use super::groups::range_of;
 use super::reader::Reader;
+use super::sets::Member;
 use super::values::{Zone, is_netmask};
 use crate::diagnostics::{DiagnosticKind, Id, shown};
-use crate::language::MAX_GROUPED;
-use crate::model::members::{Nodes, Zones, join};
+use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
-use crate::model::{ContainerSelector, Context, ProgramDigest, RuleBody};
+use crate::model::{ContainerSelector, Context, PortRange, ProgramDigest, RuleBody};
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::HashSet;
@@ -177,11 +177,11 @@ impl Reader<'_> {
         (items.len() == seen.len()).then_some(items)
     }
 
-    fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<(u16, u16)>> {
-        let ranges = self.items(attribute, list, Self::ports)?.into_iter();
-        let ranges = join(ranges.map(|(a, b)| (a.into(), b.into())).collect());
-        // Merging port ranges creates no new bounds, so the bounds still fit in a `u16`.
-        Some(ranges.iter().map(|(a, b)| (*a as u16, *b as u16)).collect())
+    fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<PortRange>> {
+        let items = self.items(attribute, list, |reader, item| {
+            reader.members(item, Self::ports)
+        })?;
+        Some(PortRange::canonical(items.concat()))
     }
 
     fn socket_path(&mut self, value: &Value) -> Option<String> {
@@ -205,8 +205,11 @@ impl Reader<'_> {
         self.items(attribute, list, |reader, item| {
             if item.text == "outside" {
                 peers.outside = true;
-            } else if is_address(&item.text) {
-                peers.networks.push(reader.listed_network(item)?);
+            } else if is_address(&item.text)
+                || reader.declared.sets.addresses.contains_key(&item.text)
+            {
+                let networks = reader.members(item, Self::listed_network)?;
+                peers.networks.extend_from_slice(&networks);
             } else {
                 zones.push(reader.listed_zones(item)?);
             }
@@ -224,7 +227,7 @@ impl Reader<'_> {
         Some(peers)
     }
 
-    fn listed_network(&mut self, item: &Value) -> Option<(IpAddr, u8)> {
+    pub(super) fn listed_network(&mut self, item: &Value) -> Option<(IpAddr, u8)> {
         match self.network(item)? {
             // 255.255.255.255 is the broadcast address, and no other address begins with 255.
             (IpAddr::V4(mask), 32)
@@ -265,20 +268,14 @@ impl Reader<'_> {
         }
     }
 
-    /// The ranges of the items of a list, concatenated. A short name can stand for many ranges, so the copies are counted
-    /// over the whole policy before they are made.
+    /// The ranges of the items of a list, concatenated. The copies are counted before they are made.
     fn copied<'r>(
         &mut self,
         items: impl Iterator<Item = &'r [(u32, u32)]> + Clone,
         list: &Value,
     ) -> Option<Vec<(u32, u32)>> {
-        self.declared.copied += items
-            .clone()
-            .map(|runs| runs.len().saturating_sub(1))
-            .sum::<usize>();
-        if self.declared.copied > MAX_GROUPED {
-            return self.none(DiagnosticKind::GroupsTooLarge, list.span.clone());
-        }
+        let copies = items.clone().map(|runs| runs.len().saturating_sub(1));
+        self.copy(copies.sum(), list)?;
         Some(items.flatten().copied().collect())
     }
 }

@@ -4,7 +4,9 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, MAX_ERRORS, bad_word, nearest, shown};
+use crate::diagnostics::{
+    Diagnostic, DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown,
+};
 use crate::language::MAX_NAME;
 use crate::model::Permissions;
 use crate::model::members::{Nodes, Zones};
@@ -225,9 +227,20 @@ impl Reader<'_> {
                 value.span.clone(),
             );
         }
+        if id == Id::ScId && self.declared.sets.addresses.contains_key(&value.text) {
+            self.faults.report(Report::new(
+                "set-as-zone",
+                format!("{} is a set of addresses, not a zone", value.text),
+                "name it in from or to, or name outside here and the set in an <address>",
+                value.span.clone(),
+            ));
+            return None;
+        }
         // Each suggestion of a similar name searches all declared names, so none is made if there are very many errors
         // or names.
-        let names = self.declared.zones_of.len() + self.declared.nodes_of.len();
+        let names = self.declared.zones_of.len()
+            + self.declared.nodes_of.len()
+            + self.declared.sets.addresses.len();
         let nearest = match id {
             _ if self.faults.len() > MAX_ERRORS || names > MOST_SUGGESTED => None,
             Id::ScId => {
@@ -237,6 +250,7 @@ impl Reader<'_> {
                     self.declared
                         .zones_of
                         .keys()
+                        .chain(self.declared.sets.addresses.keys())
                         .map(String::as_str)
                         .chain(predeclared),
                 )

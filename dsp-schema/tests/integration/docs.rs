@@ -23,7 +23,7 @@ fn every_policy_of_the_documentation_compiles() {
         let block = block.split("```").next().unwrap_or("");
         let text = if block.starts_with("<DSP") {
             block.to_owned()
-        } else if ["<zone", "<allow", "<deny"]
+        } else if ["<zone", "<addresses", "<nodes", "<allow", "<deny"]
             .iter()
             .any(|tag| block.starts_with(tag))
         {

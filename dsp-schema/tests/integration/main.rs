@@ -17,6 +17,7 @@ mod parts;
 mod programs;
 mod properties;
 mod protocols;
+mod sets;
 mod short_form;
 mod support;
 mod warnings;

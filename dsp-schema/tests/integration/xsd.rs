@@ -373,7 +373,7 @@ fn documents() -> Vec<String> {
         "65536-65537",
         "1-65536",
         "60000-64999",
-        "x",
+        "8x",
         "",
     ] {
         rules.push(label("udp", port));

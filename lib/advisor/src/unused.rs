@@ -13,7 +13,7 @@ use dsi_engine::{Condition, image::FileRole};
 use dsp_schema::{
     Dsp, Rule, RuleBody,
     analysis::Compiled,
-    model::{Files, ProtocolRules},
+    model::{Files, ProtocolRules, Scopes},
 };
 use serde::Serialize;
 
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// All rules of a policy.
-pub type AllRules<'d> = (&'d Dsp, &'d Files, &'d ProtocolRules);
+pub type AllRules<'d> = (&'d Dsp, &'d Files, &'d ProtocolRules, &'d Scopes);
 
 /// Whether audit records can show that a rule is needed. Some rules have an effect without ever deciding an access.
 fn is_observable(policy: &Compiled, rule: &Rule) -> bool {
@@ -96,7 +96,7 @@ fn is_staged_deny(rule: &Rule) -> bool {
 
 /// The number and condition of each rule, with a map key that is equal for equal contents, which do not implement `Hash`.
 fn contents<'d>(
-    (document, files, protocols): AllRules<'d>,
+    (document, files, protocols, scopes): AllRules<'d>,
     is_wanted: impl Fn(u32) -> bool + Copy + 'd,
 ) -> impl Iterator<Item = (u32, Condition, String)> + 'd {
     let rules = document.rules.iter().filter(move |rule| is_wanted(rule.id));
@@ -106,7 +106,10 @@ fn contents<'d>(
         (rule.id, rule.condition, format!("{:?}", (rule.zone, paths)))
     });
     let rules = rules.map(move |rule| {
-        let content = format!("{:?}", (&rule.body, protocols.get(&rule.id)));
+        let content = format!(
+            "{:?}",
+            (&rule.body, protocols.get(&rule.id), scopes.get(&rule.id))
+        );
         (rule.id, rule.condition, content)
     });
     rules.chain(of_files)
@@ -130,7 +133,12 @@ impl<'p> RuleUsage<'p> {
     pub fn new(active: &'p NamedPolicy, applied_ms: i64) -> Self {
         let mut by_content: HashMap<String, Vec<_>> = HashMap::new();
         let policy = &active.policy;
-        let rules = (policy.document(), policy.files(), policy.protocols());
+        let rules = (
+            policy.document(),
+            policy.files(),
+            policy.protocols(),
+            policy.scopes(),
+        );
         for (id, condition, content) in contents(rules, |_| true) {
             by_content.entry(content).or_default().push((id, condition));
         }
@@ -147,15 +155,15 @@ impl<'p> RuleUsage<'p> {
     /// Notes that rules of some policy version have decided an access. `document` is `None` if that version cannot be
     /// read.
     pub fn note_uses(&mut self, version: u64, document: Option<&Dsp>, numbers: &BTreeSet<u32>) {
-        let (files, protocols) = Default::default();
+        let (files, protocols, scopes) = Default::default();
         self.note_all_uses(
             version,
-            document.map(|it| (it, &files, &protocols)),
+            document.map(|it| (it, &files, &protocols, &scopes)),
             numbers,
         );
     }
 
-    /// The same for a policy with its file rules and protocols.
+    /// The same for a policy with all of its rules.
     pub fn note_all_uses(
         &mut self,
         version: u64,
@@ -177,11 +185,14 @@ impl<'p> RuleUsage<'p> {
 
     /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
     pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
-        let (files, protocols) = Default::default();
-        self.note_whole_predecessor(document.map(|it| (it, &files, &protocols)), applied_ms);
+        let (files, protocols, scopes) = Default::default();
+        self.note_whole_predecessor(
+            document.map(|it| (it, &files, &protocols, &scopes)),
+            applied_ms,
+        );
     }
 
-    /// The same for a policy with its file rules and protocols.
+    /// The same for a policy with all of its rules.
     pub fn note_whole_predecessor(&mut self, rules: Option<AllRules<'_>>, applied_ms: i64) {
         let rules = rules.into_iter().flat_map(|it| contents(it, |_| true));
         let present: BTreeSet<String> = rules.map(|(.., content)| content).collect();

@@ -11,7 +11,7 @@ use dsi_advisor::{
 use dsi_engine::{Reason, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
-    ProtocolAnalysis, ProtocolQuestion, Question, SetSummary, Space, Span, Step, When,
+    ProtocolAnalysis, ProtocolQuestion, Question, SetSummary, Space, Span, Step, When, Within,
 };
 use serde::Serialize;
 
@@ -177,6 +177,17 @@ impl AnswerReport {
         }
     }
 
+    /// Answers a question that may name sets.
+    pub fn within(asked: &NamedPolicy, question: &Question, when: &When, within: &Within) -> Self {
+        let answer = asked.policy.answer_within(question, when, within);
+        let mut report = Self::of(asked, question, when, &answer);
+        // The proposed rule would allow all addresses or ports.
+        if !within.is_any() {
+            (report.remedy, report.warning) = (None, None);
+        }
+        report
+    }
+
     /// Answers a question about a file. `files` has the rules of `asked`.
     pub fn of_file(
         asked: &NamedPolicy,
@@ -226,14 +237,15 @@ impl AnswerReport {
         protocols: &ProtocolAnalysis<'_>,
         question: &ProtocolQuestion,
         when: &When,
+        within: &Within,
     ) -> Self {
-        let answer = protocols.answer(question, when);
+        let answer = protocols.answer_within(question, when, within);
         let words = Describer::of(asked.policy.names());
         let finding = |it: &Finding| {
             FindingReport::of(asked, it, protocols.in_words(question, it, &asked.name))
         };
         let limits = |space: &Space| {
-            let addresses = words.addresses(space.addresses(), answer.asked.addresses());
+            let addresses = words.named_addresses(space.addresses(), answer.asked.addresses());
             let addresses = addresses.map(|it| format!("outside ({it})"));
             let text = addresses.unwrap_or_default() + &words.when(space, &answer.asked);
             text.trim_start().to_owned()
@@ -246,7 +258,8 @@ impl AnswerReport {
             ends: (answer.cases.len() > 1).then(|| limits(&case.space)),
         };
         let grant = protocols.missing(question, when).ok().flatten();
-        let grant = grant.filter(|_| answer.cases.iter().all(|it| !it.is_allowed()));
+        let grant =
+            grant.filter(|_| within.is_any() && answer.cases.iter().all(|it| !it.is_allowed()));
         Self {
             class: "protocol",
             permission: name_of(question.protocol).unwrap_or("other"),

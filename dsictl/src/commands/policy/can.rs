@@ -31,10 +31,10 @@ pub struct PolicyCan {
     /// Policy file to query. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
-    /// The object's port or port range
+    /// The object's port, port range or set of ports
     #[arg(long, value_name = "PORTS")]
     pub port: Option<String>,
-    /// The subject's port or port range, for datagrams and replies
+    /// The subject's port, port range or set of ports, for datagrams and replies
     #[arg(long, value_name = "PORTS")]
     pub from_port: Option<String>,
     /// For `execute` and `start`: the zone that the process must enter
@@ -137,10 +137,10 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
         .map_err(invalid)?;
     let of_file = policy.file_question("question", &text).map_err(invalid)?;
     let answers = match (of_protocol, of_file) {
-        (Some((question, when)), _) => {
+        (Some((question, when, within)), _) => {
             let protocols = ProtocolAnalysis::new(policy);
             vec![AnswerReport::of_protocol(
-                &asked, &protocols, &question, &when,
+                &asked, &protocols, &question, &when, &within,
             )]
         }
         (_, Some((question, when))) => {
@@ -148,8 +148,10 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
             vec![AnswerReport::of_file(&asked, &files, &question, &when)]
         }
         _ => {
-            let (questions, when) = policy.questions("question", &text).map_err(invalid)?;
-            let report = |it| AnswerReport::of(&asked, it, &when, &policy.answer_at(it, &when));
+            let (questions, when, within) = policy
+                .questions_within("question", &text)
+                .map_err(invalid)?;
+            let report = |it| AnswerReport::within(&asked, it, &when, &within);
             questions.iter().map(report).collect()
         }
     };

@@ -10,7 +10,7 @@ use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
 use dsp_schema::{
     MAX_SOURCE_LEN,
-    analysis::{FileAnalysis, ProtocolAnalysis, Verdict},
+    analysis::{FileAnalysis, ProtocolAnalysis, Verdict, Within},
 };
 use serde::Serialize;
 
@@ -118,9 +118,10 @@ fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure>
             answer,
         }
     };
+    let any = Within::default();
+    let within = |line| all.within.get(&line).unwrap_or(&any);
     let others = all.others.into_iter().map(|it| {
-        let answer = asked.policy.answer_at(&it.question, &it.when);
-        let answer = AnswerReport::of(asked, &it.question, &it.when, &answer);
+        let answer = AnswerReport::within(asked, &it.question, &it.when, within(it.line));
         outcome(it.line, it.text, it.allowed, answer)
     });
     let files = FileAnalysis::new(&asked.policy);
@@ -130,7 +131,8 @@ fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure>
     });
     let protocols = ProtocolAnalysis::new(&asked.policy);
     let of_protocols = all.protocols.into_iter().map(|it| {
-        let answer = AnswerReport::of_protocol(asked, &protocols, &it.question, &it.when);
+        let answer =
+            AnswerReport::of_protocol(asked, &protocols, &it.question, &it.when, within(it.line));
         outcome(it.line, it.text, it.allowed, answer)
     });
     let mut outcomes = Vec::from_iter(others.chain(of_files).chain(of_protocols));

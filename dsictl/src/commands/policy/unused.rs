@@ -95,7 +95,12 @@ async fn find(
     let mut usage = RuleUsage::new(&active, info.applied_unix_ms);
     let numbers = uses.remove(&info.version).unwrap_or_default();
     let policy = &active.policy;
-    let own = (policy.document(), policy.files(), policy.protocols());
+    let own = (
+        policy.document(),
+        policy.files(),
+        policy.protocols(),
+        policy.scopes(),
+    );
     usage.note_all_uses(info.version, Some(own), &numbers);
 
     // Walks back through the policy history to the version that was active when the examined period began.
@@ -124,7 +129,12 @@ async fn find(
 }
 
 fn rules(document: &Document) -> AllRules<'_> {
-    (&document.dsp, &document.files, &document.protocols)
+    (
+        &document.dsp,
+        &document.files,
+        &document.protocols,
+        &document.scopes,
+    )
 }
 
 /// The parsed document of a policy version; `None` if the server no longer has it, or this release cannot verify or

@@ -7,7 +7,7 @@ use crate::analysis::partition::{Parts, slices};
 use crate::analysis::space::{ADDRESS, network};
 use crate::analysis::{
     Answer, Case, Compiled, Describer, End, Finding, Grant, Obstacle, Operation, Question, Set,
-    Space, Step, Verdict, When,
+    Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
 use crate::model::short_form::Peers;
@@ -109,10 +109,24 @@ impl<'p> ProtocolAnalysis<'p> {
     /// Answers a question for the phase and time in `when`. A zone with `create_unmediated` counts as allowed, because
     /// the rules for protocols do not limit it.
     pub fn answer(&self, question: &ProtocolQuestion, when: &When) -> Answer {
+        self.answer_within(question, when, &Within::default())
+    }
+
+    /// The same, for the addresses in `within`.
+    pub fn answer_within(
+        &self,
+        question: &ProtocolQuestion,
+        when: &When,
+        within: &Within,
+    ) -> Answer {
         let (mut asked, outside) = (when.within(always()), question.outside());
         if let Some(end) = outside {
             let any = || Set::range(0, u128::MAX);
-            asked.0[ADDRESS] = end.addresses().unwrap_or_else(any);
+            asked.0[ADDRESS] = within
+                .addresses
+                .clone()
+                .or(end.addresses())
+                .unwrap_or_else(any);
         }
         let zones = Vec::from_iter(question.zones());
         let limits = zones

@@ -14,19 +14,22 @@ mod protocol;
 mod question;
 mod tokens;
 mod verb;
+mod within;
 
 use super::compiled::Compiled;
 use super::files::{FileExpectation, FileQuestion};
 use super::protocols::{ProtocolExpectation, ProtocolQuestion};
-use super::question::{Expectation, Question, When};
+use super::question::{Expectation, Question, When, Within};
 use crate::diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
 use crate::parse::Reader;
 use file::is_about_file;
 use protocol::is_about_protocol;
+use std::collections::BTreeMap;
 use tokens::words;
 use verb::classes_of;
+use within::take_sets;
 
 /// The contents of a file of expectations.
 #[derive(Clone, Debug, Default)]
@@ -38,13 +41,31 @@ pub struct Expectations {
     pub protocols: Vec<ProtocolExpectation>,
     /// All others.
     pub others: Vec<Expectation>,
+    /// What narrows an expectation, by its line. Most lines have nothing.
+    pub within: BTreeMap<usize, Within>,
 }
 
 impl Compiled {
     /// Parses a question's text into one question for each permission class that has the named permission, and the
     /// phase, time and process that they are limited to. `name` is the text's name in error messages.
     pub fn questions(&self, name: &str, text: &str) -> Result<(Vec<Question>, When), Diagnostics> {
-        questions(name, text, self)
+        read(name, text, self, |reader, end| {
+            reader.question(self, &words(text, 0), end)
+        })
+    }
+
+    /// The same, for a question that may name sets.
+    pub fn questions_within(
+        &self,
+        name: &str,
+        text: &str,
+    ) -> Result<(Vec<Question>, When, Within), Diagnostics> {
+        let mut words = words(text, 0);
+        let within = take_sets(&mut words, &self.names.sets);
+        read(name, text, self, |reader, end| {
+            reader.question(self, &words, end)
+        })
+        .map(|(questions, when)| (questions, when, within))
     }
 
     /// Parses a question about a file; `None` if the text asks about something else.
@@ -68,38 +89,28 @@ impl Compiled {
         &self,
         name: &str,
         text: &str,
-    ) -> Result<Option<(ProtocolQuestion, When)>, Diagnostics> {
-        let words = words(text, 0);
+    ) -> Result<Option<(ProtocolQuestion, When, Within)>, Diagnostics> {
+        let mut words = words(text, 0);
+        let within = take_sets(&mut words, &self.names.sets);
         if !is_about_protocol(&words) {
             return Ok(None);
         }
         read(name, text, self, |reader, end| {
             reader.protocol_question(&words, end)
         })
-        .map(Some)
+        .map(|(question, when)| Some((question, when, within)))
     }
 
     /// Parses a file of questions about this policy, each with its expected answer. It refuses those about files and
-    /// protocols.
+    /// protocols, and those that name sets.
     pub fn expectations(&self, name: &str, bytes: &[u8]) -> Result<Vec<Expectation>, Diagnostics> {
         Ok(expectations(name, bytes, self, false)?.others)
     }
 
-    /// The same, with the expectations about files and protocols.
+    /// The same, with all kinds of expectations.
     pub fn all_expectations(&self, name: &str, bytes: &[u8]) -> Result<Expectations, Diagnostics> {
         expectations(name, bytes, self, true)
     }
-}
-
-/// Parses one question. A permission that is written without its class gives one question for each class that has it.
-fn questions(
-    name: &str,
-    text: &str,
-    policy: &Compiled,
-) -> Result<(Vec<Question>, When), Diagnostics> {
-    read(name, text, policy, |reader, end| {
-        reader.question(policy, &words(text, 0), end)
-    })
 }
 
 /// Runs `parse` on a line, with the location at which to report a missing word.
@@ -139,7 +150,13 @@ fn expectations(
     let mut offset = 0;
     for (line, whole) in (1..).zip(text.split('\n')) {
         let said = whole.split('#').next().unwrap_or("");
-        let words = words(said, offset);
+        let mut words = words(said, offset);
+        if let Some(question) = words.get_mut(1..).filter(|_| takes_all) {
+            let within = take_sets(question, &policy.names.sets);
+            found
+                .within
+                .extend((!within.is_any()).then_some((line, within)));
+        }
         if let [first, question @ ..] = words.as_slice() {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);

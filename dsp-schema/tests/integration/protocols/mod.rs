@@ -3,61 +3,13 @@
 
 mod model;
 
+use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
 use crate::support::xmllint;
 use dsi_engine::ScId;
 use dsi_engine::image::{Image, OutsideEntry};
 use dsi_engine::protocols::{MASK, NAMED, is_nameable};
-use dsp_schema::analysis::{Compiled, ProtocolAnalysis};
-use dsp_schema::input::files::{File, pack};
-use dsp_schema::{CompileInput, Diagnostics, Document, IncrementalParser, NAMESPACE, parse};
+use dsp_schema::{Document, IncrementalParser, parse};
 use sha2::{Digest, Sha256};
-
-const NAME: &str = "policy.xml";
-const INPUT: CompileInput = CompileInput {
-    cluster_uuid: [1; 16],
-    version: 1,
-};
-
-/// A document with the zones a, b and c, and `rules` from line 2 on.
-fn document(attributes: &str, rules: &str) -> String {
-    format!(
-        "<DSP xmlns='{NAMESPACE}' mode='enforcing'{attributes}><zone name='a' ScID='10'/><zone name='b' ScID='20'/>\
-         <zone name='c' ScID='30'/>\n{rules}</DSP>"
-    )
-}
-
-#[track_caller]
-fn read(source: impl AsRef<[u8]>) -> Document {
-    Document::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
-}
-
-/// Each diagnostic as `CODE@LINE`.
-fn places(found: Option<Diagnostics>) -> String {
-    let each = found.iter().flat_map(|found| {
-        let line = |at| found.source().position(at).line;
-        let reports = found.reports().filter(|it| it.code != "files-open");
-        reports.map(move |it| format!("{}@{}", it.code, line(it.span.start)))
-    });
-    Vec::from_iter(each).join(" ")
-}
-
-fn errors(source: impl AsRef<[u8]>) -> String {
-    places(Document::parse(NAME, source.as_ref()).err())
-}
-
-fn warnings(source: impl AsRef<[u8]>) -> String {
-    places(read(&source).warnings(NAME, source.as_ref(), 0))
-}
-
-/// The verdict on a question in the syntax of `policy can`.
-fn can(source: impl AsRef<[u8]>, text: &str) -> &'static str {
-    let policy = Compiled::new(read(source)).unwrap();
-    let answer = match policy.protocol_question("", text).unwrap() {
-        Some((question, when)) => ProtocolAnalysis::new(&policy).answer(&question, &when),
-        None => policy.answer(&policy.questions("", text).unwrap().0[0]),
-    };
-    answer.verdict().name()
-}
 
 #[test]
 fn only_protocols_without_their_own_attribute_can_be_named() {
@@ -211,29 +163,6 @@ fn rules_that_promise_too_much_get_a_warning() {
             "{attributes} {rules}"
         );
     }
-}
-
-/// A main document with the zone m, and two parts with the zones p and q. Each file's rules are on its line 2.
-fn with_parts(reach: &str, [main, p, q]: [&str; 3]) -> Vec<u8> {
-    let main = format!(
-        "<DSP xmlns='{NAMESPACE}' mode='enforcing'><includes><include href='p.xml' contexts='100' {reach}/>\
-         <include href='q.xml' contexts='200'/></includes><zone name='m' ScID='10'/>\n{main}</DSP>"
-    );
-    let part = |name, scid, rules| {
-        let text = format!(
-            "<part xmlns='{NAMESPACE}'><zone name='{name}' ScID='{scid}'/>\n{rules}</part>"
-        );
-        (format!("{name}.xml"), text)
-    };
-    let files = [
-        (NAME.to_owned(), main),
-        part("p", 100, p),
-        part("q", 200, q),
-    ];
-    pack(&files.map(|(name, text)| File {
-        name,
-        bytes: text.into(),
-    }))
 }
 
 #[test]

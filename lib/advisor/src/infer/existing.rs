@@ -193,13 +193,17 @@ impl<'a> Existing<'a> {
     pub fn names_port(&self, zone: ScId, port: Port) -> bool {
         let covers = |(first, last): &(u16, u16)| (*first..=*last).contains(&port.number);
         let connect = NetworkPermission::Connect.bit();
-        self.rules().any(|rule| match rule {
+        let in_set = |id: u32| {
+            let scope = self.policy.scopes().get(&id);
+            scope.is_some_and(|it| it.ports.iter().any(covers))
+        };
+        self.document().rules.iter().any(|rule| match &rule.body {
             RuleBody::SocketLabel {
                 protocol,
                 first,
                 last,
                 ..
-            } => *protocol == port.ip_protocol() && covers(&(*first, *last)),
+            } => *protocol == port.ip_protocol() && (covers(&(*first, *last)) || in_set(rule.id)),
             RuleBody::NetworkPermission {
                 ends,
                 place: Some(place),
@@ -207,7 +211,7 @@ impl<'a> Existing<'a> {
             } => {
                 let mask = if port.is_tcp() { connect } else { !connect };
                 ends.target.contains(zone)
-                    && place.ports.as_ref().is_some_and(covers)
+                    && (place.ports.as_ref().is_some_and(covers) || in_set(rule.id))
                     && (permissions.grant | permissions.deny) & mask != 0
             }
             RuleBody::Access(rule) => {

@@ -67,7 +67,9 @@ pub fn warnings(asked: &NamedPolicy, nodes: &[v1::Node]) -> Vec<Warning> {
     }
     addresses.sort_unstable();
     let mut found = asked.policy.document().rules.iter().filter_map(|rule| {
-        let mut networks = networks(&rule.body).into_iter();
+        let scope = asked.policy.scopes().get(&rule.id).into_iter();
+        let of_set = scope.flat_map(|it| it.networks.iter().copied());
+        let mut networks = networks(&rule.body).into_iter().chain(of_set);
         networks.find_map(|network| {
             let node = covered(network, &addresses).or_else(|| overlapped(network, &routed))?;
             Some((rule.id, network, node))

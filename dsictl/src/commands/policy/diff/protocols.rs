@@ -24,7 +24,7 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport) {
             &change.space,
             &change.whole,
         );
-        let peer = match words.addresses(space.addresses(), whole.addresses()) {
+        let peer = match words.named_addresses(space.addresses(), whole.addresses()) {
             _ if change.peer == ProtocolPeer::Nodes => "nodes".to_owned(),
             Some(addresses) => format!("outside ({addresses})"),
             None => "outside".to_owned(),

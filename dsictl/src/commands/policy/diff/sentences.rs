@@ -159,7 +159,7 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
             format!(
                 "~ sockets of {} port {} now belong to {} instead of {} (socket_label)",
                 protocol_name(*protocol),
-                words.port_list(ports).join(", "),
+                words.named_ports(ports).join(", "),
                 whose(after),
                 whose(before)
             )

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Finds the named sets in a question. A [`Question`](crate::analysis::Question) cannot hold them, so it is asked about
+//! all addresses or ports, and a [`Within`] narrows it.
+
+use crate::analysis::question::Within;
+use crate::analysis::sets::{addresses_of, ports_of};
+use crate::model::Sets;
+use crate::parse::Value;
+
+/// Replaces each name of a set by the words for all addresses or ports, and returns the sets.
+pub(super) fn take_sets(words: &mut [Value], sets: &Sets) -> Within {
+    let mut within = Within::default();
+    for n in 0..words.len() {
+        let follows = |back: usize, keyword: &str| {
+            let word = n.checked_sub(back).filter(|at| *at >= 3);
+            word.is_some_and(|at| words[at].text.eq_ignore_ascii_case(keyword))
+        };
+        let text = &words[n].text;
+        // As in a rule, the name alone may be the subject or the object. Those of `host` and `start` are no peers.
+        let is_peer = [0, 2].contains(&n)
+            && words
+                .get(1)
+                .is_some_and(|it| !["host", "start"].contains(&&*it.text));
+        let address = text.strip_prefix("outside:").or(is_peer.then_some(text));
+        if let Some(set) = address.and_then(|name| sets.addresses.get(name)) {
+            within.addresses = Some(addresses_of(&set.members));
+            words[n].text = "outside".to_owned();
+        } else if let Some(set) = sets.ports.get(text).filter(|_| follows(1, "port")) {
+            within.ports[usize::from(!follows(2, "from"))] = Some(ports_of(&set.members));
+            words[n].text = "1-65535".to_owned();
+        }
+    }
+    within
+}

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Builds small documents around a few rules, and reduces their diagnostics and answers to short strings.
+
+use dsp_schema::analysis::{Compiled, ProtocolAnalysis};
+use dsp_schema::input::files::{File, pack};
+use dsp_schema::{CompileInput, Diagnostics, Document, NAMESPACE};
+
+pub const NAME: &str = "policy.xml";
+pub const INPUT: CompileInput = CompileInput {
+    cluster_uuid: [1; 16],
+    version: 1,
+};
+
+/// A document with the zones a, b and c, and `rules` from line 2 on.
+pub fn document(attributes: &str, rules: &str) -> String {
+    format!(
+        "<DSP xmlns='{NAMESPACE}' mode='enforcing'{attributes}><zone name='a' ScID='10'/><zone name='b' ScID='20'/>\
+         <zone name='c' ScID='30'/>\n{rules}</DSP>"
+    )
+}
+
+#[track_caller]
+pub fn read(source: impl AsRef<[u8]>) -> Document {
+    Document::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
+}
+
+/// Each diagnostic as `CODE@LINE`.
+pub fn places(found: Option<Diagnostics>) -> String {
+    let each = found.iter().flat_map(|found| {
+        let line = |at| found.source().position(at).line;
+        let reports = found.reports().filter(|it| it.code != "files-open");
+        reports.map(move |it| format!("{}@{}", it.code, line(it.span.start)))
+    });
+    Vec::from_iter(each).join(" ")
+}
+
+pub fn errors(source: impl AsRef<[u8]>) -> String {
+    places(Document::parse(NAME, source.as_ref()).err())
+}
+
+pub fn warnings(source: impl AsRef<[u8]>) -> String {
+    places(read(&source).warnings(NAME, source.as_ref(), 0))
+}
+
+/// The verdict on a question in the syntax of `policy can`.
+pub fn can(source: impl AsRef<[u8]>, text: &str) -> &'static str {
+    let policy = Compiled::new(read(source)).unwrap();
+    let answer = match policy.protocol_question("", text).unwrap() {
+        Some((question, when, within)) => {
+            ProtocolAnalysis::new(&policy).answer_within(&question, &when, &within)
+        }
+        None => {
+            let (questions, when, within) = policy.questions_within("", text).unwrap();
+            policy.answer_within(&questions[0], &when, &within)
+        }
+    };
+    answer.verdict().name()
+}
+
+/// A main document with the zone m, and two parts with the zones p and q. Each file's rules are on its line 2.
+pub fn with_parts(reach: &str, [main, p, q]: [&str; 3]) -> Vec<u8> {
+    let main = format!(
+        "<DSP xmlns='{NAMESPACE}' mode='enforcing'><includes><include href='p.xml' contexts='100' {reach}/>\
+         <include href='q.xml' contexts='200'/></includes><zone name='m' ScID='10'/>\n{main}</DSP>"
+    );
+    let part = |name, scid, rules| {
+        let text = format!(
+            "<part xmlns='{NAMESPACE}'><zone name='{name}' ScID='{scid}'/>\n{rules}</part>"
+        );
+        (format!("{name}.xml"), text)
+    };
+    let files = [
+        (NAME.to_owned(), main),
+        part("p", 100, p),
+        part("q", 200, q),
+    ];
+    pack(&files.map(|(name, text)| File {
+        name,
+        bytes: text.into(),
+    }))
+}
