@@ -227,6 +227,10 @@ pub(super) fn connection(policy: &Policy<'_>, role: Role, source: Peer, target: 
         _ if source.scid.is_exempt() => forth(),
         Role::Passive => forth(),
         Role::Active => back(),
-        Role::Unknown => forth().or(back),
+        Role::Unknown => match forth().or(back) {
+            // That a permissive zone tolerates one direction does not excuse a deny of the other.
+            tolerated if tolerated.is_refusal() => tolerated.and(back),
+            decision => decision,
+        },
     }
 }

@@ -136,7 +136,12 @@ pub(super) fn sign(
         rules: document.rule_count(),
         signed: signed.into_iter().map(str::to_owned).collect(),
         needed: signers.needed(),
-        open: document.dsp.default_allow || mode_name(document) != "enforcing",
+        open: document.dsp.default_allow
+            || mode_name(document) != "enforcing"
+            || document
+                .scopes
+                .values()
+                .any(|it| it.mode == Some(dsi_engine::Mode::Permissive)),
         warnings: warn(file, &source, document, output),
     };
     std::fs::create_dir_all(directory).map_err(|source| Failure::System {
@@ -154,7 +159,7 @@ pub(super) fn sign(
     policy.write(directory)?;
     if report.open && !output.is_json() {
         eprintln!(
-            "warning: the boot policy is permissive or allows by default, so a booting node is unprotected\n\
+            "warning: the boot policy is permissive, even if only for a zone, or allows by default, so a booting node is unprotected\n\
              help: set mode=\"enforcing\" and default=\"deny\""
         );
     }

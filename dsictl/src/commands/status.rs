@@ -47,6 +47,9 @@ pub(super) struct ClusterStatus {
     server_started: String,
     pub policy_version: u64,
     pub mode: String,
+    /// The zones of an enforcing policy that have `mode="permissive"`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub permissive_zones: Vec<String>,
     /// The policy that awaits confirmation. It is the active policy, unless it has a canary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
@@ -140,6 +143,13 @@ impl Report for ClusterStatus {
             Some(unconfirmed) => unconfirmed.text(out)?,
             None => writeln!(out)?,
         }
+        if !self.permissive_zones.is_empty() {
+            writeln!(
+                out,
+                "zones    permissive: {}",
+                self.permissive_zones.join(", ")
+            )?;
+        }
         write!(out, "keys     epoch {}", self.key_epoch)?;
         match self.next_key_epoch {
             None => writeln!(out)?,
@@ -185,14 +195,19 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
 
 /// Fetches the status of the cluster.
 pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
-    let (status, unconfined, zone_findings) = session.with_leader(async |mut client| {
-        let status = crate::client::nodes::status(&mut client, "fetching the status").await?;
-        let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
-        let reports = zones::fetch(session, status.policy_version).await?;
-        let mut found = zones::misplaced(&client, &reports).await?;
-        found.extend(zones::idle_workloads(&mut client, &reports, status.policy_version).await?);
-        Ok((status, unconfined, found))
-    })?;
+    let (status, unconfined, zone_findings, permissive_zones) =
+        session.with_leader(async |mut client| {
+            let status = crate::client::nodes::status(&mut client, "fetching the status").await?;
+            let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
+            let reports =
+                zones::fetch(session, status.policy_version, status.mode == "enforcing").await?;
+            let mut found = zones::misplaced(&client, &reports).await?;
+            found
+                .extend(zones::idle_workloads(&mut client, &reports, status.policy_version).await?);
+            let permissive =
+                zones::permissive(&mut client, &reports, status.policy_version).await?;
+            Ok((status, unconfined, found, permissive))
+        })?;
     let node_networks = NodeNetwork::of(status.node_networks, &status.nodes);
     let newest = status.policy_version;
     // Canary nodes should have another policy version than the other nodes.
@@ -234,6 +249,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
             way_back: pending.way_back,
         }),
         mode: status.mode,
+        permissive_zones,
         key_epoch: status.key_epoch,
         next_key_epoch: Some(status.next_key_epoch).filter(|next| *next != 0),
         journal: status.journal_head,

@@ -619,3 +619,36 @@ fn unused_follows_rules_across_versions_and_lists_only_those_that_can_decide() {
         &["--for"],
     );
 }
+
+#[test]
+fn a_permissive_zone_is_listed_learns_its_rules_and_then_loses_no_flow() {
+    let enforcing = BROAD.replace(r#"ScID="20""#, r#"ScID="20" mode="enforcing""#);
+    let permissive = BROAD.replace(r#"ScID="20""#, r#"ScID="20" mode="permissive""#);
+    let scene = Scene::start(&permissive);
+    let dsictl = |line: &str| scene.world.dsictl(&Vec::from_iter(line.split(' ')));
+    has(&dsictl("status").stdout, &["zones    permissive: db\n"]);
+    has(&dsictl("--json doctor").stdout, &["zones-permissive"]);
+    let asked = dsictl("policy can db network:connect outside").ends(1);
+    has(&asked.stderr, &["permissive zones: db;"]);
+    let asked = dsictl("--json policy can db network:connect outside").ends(1);
+    assert_eq!(asked.json()["permissive_zones"], json!(["db"]));
+
+    let logged = v1::Flow {
+        verdict: FlowVerdict::WouldDeny.into(),
+        reason: "no-permission".to_owned(),
+        address: "192.0.2.8".to_owned(),
+        ..flow(DB, OUTSIDE, TCP, 443, 3)
+    };
+    scene.report(vec![logged], 0, 1);
+    assert_eq!(scene.summary(&enforcing), ["db>outside:443*3"]);
+    let diff = scene.run(&["policy", "diff", "--in-force"], &enforcing);
+    has(&diff.ends(1).stdout, &["- db is now enforcing: "]);
+    assert!(scene.summary(&permissive.replace("5353", "54")).is_empty());
+
+    let learned = scene.run(&["policy", "learn", "--flows", "--policy"], &enforcing);
+    let learned = learned.ends(0).stdout;
+    has(&learned, &[r#"from="db" to="192.0.2.8" tcp="443""#]);
+    assert!(scene.summary(&learned).is_empty());
+    scene.run(&["policy", "apply"], &learned).ends(0);
+    assert!(!dsictl("status").stdout.contains("permissive"));
+}

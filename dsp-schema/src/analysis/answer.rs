@@ -206,6 +206,14 @@ impl Compiled {
         }
     }
 
+    /// Whether a denial is only logged, because it concerns the traffic of permissive zones.
+    pub fn is_relaxed(&self, question: &Question, finding: &Finding) -> bool {
+        (finding.step, finding.reason) == (Step::Permission, Reason::NoPermission)
+            && question
+                .scope()
+                .is_some_and(|(it, _)| it.is_relaxed(&self.policy()))
+    }
+
     /// Answers a question about a permission. Without a path, or with a directory's, socket paths with different
     /// outcomes get separate cases.
     fn permission(&self, access: AccessRequest, asked: Space, path: Option<&str>) -> Answer {

@@ -110,6 +110,12 @@ impl Compiled {
         &self.scopes
     }
 
+    /// The zones that have `mode="permissive"`.
+    pub fn permissive_zones(&self) -> BTreeSet<ScId> {
+        let image = Image::from_validated(&self.image, self.meta);
+        image.permissive_zones().collect()
+    }
+
     /// The parsed document, without its file rules, protocols and scopes.
     pub fn document(&self) -> &Dsp {
         &self.dsp

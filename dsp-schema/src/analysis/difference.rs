@@ -19,7 +19,7 @@ use crate::model::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
 use dsi_engine::permission::ENCRYPT;
-use dsi_engine::{Decision, Policy, ScId};
+use dsi_engine::{Decision, Policy, Reason, ScId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,6 +39,10 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     let mut comparison = Comparison {
         before,
         after,
+        permissive: [before, after].map(|policy| {
+            let zones = policy.permissive_zones().into_iter();
+            zones.map(|zone| Set::one(zone.0.into())).collect()
+        }),
         room: CHANGES + CHANGES_PER_RULE * rules,
         steps: Cell::new(STEPS + STEPS_PER_RULE * rules),
         incomplete: Cell::new(false),
@@ -136,6 +140,8 @@ fn change(what: ChangeKind, (before, after): Rules) -> Change {
 struct Comparison<'p> {
     before: &'p Compiled,
     after: &'p Compiled,
+    /// The permissive zones of each policy, which share no class with other zones.
+    permissive: [Set; 2],
     /// How many more changes may be listed.
     room: usize,
     /// How many more claims may be visited.
@@ -168,13 +174,14 @@ impl Comparison<'_> {
             .chain(new_zones.collect::<BTreeSet<_>>())
             .map(|scid| Set::one(scid.0.into()))
             .collect();
+        let apart = [&self.permissive[..], &apart].concat();
         let mut found: BTreeMap<Change, Vec<Pairs>> = BTreeMap::new();
         for (sources, claims) in classes(&claims, |claim| &claim.sources, &apart) {
             if !self.visit(&claims) {
                 break;
             }
             let mut row: BTreeMap<Change, Targets> = BTreeMap::new();
-            let apart = &apart[..special.len()];
+            let apart = &apart[..self.permissive.len() + special.len()];
             for (targets, claims) in classes(&claims, |claim| &claim.targets, apart) {
                 self.class(family, &sources, targets, &claims, &mut row);
             }
@@ -327,9 +334,9 @@ impl Comparison<'_> {
         survey(claims, &access.domain(), &skip, &mut |space, _| {
             let Some(at) = space.point() else { return };
             let [was, is] = policies.map(|policy| access.ask_of_path(&policy, &at, path));
-            let outcomes = [Outcome::of(&was), Outcome::of(&is)];
+            let outcomes = self.outcomes(access, [was, is]);
             let is_alike = |general: AccessRequest| {
-                outcomes == policies.map(|p| Outcome::of(&general.ask(&p, &at)))
+                outcomes == self.outcomes(general, policies.map(|p| general.ask(&p, &at)))
             };
             // A decision that no rule makes differs only if the policies' `default` attribute does, which is listed
             // once as a setting.
@@ -339,6 +346,25 @@ impl Comparison<'_> {
             }
         });
         parts.finish()
+    }
+
+    /// The outcomes of the old and the new decision. Permissive zones are compared as if enforcing, except where a deny
+    /// begins or ceases to stop what they would let pass.
+    fn outcomes(&self, access: AccessRequest, [was, is]: [Decision; 2]) -> [Outcome; 2] {
+        let outcome = |policy: &Compiled, own: &Decision, other: &Decision| {
+            let is_logged = (own.reason, other.reason)
+                == (Reason::NoPermission, Reason::DeniedByRule)
+                && access.is_relaxed(&policy.policy());
+            if is_logged {
+                Outcome::Told
+            } else {
+                Outcome::of(own)
+            }
+        };
+        [
+            outcome(self.before, &was, &is),
+            outcome(self.after, &is, &was),
+        ]
     }
 
     fn transitions(&self, parent: ScId, binary: ScId, claims: &[Held<'_>]) -> Vec<Change> {

@@ -227,6 +227,12 @@ impl AccessRequest {
         }
     }
 
+    /// Whether this is traffic of permissive zones, which is only logged if no rule covers it.
+    pub(super) fn is_relaxed(&self, policy: &Policy<'_>) -> bool {
+        (self.deed.is_network() || self.deed.is_unix())
+            && policy.relaxes([self.source, self.target])
+    }
+
     /// Whether this operation on the socket at `path` is a zone's request for its identity.
     pub(super) fn asks_identity(&self, path: &str) -> bool {
         self.deed == Operation::Process(ProcessPermission::UnixConnect)

@@ -12,7 +12,7 @@ use crate::model::{Dsp, Permissions, Place, ProtocolRules, Rule, RuleBody, Sets,
 use crate::text::rfc3339;
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{
-    NetworkPermission, ProcessPermission, ScId, SnId, SocketPermission, SystemPermission,
+    Mode, NetworkPermission, ProcessPermission, ScId, SnId, SocketPermission, SystemPermission,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -54,6 +54,7 @@ fn of_rules(
     let View { dsp, protocols, .. } = view;
     ended(dsp, now, &mut found);
     unused(dsp, protocols, &mut found);
+    unenforced(view, &mut found);
     idle(view, &mut found);
     super::protocols::warnings(view, &mut found);
     workloads::repeated(dsp, &mut found);
@@ -84,6 +85,22 @@ fn ended(dsp: &Dsp, now: u64, found: &mut Collector) {
             until: rfc3339(u128::from(rule.condition.until)),
         };
         found.push(Diagnostic::new(kind, rule.span.clone()));
+    }
+}
+
+/// Warns of enforcing zones in a permissive policy. That mode must lift every denial, because it serves emergencies.
+fn unenforced(view: View<'_>, found: &mut Collector) {
+    let is_enforcing =
+        |rule: &&Rule| view.scope(rule).and_then(|it| it.mode) == Some(Mode::Enforcing);
+    for rule in view.dsp.rules.iter().filter(is_enforcing) {
+        if view.mode == Mode::Permissive {
+            found.report(Report::new(
+                "zone-not-enforced",
+                "the zone is not enforced, because the whole policy is permissive",
+                "make the policy enforcing, and give the other zones mode=\"permissive\"",
+                rule.span.clone(),
+            ));
+        }
     }
 }
 

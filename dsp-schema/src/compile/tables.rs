@@ -17,7 +17,7 @@ use dsi_engine::image::{
     TransitionEntry,
 };
 use dsi_engine::instance::Name;
-use dsi_engine::permission::{ENCRYPT, Tuple};
+use dsi_engine::permission::{ENCRYPT, PERMISSIVE, Tuple};
 use dsi_engine::unix::ACTIVATION;
 use dsi_engine::{Mode, ScId, SnId, SystemPermission};
 use std::cell::OnceCell;
@@ -52,6 +52,13 @@ pub(super) fn contents(view: View<'_>, input: &CompileInput) -> (Contents, Exten
         sides.effects(rule, |piece, path| tables.add(rule, piece, path));
         if rule.encrypted {
             tables.add_encryption(rule);
+        }
+        if let RuleBody::Zone { zone, .. } = rule.body
+            && view
+                .scope(rule)
+                .is_some_and(|it| it.mode == Some(Mode::Permissive))
+        {
+            tables.mark(zone, PERMISSIVE, rule);
         }
     }
     tables.finish(dsp, input)
@@ -187,16 +194,18 @@ impl<'d> Tables<'d> {
             RuleBody::Access(access) => [access.from.zones.as_ref(), access.to.zones.as_ref()],
             _ => [None; 2],
         };
-        let permissions = Permissions {
-            grant: ENCRYPT,
-            deny: 0,
-        };
         for zone in ends.into_iter().flatten().flat_map(Zones::iter) {
             if self.encrypted.insert(zone) {
-                self.systems
-                    .add((zone, SnId::NONE), permissions, rule.number());
+                self.mark(zone, ENCRYPT, rule);
             }
         }
+    }
+
+    /// Gives a zone a bit that is stored among its system permissions.
+    fn mark(&mut self, zone: ScId, grant: u16, rule: &Rule) {
+        let permissions = Permissions { grant, deny: 0 };
+        self.systems
+            .add((zone, SnId::NONE), permissions, rule.number());
     }
 
     /// Whether any rule grants the permission to set the clock.

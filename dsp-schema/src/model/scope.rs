@@ -3,13 +3,14 @@
 
 use super::rule::{Place, RuleBody};
 use super::sets::{Network, PortRange};
+use dsi_engine::Mode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The rules that have a [`Scope`], by their numbers.
 pub type Scopes = BTreeMap<u32, Scope>;
 
-/// The sets that a rule of the long form names.
+/// The sets that a rule of the long form names, and the later attributes of the short form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Scope {
@@ -17,6 +18,8 @@ pub struct Scope {
     pub networks: Arc<[Network]>,
     /// The same for its `<port>`.
     pub ports: Arc<[PortRange]>,
+    /// The `mode` of a `<zone>`.
+    pub mode: Option<Mode>,
 }
 
 impl Scope {

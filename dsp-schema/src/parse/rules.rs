@@ -32,7 +32,7 @@ const TRANSITION_ATTRIBUTES: &[&str] = &[
     "id", "comment", "unit", "cgroup", "user", "stage", "until", "phase",
 ];
 const ZONE_ATTRIBUTES: &[&str] = &[
-    "name", "ScID", "nodes", "programs", "id", "comment", "files",
+    "name", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
 ];
 const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &[
@@ -260,9 +260,14 @@ impl Reader<'_> {
         let members = self.members(&value, read)?;
         let first = members[0];
         if members.len() > 1 {
-            *list(self.scopes.entry(self.declared.user).or_default()) = members;
+            *list(self.scope()) = members;
         }
         Some(first)
+    }
+
+    /// The scope of the rule that is being read.
+    pub(super) fn scope(&mut self) -> &mut Scope {
+        self.scopes.entry(self.declared.user).or_default()
     }
 
     fn first_port_range(&mut self, node: Node<'_, '_>) -> Option<(u16, u16)> {

@@ -6,11 +6,11 @@ use super::groups::range_of;
 use super::reader::Reader;
 use super::sets::Member;
 use super::values::{Zone, is_netmask};
-use crate::diagnostics::{DiagnosticKind, Id, shown};
+use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
 use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
 use crate::model::{ContainerSelector, Context, PortRange, ProgramDigest, RuleBody};
-use dsi_engine::ScId;
+use dsi_engine::{Mode, ScId};
 use roxmltree::Node;
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -48,6 +48,7 @@ impl Reader<'_> {
             self.keyword(&value, "value of programs", &["signed"])
                 .is_some()
         });
+        self.zone_mode(node);
         let nodes = match self.attribute(node, "nodes") {
             Some(list) => self.node_list(&list)?,
             None => Nodes::any(),
@@ -58,6 +59,24 @@ impl Reader<'_> {
             nodes,
             signed,
         })
+    }
+
+    /// Reads the attribute `mode` of a `<zone>`.
+    fn zone_mode(&mut self, node: Node<'_, '_>) -> Option<()> {
+        let value = self.attribute(node, "mode")?;
+        let modes = [Mode::Enforcing, Mode::Permissive];
+        let word = self.keyword(&value, "mode", &modes.map(Mode::name))?;
+        let mode = modes.into_iter().find(|mode| mode.name() == word);
+        if self.part != 0 && mode == Some(Mode::Permissive) {
+            self.faults.report(Report::new(
+                "not-delegated",
+                "an included file cannot make a zone permissive",
+                "remove the attribute, and get the zone's rules from `dsictl policy learn --enforced`",
+                value.span,
+            ));
+        }
+        self.scope().mode = mode;
+        Some(())
     }
 
     /// Reads a `<program>`. `zone` is `None` if the zone's declaration was invalid.

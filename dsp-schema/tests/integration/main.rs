@@ -14,6 +14,7 @@ mod input;
 mod lockout;
 mod network;
 mod parts;
+mod permissive_zones;
 mod programs;
 mod properties;
 mod protocols;

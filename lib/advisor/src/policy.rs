@@ -77,6 +77,14 @@ impl NamedPolicy {
         })
     }
 
+    /// The names of the zones that have `mode="permissive"`.
+    pub fn permissive_zones(&self) -> Vec<String> {
+        let zones = self.policy.permissive_zones().into_iter();
+        zones
+            .map(|zone| self.policy.names().spell_context(zone.0))
+            .collect()
+    }
+
     /// Whether the policy only logs denials.
     pub fn is_permissive(&self) -> bool {
         !self.policy.policy().meta().enforcing()

@@ -4,6 +4,7 @@ use dsi_api::v1::zone_reports_server::ZoneReports;
 use dsi_api::v1::zones_server::Zones;
 use dsi_api::v1::{self, RestartOrder};
 use dsi_api::zones::MAX_LISTED;
+use dsi_engine::Image;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
@@ -12,6 +13,7 @@ use super::node_certificates::CallingNode;
 use super::status::{status_of, status_of_rejection};
 use crate::context::Context;
 use crate::state::{Command, Rejection};
+use crate::store::Store;
 
 /// Both gRPC services of zones.proto.
 #[derive(Clone)]
@@ -67,7 +69,11 @@ impl Zones for ZoneService {
             ..
         } = &self.context;
         let (connected, version) = (managers.connected(), request.get_ref().policy_version);
-        let findings = zones.findings(&store.state(), &connected, version);
+        let mut findings = zones.findings(&store.state(), &connected, version);
+        if request.get_ref().permissive_zones {
+            let listed = permissive_zones(&**store, version).await;
+            findings.permissive_zones = listed.map_err(Status::internal)?;
+        }
         Ok(Response::new(findings))
     }
 
@@ -102,4 +108,19 @@ impl Zones for ZoneService {
         }
         Ok(Response::new(v1::RestartUnitsResponse::default()))
     }
+}
+
+/// The permissive zones of a stored policy; none if there is no such policy.
+async fn permissive_zones(store: &dyn Store, version: u64) -> Result<Vec<u32>, String> {
+    let files = store.policy_files(version).await;
+    let Some(files) = files.map_err(|error| error.to_string())? else {
+        return Ok(Vec::new());
+    };
+    let listed = tokio::task::spawn_blocking(move || {
+        let image = Image::validate(&files.image).map_err(|error| error.to_string())?;
+        let mut zones = Vec::from_iter(image.permissive_zones().map(|zone| zone.0));
+        zones.sort_unstable();
+        Ok(zones)
+    });
+    listed.await.map_err(|error| error.to_string())?
 }

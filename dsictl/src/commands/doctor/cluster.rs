@@ -100,6 +100,15 @@ fn check_policy_and_keys(status: &ClusterStatus, cluster: &mut Subject<'_>) {
             ),
             "apply it with mode=\"enforcing\" when `dsictl audit tail` shows no unwanted denials",
         );
+    } else if !status.permissive_zones.is_empty() {
+        cluster.warning(
+            "zones-permissive",
+            format!(
+                "these zones are permissive, so they need no rule to talk to outside: {}",
+                status.permissive_zones.join(", ")
+            ),
+            "add the rules that `dsictl policy learn` proposes, and remove the zones' mode=\"permissive\"",
+        );
     }
     if let Some(pending) = &status.unconfirmed {
         let left = left_in_words(pending.left_seconds.saturating_mul(1000));

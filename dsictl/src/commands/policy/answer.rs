@@ -342,9 +342,14 @@ fn ends(
     })
 }
 
-/// Notes that a permissive policy does not enforce its denials.
+/// Notes that a permissive policy, or a permissive zone, does not enforce its denials.
 pub fn note_mode(asked: &NamedPolicy, output: &Output) {
     if asked.is_permissive() {
         output.note("the policy is permissive: denials are logged but not enforced");
+    } else if let zones @ [_, ..] = &*asked.permissive_zones() {
+        output.note(&format!(
+            "permissive zones: {}; their traffic with outside and with each other is only logged if no rule covers it",
+            zones.join(", ")
+        ));
     }
 }

@@ -64,6 +64,8 @@ pub struct PolicyCan {
 struct Can {
     policy: String,
     mode: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    permissive_zones: Vec<String>,
     question: String,
     verdict: &'static str,
     answers: Vec<AnswerReport>,
@@ -159,6 +161,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
     output.report(&Can {
         policy: asked.name.clone(),
         mode: asked.policy.document().mode.name(),
+        permissive_zones: asked.permissive_zones(),
         question: text,
         verdict,
         answers,

@@ -47,6 +47,8 @@ struct Outcome {
 struct Tested {
     policy: String,
     mode: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    permissive_zones: Vec<String>,
     passed: usize,
     failed: usize,
     expectations: Vec<Outcome>,
@@ -88,6 +90,7 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
     output.report(&Tested {
         policy: asked.name.clone(),
         mode: asked.policy.document().mode.name(),
+        permissive_zones: asked.permissive_zones(),
         passed: outcomes.len() - failed,
         failed,
         expectations: outcomes,

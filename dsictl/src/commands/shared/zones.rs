@@ -50,9 +50,13 @@ pub struct ZoneFinding {
 }
 
 /// Fetches the nodes' combined reports. A server of an earlier release has none.
-pub async fn fetch(session: &Session, version: u64) -> Result<v1::ZoneFindings, Failure> {
+pub async fn fetch(
+    session: &Session,
+    version: u64,
+    with_permissive: bool,
+) -> Result<v1::ZoneFindings, Failure> {
     let mut request = v1::GetZoneFindingsRequest::default();
-    request.policy_version = version;
+    (request.policy_version, request.permissive_zones) = (version, with_permissive);
     match session.zones().get_zone_findings(request).await {
         Ok(answer) => Ok(answer.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => Ok(v1::ZoneFindings::default()),
@@ -65,6 +69,21 @@ pub async fn bundle(client: &mut Client, version: u64) -> Result<v1::PolicyBundl
     let answer = client.get_policy(v1::GetPolicyRequest { version }).await;
     let answer = answer.map_err(Failure::server("fetching the policy"))?;
     Ok(answer.into_inner().policy.unwrap_or_default())
+}
+
+/// The names of a policy's permissive zones.
+pub async fn permissive(
+    client: &mut Client,
+    reports: &v1::ZoneFindings,
+    version: u64,
+) -> Result<Vec<String>, Failure> {
+    if reports.permissive_zones.is_empty() {
+        return Ok(Vec::new());
+    }
+    let document = Document::parse("policy", &bundle(client, version).await?.source);
+    let names = document.map(|it| it.names()).unwrap_or_default();
+    let zones = reports.permissive_zones.iter();
+    Ok(zones.map(|zone| names.spell_context(*zone)).collect())
 }
 
 /// The workloads of a policy that select nothing, those with a nearest match first.

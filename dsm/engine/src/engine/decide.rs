@@ -11,7 +11,7 @@ use super::instance::{Instance, Name};
 use super::outside::{Address, Remote};
 use super::permission::{
     NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
-    REQUEST,
+    ENCRYPT, PERMISSIVE, REQUEST,
 };
 use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
@@ -86,11 +86,12 @@ impl Decision {
     /// What comes of two questions that both have to let it pass. The other one is only asked if it matters.
     #[inline]
     pub fn and(self, other: impl FnOnce() -> Self) -> Self {
-        if self.is_refusal() {
+        if !self.permit {
             return self;
         }
         let other = other();
-        if self.is_by_right() || other.is_refusal() {
+        // What a permissive zone tolerates must not hide what is enforced.
+        if self.is_by_right() || !other.permit || self.is_staged() && other.is_refusal() {
             other
         } else {
             self
@@ -253,6 +254,23 @@ impl Policy<'_> {
         }
     }
 
+    /// As [`Self::settle`], for traffic between two ends, which permissive zones need no grant for.
+    #[inline]
+    fn settle_traffic(&self, finding: Finding, implied: bool, ends: [ScId; 2]) -> Decision {
+        let decision = self.settle(finding, implied);
+        let permit =
+            decision.permit || decision.reason == Reason::NoPermission && self.relaxes(ends);
+        Decision { permit, ..decision }
+    }
+
+    /// Whether each end is a permissive zone or outside. Their traffic is then only logged if no rule covers it.
+    pub fn relaxes(&self, ends: [ScId; 2]) -> bool {
+        let is_relaxed = |end: ScId| end == ScId::OUTSIDE || self.has_mark(end, PERMISSIVE);
+        self.meta().permissive_zones
+            && ends != [ScId::OUTSIDE; 2]
+            && ends.into_iter().all(is_relaxed)
+    }
+
     /// May a process of ScID `subject` on this node do this with a socket of ScID `target`?
     ///
     /// Kernel and management may do anything; the default zone needs no rule for its own sockets.
@@ -300,7 +318,7 @@ impl Policy<'_> {
             return self.settle(forth, false);
         }
         let back = self.find_between(receiver, sender, RECEIVE, &remote.back(sender, receiver));
-        self.settle(forth.with(back), false)
+        self.settle_traffic(forth.with(back), false, [sender.scid, receiver.scid])
     }
 
     /// The same of a datagram that reverses the addresses and ports of one that `receiver` has sent.
@@ -315,10 +333,18 @@ impl Policy<'_> {
         let request = self.network_datagram(receiver, sender, &back);
         if request.is_refusal() {
             // Permissive mode has logged the request, and the rule that it needs covers the reply.
-            let is_covered = request.permit && alone.reason == Reason::NoPermission;
+            let is_denied = || {
+                let finding = self.find_reply(sender, receiver, remote);
+                self.settle(finding, false).reason == Reason::DeniedByRule
+            };
+            let is_covered = request.permit
+                && (alone.reason == Reason::NoPermission || !alone.permit && !is_denied());
+            if !is_covered {
+                return alone;
+            }
             return Decision {
-                audit: !is_covered,
-                ..alone
+                reason: Reason::NoPermission,
+                ..Decision::PERMIT
             };
         }
         let finding = self
@@ -374,7 +400,8 @@ impl Policy<'_> {
             return decision;
         }
         let bit = NetworkPermission::Connect.bit();
-        self.settle(self.find_between(initiator, listener, bit, remote), false)
+        let finding = self.find_between(initiator, listener, bit, remote);
+        self.settle_traffic(finding, false, [initiator.scid, listener.scid])
     }
 
     /// May a datagram to a group or broadcast address leave its sender, or reach a member?
@@ -386,7 +413,8 @@ impl Policy<'_> {
             return Decision::PERMIT;
         }
         let bit = NetworkPermission::Multicast.bit();
-        self.settle(self.find_between(source, target, bit, remote), false)
+        let finding = self.find_between(source, target, bit, remote);
+        self.settle_traffic(finding, false, [source.scid, target.scid])
     }
 
     /// May a process of ScID `subject` on this node do this to a process of ScID `target` on the same node?
@@ -438,7 +466,7 @@ impl Policy<'_> {
         }
         let by_zone = self.find_process(subject, own_node, target, permission);
         let by_path = self.find_unix(subject, target, permission, path);
-        self.settle(by_zone.with(by_path), subject == target)
+        self.settle_traffic(by_zone.with(by_path), subject == target, [subject, target])
     }
 
     /// May a zone ask for its identity on this node? Rules treat the workload socket as the default zone's. A `<zone>`,
@@ -523,7 +551,7 @@ impl Policy<'_> {
     /// Whether a zone's traffic with other nodes must use the tunnel. The conditions of the rule that requires it do not
     /// apply, so both ends agree whatever their clocks and phases are.
     pub fn must_encrypt(&self, zone: ScId) -> bool {
-        self.meta().encrypts_all() || self.meta().encrypts() && self.has_encrypt_bit(zone)
+        self.meta().encrypts_all() || self.meta().encrypts() && self.has_mark(zone, ENCRYPT)
     }
 
     /// A permission that is younger than policies in which another one says who may: that one's `decision` holds where no

@@ -121,6 +121,8 @@ pub const REQUEST: u16 = 1 << 4;
 pub const CHROOT: u16 = 1 << 9;
 /// A bit beside those of [`SystemPermission`], from image version 7 on: the zone's traffic between nodes must use the tunnel.
 pub const ENCRYPT: u16 = 1 << 10;
+/// A bit beside those of [`SystemPermission`], from image version 10 on: the zone has `mode="permissive"`.
+pub const PERMISSIVE: u16 = 1 << 11;
 
 /// What a network permission is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,7 +10,7 @@ use dsi_engine::image::{
     MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS,
     TEXTS, Text, body, flags, header,
 };
-use dsi_engine::permission::{CHROOT, ENCRYPT, REQUEST};
+use dsi_engine::permission::{CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
 use dsi_engine::table::{self, bucket_of};
 use dsi_engine::{image::InstanceEntry, instance::Name};
@@ -157,8 +157,9 @@ impl Contents {
     ) -> Result<Vec<u8>, WriteError> {
         let texts = Texts::of(extensions);
         let mut outsides = self.outsides.iter().map(|e| e.allow | e.deny);
-        let needs_version_10 =
-            !files.is_empty() || outsides.any(|bits| bits & protocols::MASK != 0);
+        let needs_version_10 = !files.is_empty()
+            || outsides.any(|bits| bits & protocols::MASK != 0)
+            || self.systems.iter().any(|e| e.allow & PERMISSIVE != 0);
         let flags = self.flags(extensions, network);
         let needs_version_7 = flags & flags::VERSION_7 != 0;
         let extended = needs_version_10

@@ -245,13 +245,13 @@ impl Change<'_> {
         if protocol::applies(&next.as_protocol(), &self.after.policy) {
             return self.protocol_denial(flow, next, when);
         }
-        let after = Evaluation::of(next, &self.after.policy, when);
+        let after = Evaluation::relaxed(next, &self.after.policy, when);
         if after.denied.is_empty() {
             return None;
         }
         let passed = match self.starts_enforcing() {
             true => vec![after.whole.clone()],
-            false => Evaluation::of(flow, &self.before.policy, when).allowed,
+            false => Evaluation::relaxed(flow, &self.before.policy, when).allowed,
         };
         let among_passed = |region| passed.iter().find_map(|part| part.overlap(region));
         let (lost, question, finding) =

@@ -55,6 +55,22 @@ pub(crate) struct Evaluation {
 
 impl Evaluation {
     pub(crate) fn of(flow: &LiveFlow, policy: &Compiled, when: &When) -> Self {
+        Self::excusing(flow, policy, when, |_, _| false)
+    }
+
+    /// The same, but what permissive zones only log counts as allowed.
+    pub(crate) fn relaxed(flow: &LiveFlow, policy: &Compiled, when: &When) -> Self {
+        Self::excusing(flow, policy, when, |question, finding| {
+            policy.is_relaxed(question, finding)
+        })
+    }
+
+    fn excusing(
+        flow: &LiveFlow,
+        policy: &Compiled,
+        when: &When,
+        is_excused: impl Fn(&Question, &Finding) -> bool,
+    ) -> Self {
         let questions = flow.questions(policy).into_iter();
         let answers: Vec<_> = questions
             .map(|it| (it, policy.answer_at(&it, when)))
@@ -63,8 +79,11 @@ impl Evaluation {
         let (mut allowed, mut denied) = (vec![whole.clone()], Vec::new());
         for (n, (question, answer)) in answers.iter().enumerate() {
             // Hosting rules are checked only for the zone that owns the socket, not for the socket's label.
-            let denies =
-                |it: &&Finding| !it.is_allowed() && (n == 0 || it.step == Step::Permission);
+            let denies = |it: &&Finding| {
+                !it.is_allowed()
+                    && !is_excused(question, it)
+                    && (n == 0 || it.step == Step::Permission)
+            };
             let before = std::mem::take(&mut allowed);
             for case in &answer.cases {
                 let region = Region::of(&case.space);

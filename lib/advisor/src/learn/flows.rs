@@ -40,6 +40,10 @@ impl Learner<'_> {
                 !answer.goes_ahead() || answer.rests_on_a_staged_grant()
             });
             let now = Evaluation::of(recorded, &active.policy, &when);
+            let is_blocked = || {
+                let passing = Evaluation::relaxed(recorded, &active.policy, &when).allowed;
+                passing.is_empty() && !active.is_permissive()
+            };
             let obstacle = match &flow.fault {
                 Some(reason) => format!("{reason}: not caused by a missing rule"),
                 None if questions.is_empty() => {
@@ -47,7 +51,7 @@ impl Learner<'_> {
                     continue;
                 }
                 // An older policy allowed the flow, and the administrator has since blocked it.
-                None if now.allowed.is_empty() && !active.is_permissive() && !self.enforced => {
+                None if now.allowed.is_empty() && !self.enforced && is_blocked() => {
                     "the active policy denies it; --enforced includes it".to_owned()
                 }
                 // If the flow's outside address is unknown, a rule would cover all of `outside`. Propose that only in

@@ -128,7 +128,9 @@ impl Applier {
         let change =
             in_force.map(|it| ZoneChange::new(it.policy.document(), asked.policy.document()));
         let fate = change.and_then(|it| Some((it.name(scid), it.fate(scid)?)));
-        let begins_to_enforce = enforces && in_force.is_none_or(NamedPolicy::is_permissive);
+        let is_relaxed = |it: &NamedPolicy| it.policy.permissive_zones().contains(&self.zone);
+        let begins_to_enforce = enforces
+            && in_force.is_none_or(|it| it.is_permissive() || is_relaxed(it) && !is_relaxed(asked));
         let strands = "strand the process that applies it";
         match fate {
             Some((zone, fate)) => {

@@ -12,7 +12,7 @@ use std::{
 
 use dsi_api::v1;
 use dsi_engine::{Phase, ScId, SnId, SystemPermission, instance::Instance};
-use dsp_schema::analysis::{Compiled, End, Operation, Question, Set, When};
+use dsp_schema::analysis::{Compiled, End, Finding, Operation, Question, Set, When};
 
 use super::Warning;
 use crate::{
@@ -89,7 +89,8 @@ fn allowed(policy: &Compiled, deed: Operation, source: End, target: End) -> Set 
         ..When::default()
     };
     let cases = policy.answer_at(&question, &when).cases;
-    let cases = cases.iter().filter(|case| case.is_allowed());
+    let passes = |it: &Finding| it.is_allowed() || policy.is_relaxed(&question, it);
+    let cases = cases.iter().filter(|case| case.findings.iter().all(passes));
     cases.fold(Set::default(), |nodes, case| match source.scid {
         ScId::OUTSIDE => nodes.union(case.space.target_nodes()),
         _ => nodes.union(case.space.source_nodes()),

@@ -208,8 +208,9 @@ impl SshSession {
         let perimeter = self.at_perimeter(asked, &questions[1], &now);
         let mut answers = questions.map(|question| {
             let answer = policy.answer_at(&question, &now);
-            let refusal = answer.cases.iter().find(|case| !case.is_allowed())?;
-            let finding = refusal.findings.iter().find(|f| !f.is_allowed())?;
+            let mut findings = answer.cases.iter().flat_map(|case| &case.findings);
+            let finding =
+                findings.find(|it| !it.is_allowed() && !policy.is_relaxed(&question, it))?;
             // Propose a rule only if no rule matched: an added rule cannot override one that denies the access.
             let remedy = (finding.rule == 0)
                 .then(|| policy.remedy(&question))
@@ -432,6 +433,20 @@ mod tests {
         // No policy cuts off the management zone, and a policy does not apply to a host that is not a node.
         assert!(ssh_session(FROM_OUTSIDE, Some(1)).is_none());
         assert!(ssh_session("198.51.100.7 40000 203.0.113.1 22", Some(2)).is_none());
+    }
+
+    #[test]
+    fn session_of_a_permissive_zone_is_lost_when_the_zone_becomes_enforcing() {
+        let [permissive, enforcing] = ["permissive", "enforcing"].map(|mode| {
+            let source = format!(
+                r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><zone name="shop" ScID="10" mode="{mode}"/></DSP>"#
+            );
+            let document = dsp_schema::Document::parse(mode, source.as_bytes()).unwrap();
+            NamedPolicy::unsigned(mode, source.into(), document).unwrap()
+        });
+        let session = ssh_session(FROM_OUTSIDE, Some(10)).unwrap();
+        assert_eq!(session.lacks(&permissive, None), (vec![], vec![]));
+        assert_eq!(session.lacks(&enforcing, Some(&permissive)).0.len(), 1);
     }
 
     #[test]

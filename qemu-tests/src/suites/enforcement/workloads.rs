@@ -4,6 +4,7 @@
 //! The guests have no systemd, so the tests create cgroups as systemd would. The suite `services` covers what needs
 //! real systemd.
 
+mod permissive;
 mod protocols;
 mod rules;
 mod selection;
@@ -63,6 +64,10 @@ pub const SUITE: Suite = Suite {
         "unix-datagram-to-another-socket-denied-reply-ok" => rules::unix_replies,
         "unix-connection-whose-path-is-withdrawn-denied" => rules::unix_revoked,
         "unix-relative-name-elsewhere-denied-in-the-listed-directory-ok" => rules::unix_relative,
+        "permissive-zone-with-outside-ok" => permissive::with_outside,
+        "permissive-zone-with-another-ok" => permissive::with_another,
+        "permissive-zone-with-enforcing-zones-or-against-a-deny-denied" => permissive::enforced,
+        "permissive-zone-that-becomes-enforcing-denied-its-connection-aborted" => permissive::ended,
         "protocol-vrrp-with-outside-denied-with-nodes-ok" => protocols::vrrp,
         "protocol-rule-other-sockets-denied-announcement-ok" => protocols::other_sockets,
         "protocol-sctp-backwards-denied-forwards-ok" => protocols::sctp,

@@ -95,7 +95,7 @@ impl ZoneSteps<'_> {
     ) -> Result<v1::ZoneFindings, Failure> {
         let mut pause = Duration::from_millis(10);
         loop {
-            let reports = fetch(self.session, version).await?;
+            let reports = fetch(self.session, version, false).await?;
             if is_done(&reports) || Instant::now() >= deadline {
                 return Ok(reports);
             }

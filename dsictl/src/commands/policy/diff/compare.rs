@@ -303,7 +303,27 @@ pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
         recorded: None,
         live_flows: None,
     };
+    add_zone_modes(pair, &words, &mut report);
     protocols::add(pair, &words, &mut report);
     files::add(pair, &words, &mut report);
     report
+}
+
+/// Adds the zones that become permissive, and those that remain and cease to be.
+fn add_zone_modes(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport) {
+    let [old, new] = [pair.before, pair.after].map(|it| it.policy.permissive_zones());
+    let remains = |zone: &&ScId| pair.after.policy.names().declares(zone.0);
+    for zone in old.symmetric_difference(&new).filter(remains) {
+        let (sign, was, now, fate) = match new.contains(zone) {
+            true => ('+', "enforcing", "permissive", "only logged"),
+            false => ('-', "permissive", "enforcing", "denied"),
+        };
+        let text = format!(
+            "{sign} {} is now {now}: its traffic with outside and with permissive zones is {fate} if no rule covers it (mode)",
+            words.zone(*zone)
+        );
+        let zone = pair.end(*zone);
+        let about = About::ZoneMode { zone, was, now };
+        files::push(pair, report, (about, text), &Default::default());
+    }
 }

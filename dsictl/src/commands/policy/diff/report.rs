@@ -100,6 +100,11 @@ pub enum About {
         /// Whether the program is `pinned` or `unpinned` in the new policy.
         now: &'static str,
     },
+    ZoneMode {
+        zone: End,
+        was: &'static str,
+        now: &'static str,
+    },
     FileMode {
         zone: End,
         was: &'static str,

@@ -44,6 +44,8 @@ pub struct PolicyMeta {
     pub(in super::super) zone_denies: bool,
     /// Whether some entry is about a protocol.
     pub(in super::super) protocols: bool,
+    /// Whether some entry has the bit [`PERMISSIVE`](super::super::permission::PERMISSIVE).
+    pub(in super::super) permissive_zones: bool,
     pub(in super::super) outside_prefixes: Prefixes,
     pub(in super::super) version: u64,
     pub(in super::super) cluster: [u8; 16],
@@ -80,6 +82,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     client_ports: false,
     zone_denies: false,
     protocols: false,
+    permissive_zones: false,
     outside_prefixes: Prefixes::NONE,
     version: 0,
     cluster: [0; 16],

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A validated image, with access to all of its entries.
 
-use super::entries::{name_of, Entry, InstanceEntry, Text};
+use super::super::ids::ScId;
+use super::super::permission::PERMISSIVE;
+use super::entries::{name_of, Entry, InstanceEntry, SystemEntry, Text};
 use super::error::ImageError;
 use super::layout::Kind;
 use super::meta::PolicyMeta;
@@ -57,6 +59,12 @@ impl<'a> Image<'a> {
             Kind::Container => self.meta.containers,
         };
         (0..table.count).map(move |n| E::read(bytes, entry_at::<E>(&table, n)))
+    }
+
+    /// The zones that have `mode="permissive"`, in no particular order.
+    pub fn permissive_zones(&self) -> impl Iterator<Item = ScId> + 'a {
+        let entries = self.entries::<SystemEntry>();
+        entries.filter_map(|e| (e.allow & PERMISSIVE != 0).then_some(e.subject))
     }
 
     /// A name or path that an entry refers to.

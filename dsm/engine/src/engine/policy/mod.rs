@@ -18,7 +18,7 @@ use super::image::{
 };
 use super::instance::{Instance, Name, ANY_USER};
 use super::outside::{Remote, IPV4_PREFIX, MAX_PREFIX};
-use super::permission::{ProcessPermission, SocketPermission, Tuple, ENCRYPT};
+use super::permission::{ProcessPermission, SocketPermission, Tuple};
 
 /// What the rules say about one permission: the first rule that grants it and the first that denies it, 0 for none.
 /// Staged ones, which have the bit [`CONDITIONAL`], only if none that is enforced does.
@@ -283,14 +283,14 @@ impl<'a> Policy<'a> {
         finding
     }
 
-    /// Whether a system permission of a zone has the bit [`ENCRYPT`].
-    pub(super) fn has_encrypt_bit(&self, zone: ScId) -> bool {
+    /// Whether a system permission of a zone has a bit that marks the zone, whatever the rule's conditions.
+    pub(super) fn has_mark(&self, zone: ScId, bit: u16) -> bool {
         let mut found = false;
         self.scan(
             &self.meta.systems,
             SystemEntry::words(zone, SnId::NONE),
             |e: &SystemEntry| {
-                found = e.subject == zone && e.allow & ENCRYPT != 0;
+                found = e.subject == zone && e.allow & bit != 0;
                 found
             },
         );

@@ -21,7 +21,7 @@ pub(super) fn families(node: &Node) -> [(u8, String); 2] {
 }
 
 /// Steps that listen on TCP ports, over both families, with sockets named by their ports.
-fn listen(ports: &[u16]) -> String {
+pub(super) fn listen(ports: &[u16]) -> String {
     let one = |port| {
         format!("socket,{port},10,1,0 option,{port},1,2,1 bind,{port},[::]:{port} listen,{port} ")
     };
@@ -29,12 +29,12 @@ fn listen(ports: &[u16]) -> String {
 }
 
 /// Steps that connect a socket `s`.
-fn connect(family: u8, to: &str, timeout_ms: &str) -> String {
+pub(super) fn connect(family: u8, to: &str, timeout_ms: &str) -> String {
     format!("socket,s,{family},1,0 timeout,s,{timeout_ms} connect,s,{to}")
 }
 
 /// Connects from a unit, and returns the denial of the SYN on the server's node.
-fn denied_connect(
+pub(super) fn denied_connect(
     node: &Node,
     unit: &str,
     steps: &str,
@@ -125,13 +125,13 @@ pub(super) fn tcp_revoked(cluster: &mut Cluster) -> TestResult {
 }
 
 /// Steps of a client on port 4000 that sends a request.
-fn request(family: u8, to: &str) -> String {
+pub(super) fn request(family: u8, to: &str) -> String {
     let any = if family == 2 { "0.0.0.0" } else { "[::]" };
     format!("socket,s,{family},2,0 bind,s,{any}:4000 timeout,s,{ALLOWED_MS} send,s,question,{to}")
 }
 
 /// Steps of a server on port 53 that waits for a request.
-fn serve(family: u8, address: &str) -> String {
+pub(super) fn serve(family: u8, address: &str) -> String {
     format!("socket,s,{family},2,0 bind,s,{address}:53 say,ready recv,s")
 }
 
@@ -301,7 +301,7 @@ pub(super) fn flooded(cluster: &mut Cluster) -> TestResult {
 }
 
 /// Colby's default zone plays a machine outside, on an address that the node map lacks.
-const PLAYS_OUTSIDE: &str =
+pub(super) const PLAYS_OUTSIDE: &str =
     r#"<allow from="default" to="outside"/><allow from="outside" to="default"/>"#;
 
 pub(super) fn outside_replies(cluster: &mut Cluster) -> TestResult {
@@ -384,7 +384,7 @@ pub(super) fn ping_denied(cluster: &mut Cluster) -> TestResult {
 const UNIX: &str = r#"<allow from="app" to="db" unix="/run/db/main.sock /run/db/pool/* @db"/>"#;
 
 /// Steps that listen on an AF_UNIX socket, and greet one client twice.
-fn greet(node: &Node, path: &str) -> Result<String, dsi_harness::fault::Failure> {
+pub(super) fn greet(node: &Node, path: &str) -> Result<String, dsi_harness::fault::Failure> {
     let script = format!("mkdir -p /run/db/pool/1 /run/systemd/journal && rm -f {path}");
     node.sh(&script)?.ok()?;
     Ok(format!(

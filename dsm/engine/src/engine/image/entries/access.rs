@@ -5,7 +5,7 @@ use super::super::super::bytes::{array_at, u16_at, u32_at};
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
-    ProcessPermission, SocketPermission, SystemPermission, CHROOT, ENCRYPT,
+    ProcessPermission, SocketPermission, SystemPermission, CHROOT, ENCRYPT, PERMISSIVE,
 };
 use super::super::layout::Kind;
 use super::entry::{mask_fault, zone_fault, Entry};
@@ -164,7 +164,7 @@ impl Entry for SystemEntry {
                     6,
                     self.allow,
                     self.deny,
-                    SystemPermission::MASK | CHROOT | ENCRYPT,
+                    SystemPermission::MASK | CHROOT | ENCRYPT | PERMISSIVE,
                 )
             })
             .or_else(|| {

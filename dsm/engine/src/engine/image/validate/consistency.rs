@@ -5,7 +5,7 @@ use super::super::super::bytes::u64_at;
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::Prefixes;
-use super::super::super::permission::{NetworkPermission, CHROOT, ENCRYPT, REQUEST};
+use super::super::super::permission::{NetworkPermission, CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use super::super::super::policy::Policy;
 use super::super::super::protocols;
 use super::super::entries::{
@@ -34,6 +34,8 @@ pub(super) struct Summary {
     pub(super) zone_denies: bool,
     /// Whether an entry is about a protocol.
     pub(super) protocols: bool,
+    /// Whether an entry has the bit [`PERMISSIVE`].
+    pub(super) permissive_zones: bool,
     /// Whether an entry has the bit [`CHROOT`].
     chroots: bool,
     /// Whether a rule for addresses outside has several port ranges.
@@ -51,6 +53,7 @@ impl Summary {
             client_ports: false,
             zone_denies: false,
             protocols: false,
+            permissive_zones: false,
             chroots: false,
             port_lists: false,
         };
@@ -116,6 +119,20 @@ impl Summary {
                 )?;
                 self.flags |= flags::ENCRYPT_ZONES;
             }
+            if has_bit(
+                meta,
+                (PERMISSIVE, 10),
+                at.wrapping_add(6),
+                [e.allow, e.deny],
+            )? {
+                check(
+                    e.deny & PERMISSIVE == 0 && e.node.is_none() && e.subject != ScId::DEFAULT,
+                    at.wrapping_add(6),
+                    "the permissive bit only as a grant for any node, and not for default",
+                    (e.allow | e.deny) as u64,
+                )?;
+                self.permissive_zones = true;
+            }
             Ok(())
         })
     }
@@ -169,9 +186,9 @@ pub(super) fn check_needs_version_10(
     summary: &Summary,
 ) -> Result<(), ImageError> {
     check(
-        meta.format != 10 || meta.has_files() || summary.protocols,
+        meta.format != 10 || meta.has_files() || summary.protocols || summary.permissive_zones,
         header::MAGIC,
-        "version 3 to 9 for a policy without file rules and protocols",
+        "version 3 to 9 for a policy without version 10 features",
         u64_at(bytes, header::MAGIC),
     )
 }

@@ -34,6 +34,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     meta.client_ports = summary.client_ports;
     meta.zone_denies = summary.zone_denies;
     meta.protocols = summary.protocols;
+    meta.permissive_zones = summary.permissive_zones;
     meta.outside_prefixes = summary.outside_prefixes;
     Ok(meta)
 }
