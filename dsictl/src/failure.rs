@@ -221,6 +221,13 @@ pub enum Failure {
     /// The policy does not compile.
     #[error("{}: {source}", file.display())]
     Compile { file: PathBuf, source: CompileError },
+    /// A boot policy has a rule that is limited to some nodes.
+    #[error(
+        "{}: {rule} names nodes, but a booting node does not know its SnID; remove nodes, from_nodes and to_nodes, and \
+         write a boot policy for each kind of node",
+        file.display()
+    )]
+    NodesAtBoot { file: PathBuf, rule: String },
     /// A stored policy no longer compiles.
     #[error("this release of dsictl cannot compile policy {version}; nothing was applied")]
     NoLongerCompiles {

@@ -54,7 +54,7 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
             if core::mem::replace(&mut epoch, now) != now {
                 below = u32::MAX;
             }
-            let selected = policy?.workload_below(&who, &names, below)?;
+            let selected = policy?.on(nodes::own()).workload_below(&who, &names, below)?;
             below = selected.rank;
             for (to, from) in path.iter_mut().zip(selected.path) {
                 *to = *from;
@@ -86,7 +86,7 @@ pub(super) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
         cgroup: task.cgroup(&mut path),
         user: ANY_USER,
     };
-    policy::with(|policy, _| Some(policy?.workload_below(&unit, &[], u32::MAX)?.zone)) == Some(zone)
+    policy::with(|policy, _| Some(policy?.on(nodes::own()).workload_below(&unit, &[], u32::MAX)?.zone)) == Some(zone)
 }
 
 /// Whether a process holds a socket that could not follow it into a zone, and that it could not use there.
@@ -180,7 +180,7 @@ fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     if !sock.is_mediated() {
         return (is_of_unit || cgroup == b"/init.scope").then_some(ScId::DEFAULT);
     }
-    let zone = || policy::with(|policy, _| policy?.socket_unit_zone(cgroup)).or_else(|| labelled_service(sock));
+    let zone = || policy::with(|policy, _| policy?.on(nodes::own()).socket_unit_zone(cgroup)).or_else(|| labelled_service(sock));
     is_of_unit.then(|| zone().unwrap_or(ScId::DEFAULT))
 }
 

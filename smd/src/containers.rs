@@ -87,12 +87,14 @@ pub(crate) fn move_proxies<'a>(
 
 /// Starts answering the running module's questions, until the link's other end is dropped.
 pub(crate) fn start(
+    snid: u32,
     link: ServiceLink,
     metrics: &Arc<Metrics>,
     watchdog: &Watchdog,
 ) -> io::Result<()> {
     starts::watch(THIS_NODE.clone(), CGROUPS.into(), link.state.clone());
     let classifier = Classifier {
+        snid,
         module: Arc::new(RunningModule),
         identifier: THIS_NODE.clone(),
         link,

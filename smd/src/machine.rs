@@ -295,6 +295,7 @@ impl Machine {
         let version = status.policy_version;
         (policy.version() == version).then(|| ScanTarget {
             policy: policy.clone(),
+            snid: status.snid,
             instance: status.instance,
             unconfirmed: self
                 .pending_rollback

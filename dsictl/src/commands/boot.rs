@@ -98,6 +98,10 @@ pub fn run(command: BootCommand, profile: &Path, output: &Output) -> Result<(), 
 
 /// Compiles a boot policy.
 pub(super) fn image(file: &Path, document: &Document, cluster: Uuid) -> Result<Vec<u8>, Failure> {
+    if let Some((id, _)) = document.scopes.iter().find(|(_, it)| it.is_limited()) {
+        let (file, rule) = (file.to_owned(), document.names().explain_rule(*id));
+        return Err(Failure::NodesAtBoot { file, rule });
+    }
     document
         .compile_for_boot(cluster.into_bytes())
         .map_err(|source| {

@@ -46,6 +46,7 @@ impl Failure {
             Self::Diagnostics(_)
             | Self::IncludeOutside { .. }
             | Self::Compile { .. }
+            | Self::NodesAtBoot { .. }
             | Self::Analysis(_)
             | Self::Import(_)
             | Self::NoLongerCompiles { .. } => Exit::InvalidPolicy,

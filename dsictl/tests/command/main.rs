@@ -25,6 +25,7 @@ mod journal;
 mod live_flows;
 mod lockout;
 mod net;
+mod node_limits;
 mod nodes;
 mod paging;
 mod pkcs11;

@@ -174,7 +174,7 @@ impl Compiled {
                 None => several(BTreeMap::new()),
             },
             Question::Start { program, becomes } => {
-                several(self.starts(*program, &when.whose, *becomes))
+                several(self.starts(*program, &when.whose, *becomes, within.node))
             }
             Question::Execute {
                 parent,

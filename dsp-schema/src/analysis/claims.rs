@@ -5,6 +5,7 @@
 //! entries into products again, so the cost of an analysis follows the number of rules, not of entries. It reads only the
 //! image, so it cannot disagree with the compiler.
 
+use super::nodes::limit;
 use super::operation::{DATAGRAMS, Family, reverse};
 use super::set::Set;
 use super::space::{
@@ -16,7 +17,7 @@ use dsi_engine::image::InstanceEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::{
-    AccessEntry, HostingEntry, Image, NetworkEntry, SystemEntry, TransitionEntry,
+    AccessEntry, HostingEntry, Image, NetworkEntry, NodeLimit, SystemEntry, TransitionEntry,
 };
 use dsi_engine::permission::Tuple;
 use dsi_engine::{Condition, Phase, ScId, SnId, protocols};
@@ -333,12 +334,32 @@ impl Reader<'_, '_> {
                 0 => Condition::NONE,
                 _ => self.image.policy().condition(rule).unwrap_or_default(),
             };
+            // An AF_UNIX socket has both ends on one node.
+            let limits = match family {
+                _ if rule & CONDITIONAL == 0 => &[][..],
+                Family::Network => &[
+                    (NodeLimit::SOURCE, SOURCE_NODE),
+                    (NodeLimit::TARGET, TARGET_NODE),
+                ],
+                Family::Process => &[
+                    (NodeLimit::SOURCE, SOURCE_NODE),
+                    (NodeLimit::TARGET, SOURCE_NODE),
+                ],
+                _ => &[],
+            };
             factor(same, 0, &mut Default::default(), &mut |product| {
+                let mut sides = sides(product, networks, &condition);
+                for &(end, dimension) in limits {
+                    if let Some(nodes) = limit(&self.image.policy(), rule, end) {
+                        let side = sides[dimension].get_or_insert_with(|| nodes.clone());
+                        *side = side.intersection(&nodes);
+                    }
+                }
                 self.claims.push(Claim {
                     family,
                     sources: numbers(&product[0]),
                     targets: numbers(&product[1]),
-                    sides: sides(product, networks, &condition),
+                    sides,
                     staged: condition.staged,
                     allow,
                     deny,

@@ -145,24 +145,24 @@ impl Compiled {
 }
 
 /// An image's workload selectors with their zones, by program path. Selectors without a path are under the empty path.
-#[derive(Debug)]
-pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeSet<(ProcessFilter, ScId)>>);
+#[derive(Clone, Debug)]
+pub(super) struct Workloads(pub(super) BTreeMap<String, BTreeMap<ProcessFilter, ScId>>);
 
 impl Workloads {
     pub(super) fn of(image: &Image<'_>) -> Self {
         let text = |text| String::from_utf8_lossy(image.text(text)).into_owned();
-        let mut all = BTreeMap::from([(String::new(), BTreeSet::new())]);
-        for e in image.entries::<WorkloadEntry>() {
+        let mut all = BTreeMap::from([(String::new(), BTreeMap::new())]);
+        for e in image.selectors::<WorkloadEntry>() {
             let (name, user) = (text(e.name), e.user);
             let selectors = all.entry(text(e.path)).or_default();
-            selectors.insert((ProcessFilter { name, user }, e.zone));
+            selectors.insert(ProcessFilter { name, user }, e.zone);
         }
         Self(all)
     }
 
     /// The unit, cgroup and user conditions of the workload selectors that can apply to the program at `path`.
     pub(super) fn conditions(&self, path: &str) -> Vec<&ProcessFilter> {
-        let general = self.0.get("").map_or(0, BTreeSet::len);
+        let general = self.0.get("").map_or(0, BTreeMap::len);
         let combined = general * self.0.len() <= MOST_COMBINATIONS;
         let paths = [path].into_iter().chain(combined.then_some(""));
         let selectors = paths.filter_map(|path| self.0.get(path)).flatten();

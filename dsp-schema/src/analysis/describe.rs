@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Formats zones, nodes, addresses, ports and times for people.
 
+use super::nodes::every_node;
 use super::operation::AccessRequest;
 use super::set::Set;
 use super::sets::{Vocabulary, addresses_of, ports_of};
 use super::space::{IPV4, Space};
 use crate::model::names::Names;
 use crate::text::rfc3339;
-use dsi_engine::{Phase, ScId, SnId};
+use dsi_engine::{Phase, ScId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -168,7 +169,19 @@ impl<'n> Describer<'n> {
 
     /// Summarizes a subset of all possible nodes.
     pub fn all_nodes(&self, set: &Set) -> Option<SetSummary> {
-        self.nodes(set, &Set::range(1, u128::from(SnId::MAX)))
+        self.nodes(set, &every_node())
+    }
+
+    /// Describes a subset of all possible nodes, with a leading blank; empty if it has all.
+    pub fn on_nodes(&self, set: &Set) -> String {
+        let plural = if set.only().is_some() { "" } else { "s" };
+        match self.all_nodes(set) {
+            Some(SetSummary::AnyBut(others)) => {
+                format!(" on any node but {}", SetSummary::Only(others))
+            }
+            Some(nodes) => format!(" on node{plural} {nodes}"),
+            None => String::new(),
+        }
     }
 
     /// Formats a set as ports and port ranges.

@@ -48,7 +48,8 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
         incomplete: Cell::new(false),
     };
     let mut changes = workloads::changes(before, after);
-    changes.extend(containers::changes(before, after));
+    let of_containers = containers::container_changes(before, after);
+    changes.extend(of_containers.into_iter().map(|(change, _)| change));
     for family in [
         Family::Socket,
         Family::Process,

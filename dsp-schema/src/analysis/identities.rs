@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dsi_engine::image::{ProcessEntry, SystemEntry, UnixEntry};
+use dsi_engine::image::{NodeLimit, ProcessEntry, SystemEntry, UnixEntry};
 use dsi_engine::{Image, Moment, Phase, Policy, Reason, ScId, SnId};
 
 use crate::Dsp;
@@ -44,7 +44,14 @@ pub fn eligible<E>(
     let mentioned: BTreeSet<_> = (image.entries::<SystemEntry>())
         .map(|it| (it.subject, it.node))
         .chain(processes.map(|it| (it.subject, it.node)))
-        .chain(paths.map(|it| (it.subject, SnId::NONE)))
+        .chain(paths.flat_map(|it| {
+            let ends = [NodeLimit::SOURCE, NodeLimit::TARGET].into_iter();
+            let limits = ends.flat_map(move |end| policy.node_limits(it.rule, end));
+            let nodes = limits.map(|limit| SnId::from_u16(limit.first));
+            nodes
+                .chain([SnId::NONE])
+                .map(move |node| (it.subject, node))
+        }))
         .collect();
     let granted = mentioned.into_iter().filter(may_ask);
     let granted: BTreeSet<u32> = granted.map(|(zone, _)| zone.0).collect();

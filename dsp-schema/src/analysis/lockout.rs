@@ -5,6 +5,7 @@
 use super::answer::Verdict;
 use super::compiled::{AnalysisError, Compiled};
 use super::describe::Describer;
+use super::nodes::every_node;
 use super::operation::Operation;
 use super::question::{End, Question, When};
 use super::set::Set;
@@ -161,10 +162,6 @@ pub(super) fn zones(policy: &Policy<'_>, ports: &[u16]) -> impl Iterator<Item = 
     [ScId::OUTSIDE, ScId::DEFAULT]
         .into_iter()
         .chain(labels.map(|(label, _)| label))
-}
-
-fn every_node() -> Set {
-    Set::range(1, u128::from(SnId::MAX))
 }
 
 /// The moments to check: in each phase, now and after each expiry of the policy's rules.

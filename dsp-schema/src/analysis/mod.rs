@@ -22,6 +22,7 @@ mod grant;
 pub mod identities;
 mod insert;
 mod lockout;
+mod nodes;
 mod operation;
 mod pairs;
 mod partition;
@@ -40,6 +41,7 @@ mod workloads;
 pub use answer::{Answer, Case, Finding, Step, Verdict};
 pub use change::{Change, ChangeKind, Difference, Setting};
 pub use compiled::{AnalysisError, Compiled};
+pub use containers::container_changes;
 pub use describe::{Describer, SetSummary, Span};
 pub use difference::difference;
 pub use files::{
@@ -49,6 +51,7 @@ pub use files::{
 pub use grant::{Grant, Obstacle};
 pub use insert::{Addition, FileAddition, with_files, with_rules, zone_names};
 pub use lockout::{CutOff, Service, cut_off};
+pub use nodes::node_classes;
 pub use operation::{AccessRequest, Operation, Outcome};
 pub use pairs::{Pairing, Pairs};
 pub use paths::SocketPath;

@@ -177,12 +177,13 @@ impl When {
     }
 }
 
-/// The named sets that a question is limited to.
+/// The named sets that a question is limited to, and the node on which a process starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Within {
     pub(super) addresses: Option<Set>,
     /// The ports of the subject and of the object.
     pub(super) ports: [Option<Set>; 2],
+    pub(super) node: Option<SnId>,
 }
 
 impl Within {

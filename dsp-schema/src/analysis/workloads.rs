@@ -5,12 +5,16 @@
 
 use super::answer::{Finding, Step};
 use super::change::{Change, ChangeKind};
-use super::compiled::Compiled;
+use super::compiled::{Compiled, Workloads};
+use super::describe::Describer;
+use super::nodes::node_classes;
 use super::processes::{Job, describe_outcomes, jobs};
 use super::question::Program;
+use super::set::Set;
 use crate::model::ProcessFilter;
 use dsi_engine::workload::file_name;
-use dsi_engine::{Reason, ScId};
+use dsi_engine::{Policy, Reason, ScId, SnId};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Compiled {
@@ -22,18 +26,78 @@ impl Compiled {
             .map_or(Program::Other, Program::Named)
     }
 
-    /// The zone that a process gets, and the rule; `None` if it stays in the default zone.
-    fn selected(&self, job: &Job, path: &str) -> Option<(ScId, u32)> {
-        let path = path.as_bytes();
-        let policy = self.policy();
-        let selected = policy.workload(&job.instance(), &[file_name(path)], |named| named == path);
-        selected.map(|selected| (selected.zone, selected.rule))
-    }
-
     /// The zones that the processes of a question enter, each with a description of those processes.
     pub(super) fn starts(
         &self,
         program: Program,
+        whose: &ProcessFilter,
+        becomes: Option<ScId>,
+        node: Option<SnId>,
+    ) -> BTreeMap<Finding, Vec<String>> {
+        let path = match program {
+            Program::Named(n) => Some(self.workloads.0.keys().nth(n).map_or("", String::as_str)),
+            Program::Other => Some(""),
+            Program::Any => None,
+        };
+        let on = |node| OnNode::of(self, node).starts(path, whose, becomes);
+        if let Some(node) = node {
+            return on(node);
+        }
+        let mut alike: BTreeMap<_, Set> = BTreeMap::new();
+        for (node, nodes) in node_classes(&[self]) {
+            for outcome in on(node) {
+                let all = alike.entry(outcome).or_default();
+                *all = all.union(&nodes);
+            }
+        }
+        let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for ((finding, jobs), nodes) in alike {
+            let jobs = on_nodes(jobs, &nodes, &Describer::of(&self.names));
+            found.entry(finding).or_default().extend(jobs);
+        }
+        found
+    }
+}
+
+/// Adds the nodes to descriptions of processes, unless they are all nodes.
+fn on_nodes(jobs: Vec<String>, nodes: &Set, words: &Describer<'_>) -> Vec<String> {
+    match words.on_nodes(nodes).trim_start() {
+        "" => jobs,
+        place if jobs.is_empty() => vec![place.to_owned()],
+        place => jobs.iter().map(|job| format!("{job}, {place}")).collect(),
+    }
+}
+
+/// The workload selectors of one node.
+struct OnNode<'p> {
+    policy: Policy<'p>,
+    workloads: Cow<'p, Workloads>,
+}
+
+impl<'p> OnNode<'p> {
+    fn of(compiled: &'p Compiled, node: SnId) -> Self {
+        Self {
+            policy: compiled.policy().on(node),
+            workloads: match compiled.meta.has_node_limits() {
+                true => Cow::Owned(Workloads::of(&compiled.image_on(node))),
+                false => Cow::Borrowed(&compiled.workloads),
+            },
+        }
+    }
+
+    /// The zone that a process gets, and the rule; `None` if it stays in the default zone.
+    fn selected(&self, job: &Job, path: &str) -> Option<(ScId, u32)> {
+        let path = path.as_bytes();
+        let selected = self
+            .policy
+            .workload(&job.instance(), &[file_name(path)], |named| named == path);
+        selected.map(|selected| (selected.zone, selected.rule))
+    }
+
+    /// As [`Compiled::starts`], for the program at a path, or for any program.
+    fn starts(
+        &self,
+        asked: Option<&str>,
         whose: &ProcessFilter,
         becomes: Option<ScId>,
     ) -> BTreeMap<Finding, Vec<String>> {
@@ -54,13 +118,9 @@ impl Compiled {
             let found = jobs.map(|job| (finding(self.selected(&job, path)), job));
             found.map(|(finding, job)| (job, finding)).collect()
         };
-        let mut paths = self.workloads.0.keys();
-        let asked = match program {
-            Program::Named(n) => paths.nth(n).map_or("", String::as_str),
-            Program::Any | Program::Other => "",
-        };
-        let mut found = describe_outcomes(&of(asked));
-        for path in paths.filter(|path| program == Program::Any && !path.is_empty()) {
+        let paths = self.workloads.0.keys();
+        let mut found = describe_outcomes(&of(asked.unwrap_or_default()));
+        for path in paths.filter(|path| asked.is_none() && !path.is_empty()) {
             let jobs = of(path);
             // Only the processes whose zone depends on this program's path are listed. The others get the same zone as
             // with any program.
@@ -88,6 +148,39 @@ impl Compiled {
 
 /// The processes that the new policy's workloads put into another zone than the old policy's.
 pub(super) fn changes(before: &Compiled, after: &Compiled) -> Vec<Change> {
+    let on = |node| changes_on(&OnNode::of(before, node), &OnNode::of(after, node));
+    let words = Describer::of_both(&before.names, &after.names);
+    let placed = by_nodes(before, after, on)
+        .into_iter()
+        .map(|(mut change, nodes)| {
+            if let ChangeKind::Workload { jobs, .. } = &mut change.what {
+                *jobs = on_nodes(std::mem::take(jobs), &nodes, &words);
+            }
+            change
+        });
+    placed.collect()
+}
+
+/// The changes that `on` finds on any node, in the order of their first occurrence, each with its nodes.
+pub(super) fn by_nodes(
+    before: &Compiled,
+    after: &Compiled,
+    on: impl Fn(SnId) -> Vec<Change>,
+) -> Vec<(Change, Set)> {
+    let (mut found, mut places) = (Vec::<(Change, Set)>::new(), BTreeMap::new());
+    for (node, nodes) in node_classes(&[before, after]) {
+        for change in on(node) {
+            let place = *places.entry(change.clone()).or_insert(found.len());
+            match found.get_mut(place) {
+                Some((_, all)) => *all = all.union(&nodes),
+                None => found.push((change, nodes.clone())),
+            }
+        }
+    }
+    found
+}
+
+fn changes_on(before: &OnNode<'_>, after: &OnNode<'_>) -> Vec<Change> {
     let (old, new) = (&before.workloads, &after.workloads);
     let paths: BTreeSet<&str> = old
         .0

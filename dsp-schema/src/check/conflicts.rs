@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Finds rules that contradict each other. Each error is reported at the later rule and points to the earlier one.
 
-use super::{containers, workloads};
+use super::{containers, nodes, workloads};
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
 use crate::model::members::Zones;
 use crate::model::{Permissions, Rule, RuleBody, View};
@@ -45,8 +45,9 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
 pub(super) fn contradictions(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     transitions(rules, faults);
     labels(view, rules, faults);
-    workloads::ties(rules, faults);
-    containers::ties(rules, faults);
+    workloads::ties(view, rules, faults);
+    containers::ties(view, rules, faults);
+    nodes::ties(view, rules, faults);
     accesses(view, rules, faults);
 
     let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
@@ -124,6 +125,7 @@ fn accesses(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
             &access.to,
             &access.traffic,
             written.map(|it| &it.protocols),
+            view.scope(rule),
         );
         let (allow, first) = *seen.entry(key).or_insert((access.allow, rule));
         if allow != access.allow {

@@ -25,8 +25,8 @@ pub(crate) struct Sides<'d> {
     granted: HashMap<Side<'d>, (United, Places)>,
 }
 
-/// The number of a part, and the kind, condition and socket path of some of its rules.
-type Side<'d> = (usize, Kind, Condition, Option<&'d str>);
+/// The number of a part, and the kind, condition and socket path of some of its rules, and whether they have node limits.
+type Side<'d> = (usize, Kind, Condition, Option<&'d str>, bool);
 
 impl<'d> Sides<'d> {
     pub(crate) fn of(view: View<'d>) -> Self {
@@ -42,13 +42,14 @@ impl<'d> Sides<'d> {
                 };
                 // A grant among a part's own zones needs no consent.
                 if said.permissions.grant != 0 && !owners.met(rule.part, &said.ends).is_empty() {
-                    let key = (rule.part, said.kind, rule.condition, path);
+                    let is_limited = view.limited(rule).is_some();
+                    let key = (rule.part, said.kind, rule.condition, path, is_limited);
                     sides.entry(key).or_default().consent(said);
                 }
             });
         }
-        let placed = |(key, side): (_, United)| {
-            let places = Places::of(&side);
+        let placed = |(key, side): (Side<'d>, United)| {
+            let places = Places::of(&side, key.4);
             (key, (side, places))
         };
         Self {
@@ -58,7 +59,7 @@ impl<'d> Sides<'d> {
         }
     }
 
-    /// Calls `each` with the effective pieces of a rule. The main document's rules, and a part's rules about its own
+    /// Calls `each` with the effective pieces of a rule, as the image stores them. The main document's rules, and a part's rules about its own
     /// zones, apply as written. On another part's zones, a part grants only what that part grants too.
     #[inline]
     pub(crate) fn effects<'r>(
@@ -67,6 +68,7 @@ impl<'d> Sides<'d> {
         mut each: impl FnMut(&RuleBody, Option<&'r str>),
     ) {
         let dsp = self.view.dsp;
+        let mut each = |piece: &RuleBody, path| each(&self.view.stored(rule, piece), path);
         self.view.pieces(rule, |piece, path| {
             match dsp
                 .part(rule)
@@ -115,7 +117,7 @@ impl<'d> Sides<'d> {
             effects.push(said.with(ends, said.ports, Permissions { grant, deny: 0 }));
         }
         for part in met {
-            for (ends, grants) in self.agreements(rule, &said, part).said {
+            for (ends, grants) in self.agreements(rule, &said, part, false).said {
                 for (ports, grant) in grants {
                     effects.push(said.with(ends.clone(), ports, Permissions { grant, deny: 0 }));
                 }
@@ -141,7 +143,7 @@ impl<'d> Sides<'d> {
                 return;
             };
             for part in self.met(rule, &said) {
-                let agreed = self.agreements(rule, &said, part).said;
+                let agreed = self.agreements(rule, &said, part, true).said;
                 let grants = agreed.iter().flat_map(|(_, grants)| grants.values());
                 let bits = grants.fold(said.permissions.grant, |bits, grant| bits & !grant);
                 if bits != 0 {
@@ -153,17 +155,33 @@ impl<'d> Sides<'d> {
     }
 
     /// What both a piece of a part's rule and the rules of another part grant.
-    fn agreements(&self, rule: &Rule, said: &Said<'_>, part: usize) -> United {
+    ///
+    /// If only the other rule has node limits, its own entries grant all of that. This rule would need an entry for each
+    /// pair of nodes, so such *mirrored* grants are left out unless they are asked for.
+    fn agreements(&self, rule: &Rule, said: &Said<'_>, part: usize, with_mirrored: bool) -> United {
         let mut agreed = United::default();
         // A grant without a condition matches any condition, and a grant without a path matches any path.
         let own = Some(rule.condition).filter(|condition| !condition.is_none());
         let conditions = std::iter::once(Condition::NONE).chain(own);
         let paths = || std::iter::once(None).chain(said.path.map(Some));
-        let keys = conditions.flat_map(|c| paths().map(move |path| (part, said.kind, c, path)));
-        for (theirs, places) in keys.filter_map(|key| self.granted.get(&key)) {
-            for (ends, grants) in places.near(&said.ends).into_iter().map(|n| &theirs.said[n]) {
-                // An image entry with an AF_UNIX socket path cannot be limited to nodes.
-                let fits = |ends: &Ends| said.path.is_none() || ends.source_nodes.is_any();
+        let keys = conditions.flat_map(|c| paths().map(move |path| (c, path)));
+        let keys =
+            keys.flat_map(|(c, path)| [false, true].map(|it| (part, said.kind, c, path, it)));
+        let is_limited = self.view.limited(rule).is_some();
+        let sought = indexed(&said.ends, is_limited);
+        let mirror = (part, said.kind, rule.condition, said.path, true);
+        for (key, (theirs, places)) in keys.filter_map(|key| Some((key, self.granted.get(&key)?))) {
+            let is_mirrored = key == mirror && rule.body.is_short() && !is_limited;
+            if is_mirrored && !with_mirrored {
+                continue;
+            }
+            for (ends, grants) in places.near(&sought).into_iter().map(|n| &theirs.said[n]) {
+                // An image entry with an AF_UNIX socket path has no nodes but those of its rule.
+                let fits = |ends: &Ends| {
+                    said.path.is_none()
+                        || is_mirrored
+                        || ends.source_nodes == said.ends.source_nodes
+                };
                 let Some(ends) = both(&said.ends, ends).filter(fits) else {
                     continue;
                 };
@@ -227,9 +245,10 @@ struct Places {
 }
 
 impl Places {
-    fn of(grants: &United) -> Self {
+    fn of(grants: &United, is_limited: bool) -> Self {
         let (mut by_source, mut by_target) = (Vec::new(), Vec::new());
         for (n, (ends, _)) in (0..).zip(&grants.said) {
+            let ends = &indexed(ends, is_limited);
             for (source, target) in pairs(ends) {
                 for from in ends.source_nodes.iter() {
                     for to in ends.target_nodes.iter() {
@@ -277,6 +296,15 @@ impl Places {
         near.sort_unstable();
         near.dedup();
         near
+    }
+}
+
+/// The ends under which a grant is in the index. Node limits may cover any number of nodes, but few rules of one pair of
+/// zones have them, so they count as any node.
+fn indexed(ends: &Ends, is_limited: bool) -> Ends {
+    match is_limited {
+        true => local(&ends.source, &Nodes::any(), &ends.target),
+        false => ends.clone(),
     }
 }
 

@@ -6,7 +6,7 @@
 //! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
 
 use crate::diagnostics::{Collector, ContainerError, Diagnostic, DiagnosticKind, shown};
-use crate::model::{ContainerSelector, Dsp, Part, Rule, RuleBody};
+use crate::model::{ContainerSelector, Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::container::pattern::{matches, overlap};
 use dsi_engine::container::{Requirement, Selector};
@@ -45,10 +45,12 @@ fn error(error: ContainerError, span: &Range<usize>) -> Diagnostic {
 }
 
 /// Reports identical selectors in two zones, and the first selector beyond the limit.
-pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
+pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, zone, selector) in rules.iter().filter_map(|rule| selector(rule)) {
-        let (other, first) = *seen.entry(selector).or_insert((zone, rule));
+        let (other, first) = *seen
+            .entry((selector, view.apart(rule)))
+            .or_insert((zone, rule));
         if other != zone {
             let tie = error(ContainerError::Tie, &rule.span);
             faults.push(tie.with(first.span.clone(), "the other workload"));
@@ -76,10 +78,10 @@ pub(super) fn engines(dsp: &Dsp, found: &mut Collector) {
 }
 
 /// Warns of a container selector that is repeated within its zone.
-pub(super) fn repeated(dsp: &Dsp, found: &mut Collector) {
+pub(super) fn repeated(view: View<'_>, found: &mut Collector) {
     let mut seen = HashMap::new();
-    for (rule, _, selector) in dsp.rules.iter().filter_map(selector) {
-        let first = *seen.entry(selector).or_insert(rule);
+    for (rule, _, selector) in view.dsp.rules.iter().filter_map(selector) {
+        let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
         if first.id != rule.id {
             let warning = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
             found.push(warning.with(first.span.clone(), "the earlier rule"));

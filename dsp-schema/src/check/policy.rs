@@ -4,7 +4,7 @@
 use super::conflicts::contradictions;
 use super::consent::Sides;
 use super::size::{Size, crowded};
-use super::{containers, delegation, workloads};
+use super::{containers, delegation, nodes, workloads};
 use crate::diagnostics::Collector;
 use crate::model::{Rule, View};
 
@@ -29,6 +29,9 @@ pub(crate) fn expanded<'d>(
     // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
     if let Some(fault) = crowded(view, &suspects) {
         return faults.push(fault);
+    }
+    if let Some(fault) = nodes::crowded(view, &suspects) {
+        return faults.report(fault);
     }
     // Without parts, every rule applies as written.
     if !dsp.parts.is_empty() {

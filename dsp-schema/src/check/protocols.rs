@@ -144,7 +144,7 @@ pub(super) fn warnings(view: View<'_>, found: &mut Collector) {
     between_parts(view, found);
     without_effect(dsp, protocols, found);
     without_labels(dsp, protocols, &effects, found);
-    overridden(&effects, found);
+    overridden(view, &effects, found);
 }
 
 fn between_parts(view: View<'_>, found: &mut Collector) {
@@ -304,11 +304,11 @@ fn without_labels(
 }
 
 /// Warns of grants whose far ends are all denied. A deny applies in both directions, which is easy to overlook.
-fn overridden(effects: &[Effect<'_>], found: &mut Collector) {
+fn overridden(view: View<'_>, effects: &[Effect<'_>], found: &mut Collector) {
     let mut denies: BTreeMap<ScId, Vec<&Effect<'_>>> = BTreeMap::new();
     for deny in effects
         .iter()
-        .filter(|it| !it.allow && !it.rule.condition.staged)
+        .filter(|it| !it.allow && !it.rule.condition.staged && view.limited(it.rule).is_none())
     {
         denies.entry(deny.zone).or_default().push(deny);
     }

@@ -17,9 +17,9 @@ pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Diagnostic> {
                 ends,
                 place: Some(place),
                 permissions,
-            } = piece
+            } = &*view.stored(rule, piece)
             {
-                placed.add_placed(ends, place, *permissions, rule.number());
+                placed.add_placed(ends, place, *permissions, view.number(rule));
             }
         });
     }
@@ -66,6 +66,7 @@ impl Size {
         let more = scope.into_iter().flat_map(Scope::factors);
         let times = |product: u128, factor: u64| product.saturating_mul(factor.into());
         self.0 = self.0.saturating_add(more.clone().fold(bytes, times));
+        self.0 = self.0.saturating_add(scope.map_or(0, Scope::bytes) as u128);
         let factors = factors.into_iter().chain(more);
         (self.0 > MAX_LEN as u128).then(|| {
             let kind = DiagnosticKind::TooManyEntries {

@@ -57,10 +57,10 @@ fn of_rules(
     unenforced(view, &mut found);
     idle(view, &mut found);
     super::protocols::warnings(view, &mut found);
-    workloads::repeated(dsp, &mut found);
-    containers::repeated(dsp, &mut found);
+    workloads::repeated(view, &mut found);
+    containers::repeated(view, &mut found);
     containers::engines(dsp, &mut found);
-    unhosted(dsp, &mut found);
+    unhosted(view, &mut found);
     across(dsp, &mut found);
     unanswered(view, &mut found);
     if found.is_empty() {
@@ -379,7 +379,8 @@ impl<'d> Cover<'d> {
 }
 
 /// Warns of network permissions whose nodes may host none of their zones.
-fn unhosted(dsp: &Dsp, found: &mut Collector) {
+fn unhosted(view: View<'_>, found: &mut Collector) {
+    let dsp = view.dsp;
     let mut hosts: BTreeMap<ScId, BTreeSet<u32>> = BTreeMap::new();
     let mut host = |zone, nodes: &Nodes| {
         hosts
@@ -409,29 +410,36 @@ fn unhosted(dsp: &Dsp, found: &mut Collector) {
         NetworkPermission::Send.bit(),
         NetworkPermission::Receive.bit(),
     );
+    let idle = |zones: &Zones, nodes: &Nodes| zones.first().filter(|_| never(zones, nodes));
     for rule in &dsp.rules {
-        let RuleBody::NetworkPermission {
-            ends, permissions, ..
-        } = &rule.body
-        else {
-            continue;
+        let zone = match (&rule.body, view.limited(rule)) {
+            // A sender must be hosted on the node that it sends from. In a connection, both ends send.
+            (
+                RuleBody::NetworkPermission {
+                    ends, permissions, ..
+                },
+                _,
+            ) if !ends.has_outside() => {
+                let bits = permissions.grant | permissions.deny;
+                let source = idle(&ends.source, &ends.source_nodes).filter(|_| bits & receive == 0);
+                source
+                    .or_else(|| idle(&ends.target, &ends.target_nodes).filter(|_| bits & send == 0))
+            }
+            (RuleBody::Access(access), Some(scope)) if access.traffic.unix.is_empty() => {
+                let ends = [
+                    (&access.from, &scope.source_nodes),
+                    (&access.to, &scope.target_nodes),
+                ];
+                let is_inside = !access.from.has_outside() && !access.to.has_outside();
+                let mut ends = ends.into_iter().filter(|_| is_inside);
+                ends.find_map(|(end, nodes)| idle(end.zones.as_ref()?, nodes))
+            }
+            _ => None,
         };
-        if ends.has_outside() {
-            continue;
+        if let Some(zone) = zone {
+            let kind = DiagnosticKind::Unhosted { found: zone.0 };
+            found.push(Diagnostic::new(kind, rule.span.clone()));
         }
-        // A sender must be hosted on the node that it sends from. In a connection, both ends send.
-        let bits = permissions.grant | permissions.deny;
-        let zones = if bits & receive == 0 && never(&ends.source, &ends.source_nodes) {
-            &ends.source
-        } else if bits & send == 0 && never(&ends.target, &ends.target_nodes) {
-            &ends.target
-        } else {
-            continue;
-        };
-        let kind = DiagnosticKind::Unhosted {
-            found: zones.first().map_or(0, |zone| zone.0),
-        };
-        found.push(Diagnostic::new(kind, rule.span.clone()));
     }
 }
 

@@ -7,7 +7,7 @@
 
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
 use crate::model::short_form::Selector;
-use crate::model::{Dsp, Part, Rule, RuleBody};
+use crate::model::{Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{HashMap, HashSet};
@@ -21,10 +21,12 @@ fn workload(rule: &Rule) -> Option<(&Rule, ScId, &Selector)> {
 }
 
 /// Reports identical selectors in two zones. Precedence orders all others.
-pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
+pub(crate) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, zone, selector) in rules.iter().filter_map(|rule| workload(rule)) {
-        let (other, first) = *seen.entry(selector).or_insert((zone, rule));
+        let (other, first) = *seen
+            .entry((selector, view.apart(rule)))
+            .or_insert((zone, rule));
         if other != zone {
             let fault = Diagnostic::new(DiagnosticKind::WorkloadTie, rule.span.clone());
             faults.push(fault.with(first.span.clone(), "the other workload"));
@@ -33,10 +35,10 @@ pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
 }
 
 /// Warns of a workload selector that is repeated within its zone.
-pub(crate) fn repeated(dsp: &Dsp, found: &mut Collector) {
+pub(crate) fn repeated(view: View<'_>, found: &mut Collector) {
     let mut seen = HashMap::new();
-    for (rule, _, selector) in dsp.rules.iter().filter_map(workload) {
-        let first = *seen.entry(selector).or_insert(rule);
+    for (rule, _, selector) in view.dsp.rules.iter().filter_map(workload) {
+        let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
         if first.id != rule.id {
             let fault = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
             found.push(fault.with(first.span.clone(), "the earlier rule"));

@@ -69,5 +69,7 @@ fn write(dsp: View<'_>, files: &Files, input: &CompileInput) -> Result<Vec<u8>, 
         encrypt_all: dsp.encrypt_all,
         perimeter: dsp.perimeter,
     };
-    Ok(contents.write_with_files(&extensions, network, &files.entries())?)
+    let limits = dsp.scopes.iter().flat_map(|(id, it)| it.node_limits(*id));
+    let (files, limits) = (files.entries(), Vec::from_iter(limits));
+    Ok(contents.write_version_10(&extensions, network, &files, &limits)?)
 }

@@ -31,7 +31,7 @@ pub(super) fn entries(dsp: View<'_>) -> Vec<OutsideEntry> {
             let ports = Some(effect.protocols);
             let (grant, deny) = if effect.allow { (bit, 0) } else { (0, bit) };
             let (place, permissions) = (Place { network, ports }, Permissions { grant, deny });
-            placed.add_placed(&ends, &place, permissions, effect.rule.number());
+            placed.add_placed(&ends, &place, permissions, dsp.number(effect.rule));
         };
         match effect.peer {
             Peer::Nodes => add(effect.is_client, NO_NETWORK, WITH_NODES),

@@ -8,7 +8,7 @@ use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
 use crate::model::members::{Nodes, Zones};
 use crate::model::short_form::Selector;
-use crate::model::{Dsp, Permissions, ProcessFilter, Rule, RuleBody, View};
+use crate::model::{Permissions, ProcessFilter, Rule, RuleBody, View};
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
@@ -49,7 +49,7 @@ pub(super) fn contents(view: View<'_>, input: &CompileInput) -> (Contents, Exten
                 .conditions
                 .push(ConditionEntry::of(rule.id, &rule.condition));
         }
-        sides.effects(rule, |piece, path| tables.add(rule, piece, path));
+        sides.effects(rule, |piece, path| tables.add(view, rule, piece, path));
         if rule.encrypted {
             tables.add_encryption(rule);
         }
@@ -61,7 +61,7 @@ pub(super) fn contents(view: View<'_>, input: &CompileInput) -> (Contents, Exten
             tables.mark(zone, PERMISSIVE, rule);
         }
     }
-    tables.finish(dsp, input)
+    tables.finish(view, input)
 }
 
 /// The entries that the rules so far expand to. A `u32` beside a zone is the number of the rule that gave it.
@@ -76,7 +76,8 @@ struct Tables<'d> {
     networks: Merged<Tuple>,
     placed: Merged<Placed>,
     unix: Merged<(ScId, ScId, &'d str)>,
-    workloads: BTreeMap<Selector, (ScId, u32)>,
+    /// The selectors, each with what keeps it apart from identical ones.
+    workloads: BTreeMap<(Selector, Option<u32>), (ScId, u32)>,
     processes: Merged<(ScId, SnId, ScId)>,
     systems: Merged<(ScId, SnId)>,
     /// The zones that have an entry with the bit [`ENCRYPT`].
@@ -90,8 +91,8 @@ struct Tables<'d> {
 
 impl<'d> Tables<'d> {
     /// Adds one piece of the rule `of`, with its socket path if it has one.
-    fn add(&mut self, of: &Rule, body: &RuleBody, path: Option<&'d str>) {
-        let rule = of.number();
+    fn add(&mut self, view: View<'_>, of: &Rule, body: &RuleBody, path: Option<&'d str>) {
+        let rule = view.number(of);
         match body {
             RuleBody::SocketLabel {
                 protocol,
@@ -157,7 +158,7 @@ impl<'d> Tables<'d> {
             RuleBody::Hosting { nodes, zones } => self.add_hosting(nodes, zones, rule),
             RuleBody::Workload { zone, selector } => {
                 self.workloads
-                    .entry((**selector).clone())
+                    .entry(((**selector).clone(), view.apart(of)))
                     .or_insert((*zone, rule));
             }
             // `<zone>`, `<allow>` and `<deny>` rules arrive here already lowered to long-form pieces.
@@ -256,14 +257,15 @@ impl<'d> Tables<'d> {
     }
 
     /// Drops repeated entries, and adds the policy's settings.
-    fn finish(self, dsp: &Dsp, input: &CompileInput) -> (Contents, Extensions) {
+    fn finish(self, view: View<'_>, input: &CompileInput) -> (Contents, Extensions) {
+        let dsp = view.dsp;
         let (ports, outsides) = self.placed.split();
         let extensions = Extensions {
             ports,
             workloads: self
                 .workloads
                 .into_iter()
-                .map(|(Selector { whose, path }, (zone, rule))| Workload {
+                .map(|((Selector { whose, path }, _), (zone, rule))| Workload {
                     zone,
                     user: whose.user,
                     name: whose.name,
@@ -274,7 +276,7 @@ impl<'d> Tables<'d> {
             unix: self.unix.rules(),
             kernel_as_default: dsp.kernel_as_default,
             programs: programs(&dsp.rules),
-            containers: containers(&dsp.rules),
+            containers: containers(view),
         };
         let contents = Contents {
             version: input.version,
@@ -360,14 +362,16 @@ fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
 }
 
 /// The container selectors, without repetitions.
-fn containers(rules: &[Rule]) -> Vec<ContainerRule> {
+fn containers(view: View<'_>) -> Vec<ContainerRule> {
     let mut seen = BTreeSet::new();
-    let selectors = rules.iter().filter_map(|rule| match &rule.body {
-        RuleBody::Container { zone, selector } if seen.insert(selector) => Some(ContainerRule {
-            zone: *zone,
-            selector: (**selector).clone(),
-            rule: rule.id,
-        }),
+    let selectors = view.dsp.rules.iter().filter_map(|rule| match &rule.body {
+        RuleBody::Container { zone, selector } if seen.insert((selector, view.apart(rule))) => {
+            Some(ContainerRule {
+                zone: *zone,
+                selector: (**selector).clone(),
+                rule: rule.id,
+            })
+        }
         _ => None,
     });
     selectors.collect()

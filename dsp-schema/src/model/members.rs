@@ -241,6 +241,12 @@ impl Zones {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Nodes(Runs);
 
+impl Default for Nodes {
+    fn default() -> Self {
+        Self::any()
+    }
+}
+
 impl Nodes {
     /// Any node: the rule names none.
     pub fn any() -> Self {

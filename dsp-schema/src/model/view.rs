@@ -6,6 +6,8 @@ use super::policy::Dsp;
 use super::protocols::ProtocolRules;
 use super::rule::{Rule, RuleBody};
 use super::scope::{Scope, Scopes};
+use dsi_engine::condition::CONDITIONAL;
+use std::borrow::Cow;
 use std::ops::Deref;
 
 /// A [`Dsp`], and the parts of its rules that it cannot hold.
@@ -38,6 +40,33 @@ impl<'d> View<'d> {
 
     pub(crate) fn scope(self, rule: &Rule) -> Option<&'d Scope> {
         self.scopes.get(&rule.id)
+    }
+
+    /// The scope of a rule that is limited to some nodes.
+    pub(crate) fn limited(self, rule: &Rule) -> Option<&'d Scope> {
+        self.scope(rule).filter(|it| it.is_limited())
+    }
+
+    /// What keeps a selector apart from identical ones: its rule's id if it names nodes.
+    pub(crate) fn apart(self, rule: &Rule) -> Option<u32> {
+        self.limited(rule).map(|_| rule.id)
+    }
+
+    /// The rule's id as its image entries store it. A permission that names nodes is conditional too.
+    pub(crate) fn number(self, rule: &Rule) -> u32 {
+        match (&rule.body, self.limited(rule)) {
+            (RuleBody::Access(_), Some(_)) => rule.id | CONDITIONAL,
+            _ => rule.number(),
+        }
+    }
+
+    /// A piece of a rule as the image stores it, where the rule's nodes are kept apart.
+    #[inline]
+    pub(crate) fn stored<'p>(self, rule: &Rule, piece: &'p RuleBody) -> Cow<'p, RuleBody> {
+        match self.limited(rule) {
+            Some(scope) => Cow::Owned(scope.without_limits(piece)),
+            None => Cow::Borrowed(piece),
+        }
     }
 
     /// Calls `each` with every [piece](lower) of a rule, and with its socket path if it has one. The rule must have passed

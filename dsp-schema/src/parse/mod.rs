@@ -13,6 +13,7 @@ mod files;
 mod groups;
 mod includes;
 mod incremental;
+mod nodes;
 mod process;
 mod protocols;
 mod reader;

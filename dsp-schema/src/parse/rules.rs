@@ -2,6 +2,7 @@
 //! Reads the rules: which values each kind of rule has, and the body that they form. The syntax of values is handled
 //! elsewhere.
 
+use super::document::Edition;
 use super::elements::Value;
 use super::reader::Reader;
 use super::sets::Member;
@@ -46,6 +47,7 @@ const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "k8s_labels",
     "id",
     "comment",
+    "nodes",
 ];
 const ACCESS_ATTRIBUTES: &[&str] = &[
     "from",
@@ -61,6 +63,8 @@ const ACCESS_ATTRIBUTES: &[&str] = &[
     "phase",
     "encryption",
     "protocols",
+    "from_nodes",
+    "to_nodes",
 ];
 const NETWORK_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase", "encryption"];
 /// The attributes that only permissions may have.
@@ -137,6 +141,10 @@ impl Reader<'_> {
             match element {
                 "transition" => TRANSITION_ATTRIBUTES,
                 "zone" => self.edition.known(ZONE_ATTRIBUTES),
+                // `nodes` is a released attribute of other elements, so `Edition::known` cannot tell it apart.
+                "workload" if self.edition == Edition::Released => {
+                    &WORKLOAD_ATTRIBUTES[..WORKLOAD_ATTRIBUTES.len() - 1]
+                }
                 "workload" => WORKLOAD_ATTRIBUTES,
                 "program" => PROGRAM_ATTRIBUTES,
                 "allow" | "deny" => self.edition.known(ACCESS_ATTRIBUTES),

@@ -50,7 +50,7 @@ impl Reader<'_> {
         });
         self.zone_mode(node);
         let nodes = match self.attribute(node, "nodes") {
-            Some(list) => self.node_list(&list)?,
+            Some(list) => self.node_list("nodes", &list)?,
             None => Nodes::any(),
         };
         let zone = self.declared_zone(node)?;
@@ -99,6 +99,7 @@ impl Reader<'_> {
     /// Reads a `<workload>`. `zone` is `None` if the zone's declaration was invalid.
     pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
         self.children::<0>(node, &[], []);
+        self.workload_nodes(node);
         let mut attributes = ContainerSelector::ATTRIBUTES.into_iter();
         if let Some(first) = attributes.find(|name| node.has_attribute(*name)) {
             let selector = Box::new(self.container_selector(node, first)?);
@@ -151,6 +152,7 @@ impl Reader<'_> {
             to,
             traffic,
         };
+        self.access_nodes(node, &access)?;
         let access = self.without_protocols(access, protocols);
         Some(RuleBody::Access(Box::new(access)))
     }
@@ -271,8 +273,8 @@ impl Reader<'_> {
         }
     }
 
-    fn node_list(&mut self, list: &Value) -> Option<Nodes> {
-        let nodes = self.items("nodes", list, |reader, item| match range_of(&item.text) {
+    pub(super) fn node_list(&mut self, attribute: &'static str, list: &Value) -> Option<Nodes> {
+        let nodes = self.items(attribute, list, |reader, item| match range_of(&item.text) {
             Some((first, last)) => Some(Nodes::of(vec![reader.bounds(
                 Id::SnId,
                 first,

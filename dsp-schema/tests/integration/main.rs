@@ -13,6 +13,7 @@ mod incremental;
 mod input;
 mod lockout;
 mod network;
+mod nodes;
 mod parts;
 mod permissive_zones;
 mod programs;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dsi_api::v1;
 use dsi_engine::{
-    Image,
+    Image, SnId,
     container::{self, Placement, Reference, Selector},
 };
 use dsp_schema::{RuleBody, analysis::Compiled};
@@ -62,10 +62,12 @@ impl Container {
         !self.names.namespace.is_empty()
     }
 
-    /// The zone in which a policy's container selectors place this container.
-    pub(crate) fn placement(&self, policy: &Compiled) -> Placement {
-        let image = Image::from_validated(policy.image(), *policy.policy().meta());
-        self.with_view(|view| image.place(view))
+    /// The zone in which a policy's container selectors place this container on a node, or on any node if that is none.
+    pub(crate) fn placement(&self, policy: &Compiled, node: SnId) -> Placement {
+        let place = |image: &Image<'_>| {
+            Some(self.with_view(|view| image.place(view))).filter(|it| *it != Placement::Unselected)
+        };
+        policy.find_on(node, place).unwrap_or(Placement::Unselected)
     }
 
     /// The selector that decides the container's zone, if that selector is a catch-all such as `image="*"`.

@@ -28,7 +28,7 @@ pub enum ReplaceError {
     )]
     NotOnlyFlows(String),
     /// The rule is conditional, but the learned rules would always apply.
-    #[error("rule `{0}` has `until` or `phase`, which the rules that replace it would lose")]
+    #[error("rule `{0}` has `until`, `phase` or nodes, which the rules that replace it would lose")]
     Conditional(String),
 }
 
@@ -129,10 +129,17 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
         if !only_grants_flows(rule) || policy.policy.protocols().contains_key(&rule.id) {
             return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
         }
-        if !rule.condition.covers(&Condition {
-            staged: true,
-            ..Condition::NONE
-        }) {
+        let has_nodes = policy
+            .policy
+            .scopes()
+            .get(&rule.id)
+            .is_some_and(|it| it.is_limited());
+        if has_nodes
+            || !rule.condition.covers(&Condition {
+                staged: true,
+                ..Condition::NONE
+            })
+        {
             return Err(ReplaceError::Conditional(replace_unprintable(name)));
         }
         removed.insert(place.start, place.end);

@@ -7,6 +7,7 @@
 use std::fmt;
 
 use dsi_api::v1::PolicyBundle;
+use dsi_engine::SnId;
 use dsi_engine::image::{Image, ImageError, PolicyMeta};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -111,6 +112,11 @@ impl VerifiedPolicy {
     /// A view of the validated image.
     pub fn image(&self) -> Image<'_> {
         Image::from_validated(&self.bundle.image, self.meta)
+    }
+
+    /// The same, with the selectors of a node.
+    pub fn image_on(&self, snid: u32) -> Image<'_> {
+        self.image().on(SnId::node(snid).unwrap_or(SnId::NONE))
     }
 
     /// The signers whose signatures were verified.

@@ -57,6 +57,7 @@ impl Module for RunningModule {
 }
 
 pub(super) struct Classifier {
+    pub snid: u32,
     pub module: Arc<dyn Module>,
     pub identifier: Arc<Identifier>,
     pub link: ServiceLink,
@@ -168,7 +169,7 @@ impl Classifier {
             return;
         };
         let placed = match &found {
-            Ok(Some(found)) => found.place(&policy.image()),
+            Ok(Some(found)) => found.place(&policy.image_on(self.snid)),
             Ok(None) => Ok(None),
             Err(error) => Err(error.clone()),
         };

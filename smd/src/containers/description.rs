@@ -131,7 +131,7 @@ impl Found {
                     ..container
                 })
         };
-        if !self.has_digests && policy.entries::<ContainerEntry>().any(needs_digest) {
+        if !self.has_digests && policy.selectors::<ContainerEntry>().any(needs_digest) {
             return Err(self.error(Cause::UnknownDigest));
         }
         match policy.place(&container) {

@@ -87,7 +87,7 @@ impl<F: FnOnce()> Driver<F> {
 
     pub(super) fn save_selectors(&self, policy: &VerifiedPolicy) -> Result<(), FileError> {
         self.directory
-            .save_selectors(&Selector::all(&policy.image()))
+            .save_selectors(&Selector::all(&policy.image_on(self.gossip.node.snid)))
     }
 
     /// Writes the changes of a large node map whose write was deferred.

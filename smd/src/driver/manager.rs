@@ -186,7 +186,7 @@ impl Manager {
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
         let links = ServiceLinks::default();
         if self.access.is_local() {
-            crate::containers::start(links.link("containers"), &metrics, &self.watchdog)?;
+            crate::containers::start(snid, links.link("containers"), &metrics, &self.watchdog)?;
             key_requests::start(links.link("key-requests"), watched("key-requests"))?;
         }
         let access_control = watched("access-control");

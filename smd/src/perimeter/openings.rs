@@ -37,9 +37,11 @@ pub(super) type Openings = BTreeMap<Traffic, Vec<IpNet>>;
 
 /// The traffic from outside that the policy admits to a node at a given moment.
 pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
-    let policy = image.policy();
+    let policy = image.policy().on(node);
     let applies = |on: SnId, rule: u32| {
-        (on.is_none() || on == node) && policy.condition(rule).is_none_or(|it| it.holds(&moment))
+        (on.is_none() || on == node)
+            && policy.applies_here(rule)
+            && policy.condition(rule).is_none_or(|it| it.holds(&moment))
     };
     let mut openings = Openings::new();
     for e in image.entries::<NetworkEntry>() {

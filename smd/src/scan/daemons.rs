@@ -114,7 +114,7 @@ impl Daemons {
     /// By path, the zone and the unit of each daemon.
     fn programs(&self, image: &Image<'_>, units: &UnitFiles) -> BTreeMap<String, (ScId, String)> {
         let mut programs = BTreeMap::new();
-        for entry in image.entries::<WorkloadEntry>() {
+        for entry in image.selectors::<WorkloadEntry>() {
             let name = str::from_utf8(image.text(entry.name)).unwrap_or_default();
             let unit = match name.starts_with('/') {
                 true => unit_of(name),

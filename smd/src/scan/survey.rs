@@ -101,7 +101,7 @@ impl Survey {
         open: &OpenProcesses,
         poll: Duration,
     ) -> ZoneReport {
-        let (image, root) = (target.policy.image(), pass.system.root());
+        let (image, root) = (target.image(), pass.system.root());
         let units = root.as_deref().map(UnitFiles::read).unwrap_or_default();
         let mut found = stranded::find(&image, pass.processes, pass.next, pass.system);
         for (_, unit) in found.iter_mut().filter(|(_, it)| it.is_restartable()) {

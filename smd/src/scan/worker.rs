@@ -53,6 +53,8 @@ pub struct Scanned {
 pub(crate) struct ScanTarget {
     /// The active policy.
     pub policy: Arc<VerifiedPolicy>,
+    /// The node's SnID in the module.
+    pub snid: u32,
     /// Identifies the module instance that enforces the policy.
     pub instance: u64,
     /// The policy may still be rolled back. A process could not be moved back then, so none is moved.
@@ -70,6 +72,11 @@ pub(super) enum Request {
 }
 
 impl ScanTarget {
+    /// The policy's image, with this node's selectors.
+    pub(super) fn image(&self) -> Image<'_> {
+        self.policy.image_on(self.snid)
+    }
+
     pub(super) fn key(&self) -> (u64, u64, bool) {
         (self.policy.version(), self.instance, self.unconfirmed)
     }
@@ -145,7 +152,7 @@ impl Worker {
                 self.publish(ZoneReport::default());
                 continue;
             };
-            let (image, version) = (subject.policy.image(), subject.policy.version());
+            let (image, version) = (subject.image(), subject.policy.version());
             let began = Instant::now();
             self.survey.begin(version);
             let mut zones = self.survey.empty_report();

@@ -59,9 +59,7 @@ impl Inventory<'_> {
             .filter(|it| it.ends_with(".service") && !it.starts_with('/') && !self.selects(it))
             .collect();
         let (mut coverage, mut searches) = (Coverage::default(), 0..MAX_SEARCHES);
-        let mut rules = BTreeSet::new();
-        for entry in self.image.entries::<WorkloadEntry>() {
-            rules.insert(entry.rule);
+        for entry in self.image.selectors::<WorkloadEntry>() {
             let nearest = match self.unmet(&entry, &running) {
                 None => {
                     coverage.selecting.insert(entry.rule);
@@ -76,8 +74,7 @@ impl Inventory<'_> {
             coverage.suggest(entry.rule, nearest);
         }
         let containers = self.containers();
-        for entry in self.image.entries::<ContainerEntry>() {
-            rules.insert(entry.rule);
+        for entry in self.image.selectors::<ContainerEntry>() {
             let selector = self.image.selector(&entry);
             if containers.values().any(|(it, _)| matches(&selector, it)) {
                 coverage.selecting.insert(entry.rule);
@@ -88,7 +85,9 @@ impl Inventory<'_> {
                 coverage.suggest(entry.rule, described.map(|it| it.to_string()));
             }
         }
-        coverage.workloads = rules.len();
+        // The server combines the reports of all nodes, so this includes the selectors of the others.
+        coverage.workloads = self.image.entries::<WorkloadEntry>().count()
+            + self.image.entries::<ContainerEntry>().count();
         coverage
     }
 

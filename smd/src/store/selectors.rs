@@ -27,7 +27,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// All selectors of a policy.
+    /// All selectors of a policy, except those that are limited to other nodes than the image's.
     pub fn all(image: &Image<'_>) -> BTreeSet<Self> {
         let new = |name: &[u8], user: u32, path: &[u8], label: Option<ScId>| Self {
             name: String::from_utf8_lossy(name).into_owned(),
@@ -37,7 +37,7 @@ impl Selector {
         };
         let is_zone = |scid: ScId| scid != ScId::DEFAULT && !scid.is_exempt();
         let workloads = image
-            .entries::<WorkloadEntry>()
+            .selectors::<WorkloadEntry>()
             .filter(|it| is_zone(it.zone))
             .map(|it| new(image.text(it.name), it.user, image.text(it.path), None));
         let plain = image

@@ -4,7 +4,7 @@
 use std::{io, process::Command};
 
 use dsi_engine::{
-    Image, ScId,
+    Image, ScId, SnId,
     instance::{ANY_USER, Instance},
 };
 use smd::store::directory::Directory;
@@ -20,6 +20,11 @@ pub fn check(directory: &Directory, this: &mut Subject<'_>) {
     let Ok(image) = Image::validate(&bundle.image) else {
         return;
     };
+    let node = directory
+        .identity()
+        .ok()
+        .and_then(|it| SnId::node(it.node.snid));
+    let image = image.on(node.unwrap_or(SnId::NONE));
     let shown = Command::new("systemctl")
         .args([
             "show",

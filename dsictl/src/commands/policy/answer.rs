@@ -247,7 +247,9 @@ impl AnswerReport {
         let limits = |space: &Space| {
             let addresses = words.named_addresses(space.addresses(), answer.asked.addresses());
             let addresses = addresses.map(|it| format!("outside ({it})"));
-            let text = addresses.unwrap_or_default() + &words.when(space, &answer.asked);
+            let nodes = Some(space.source_nodes()).filter(|it| *it != answer.asked.source_nodes());
+            let nodes = nodes.map(|it| words.on_nodes(it)).unwrap_or_default();
+            let text = addresses.unwrap_or_default() + &nodes + &words.when(space, &answer.asked);
             text.trim_start().to_owned()
         };
         let case = |case: &Case| CaseReport {

@@ -14,7 +14,7 @@ use dsi_advisor::{
     time::now,
 };
 use dsi_api::v1;
-use dsi_engine::ScId;
+use dsi_engine::{ScId, SnId};
 use dsp_schema::analysis::{Compiled, cut_off};
 
 use crate::{
@@ -88,8 +88,8 @@ pub async fn check(
     }
     let applier = place
         .snid
-        .and(place.scid)
-        .map(|it| Applier::found(ScId(it)));
+        .zip(place.scid)
+        .map(|(node, zone)| Applier::found(ScId(zone), SnId::node(node).unwrap_or(SnId::NONE)));
     let check_applier = |in_force: Option<&NamedPolicy>| match applier
         .as_ref()
         .and_then(|it| it.effect(asked, in_force))

@@ -161,9 +161,10 @@ impl<'a> Image<'a> {
     pub fn place(&self, container: &Container<'_>) -> Placement {
         let mut best = None;
         let mut winners = alloc::vec::Vec::new();
-        for entry in self.entries::<ContainerEntry>() {
+        let policy = self.policy();
+        for entry in self.selectors::<ContainerEntry>() {
             let selector = self.selector(&entry);
-            if !selector.matches(container) {
+            if !selector.matches(container) || !policy.applies_here(entry.rule) {
                 continue;
             }
             let rank = Some(selector.rank());
@@ -172,15 +173,18 @@ impl<'a> Image<'a> {
                 winners.clear();
             }
             if rank == best {
-                winners.push((entry.rule, entry.zone));
+                if policy.has_node_limits(entry.rule) {
+                    winners.retain(|(_, _, other)| *other != selector);
+                }
+                winners.push((entry.rule, entry.zone, selector));
             }
         }
-        winners.sort_unstable_by_key(|(rule, _)| *rule);
-        let Some(&(rule, zone)) = winners.first() else {
+        winners.sort_unstable_by_key(|(rule, ..)| *rule);
+        let Some(&(rule, zone, _)) = winners.first() else {
             return Placement::Unselected;
         };
-        match winners.iter().find(|(_, other)| *other != zone) {
-            Some(&(other, _)) => Placement::Tie {
+        match winners.iter().find(|(_, other, _)| *other != zone) {
+            Some(&(other, ..)) => Placement::Tie {
                 rules: [rule, other],
             },
             None => Placement::Zone { zone, rule },

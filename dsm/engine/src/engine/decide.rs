@@ -295,10 +295,13 @@ impl Policy<'_> {
     /// What the network permissions say of a source and a target; if one of them is outside, also those for where it is.
     #[inline]
     fn find_between(&self, source: Peer, target: Peer, bits: u16, remote: &Remote) -> Finding {
-        let tuple = tuple(source, target);
-        let mut finding = self.find_network(&tuple, remote.own_port, bits);
+        let (tuple, policy) = (
+            tuple(source, target),
+            self.between(source.snid, target.snid),
+        );
+        let mut finding = policy.find_network(&tuple, remote.own_port, bits);
         if source == Peer::OUTSIDE || target == Peer::OUTSIDE {
-            self.find_outside(&tuple, remote, bits, &mut finding);
+            policy.find_outside(&tuple, remote, bits, &mut finding);
         }
         finding
     }
@@ -465,7 +468,7 @@ impl Policy<'_> {
             return self.process(subject, own_node, target, permission);
         }
         let by_zone = self.find_process(subject, own_node, target, permission);
-        let by_path = self.find_unix(subject, target, permission, path);
+        let by_path = self.find_unix(subject, own_node, target, permission, path);
         self.settle_traffic(by_zone.with(by_path), subject == target, [subject, target])
     }
 
@@ -477,7 +480,7 @@ impl Policy<'_> {
         }
         let connect = ProcessPermission::UnixConnect;
         let by_zone = self.find_process(zone, node, ScId::DEFAULT, connect);
-        let by_path = self.find_unix(zone, ScId::DEFAULT, connect, WORKLOAD_SOCKET);
+        let by_path = self.find_unix(zone, node, ScId::DEFAULT, connect, WORKLOAD_SOCKET);
         let implied = self.find_system(zone, node, CHROOT).is_granted();
         self.settle(by_zone.with(by_path), implied)
             .and(|| self.hosting(node, zone))
@@ -498,12 +501,18 @@ impl Policy<'_> {
         }
         let find = |target| {
             let by_zone = self.find_process(subject, own_node, target, permission);
-            by_zone.with(self.find_unix(subject, target, permission, path))
+            by_zone.with(self.find_unix(subject, own_node, target, permission, path))
         };
         let mut finding = find(ScId::DEFAULT);
         self.each_unix(subject, Name::whole(canonical(path)), |e| {
             if e.allow & ACTIVATION != 0 {
-                finding.note(self, permission.bit(), e.allow, e.deny, e.rule);
+                finding.note(
+                    &self.on(own_node),
+                    permission.bit(),
+                    e.allow,
+                    e.deny,
+                    e.rule,
+                );
                 let deny = find(e.target).deny;
                 finding = finding.with(Finding { grant: 0, deny });
             }
@@ -515,7 +524,8 @@ impl Policy<'_> {
     /// the replies; a process permission has one direction, and its deny holds.
     pub fn unix_replies(&self, client: ScId, own_node: SnId, server: ScId, path: &[u8]) -> bool {
         let send = ProcessPermission::UnixSend;
-        self.find_unix(client, server, send, path).is_granted()
+        self.find_unix(client, own_node, server, send, path)
+            .is_granted()
             && self.find_process(server, own_node, client, send).deny == 0
             && self
                 .unix(client, own_node, server, send, path)

@@ -124,7 +124,8 @@ impl Policy<'_> {
                 target_node,
             };
             let mut finding = Finding::default();
-            self.find_outside(&tuple, &remote, bit, &mut finding);
+            self.between(source_node, target_node)
+                .find_outside(&tuple, &remote, bit, &mut finding);
             if ignores_grants {
                 finding.grant = 0;
             }

@@ -3,15 +3,17 @@
 
 use crate::analysis::allow::Traffic;
 use crate::analysis::files::{always, periods};
+use crate::analysis::nodes::{limit, split};
 use crate::analysis::partition::{Parts, slices};
-use crate::analysis::space::{ADDRESS, network};
+use crate::analysis::space::{ADDRESS, SOURCE_NODE, network};
 use crate::analysis::{
     Answer, Case, Compiled, Describer, End, Finding, Grant, Obstacle, Operation, Question, Set,
     Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
+use crate::model::Scope;
 use crate::model::short_form::Peers;
-use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::{NodeLimit, OutsideEntry};
 use dsi_engine::protocols::{Far, MASK, Opener, SCTP};
 use dsi_engine::{Condition, Decision, Image, Reason, ScId, SnId, SocketPermission};
 use std::collections::BTreeMap;
@@ -129,6 +131,12 @@ impl<'p> ProtocolAnalysis<'p> {
                 .unwrap_or_else(any);
         }
         let zones = Vec::from_iter(question.zones());
+        // Only a deny of addresses can name nodes, so the node that matters is that of the only zone.
+        if let [(zone, _)] = zones[..]
+            && !zone.node.is_none()
+        {
+            asked.0[SOURCE_NODE] = Set::one(zone.node.get().into());
+        }
         let limits = zones
             .iter()
             .flat_map(|(end, _)| self.limits(end.scid, question.protocol));
@@ -145,7 +153,13 @@ impl<'p> ProtocolAnalysis<'p> {
             };
             let policy = self.policy.policy().at(at.moment);
             let decisions = zones.iter().zip(&free).map(|((end, opener), is_free)| {
-                match policy.protocol_packet(end.scid, end.node, question.protocol, far, *opener) {
+                match policy.protocol_packet(
+                    end.scid,
+                    at.source_node,
+                    question.protocol,
+                    far,
+                    *opener,
+                ) {
                     decision if *is_free && !decision.is_by_right() => Decision::PERMIT,
                     decision => decision,
                 }
@@ -164,15 +178,19 @@ impl<'p> ProtocolAnalysis<'p> {
         Answer { asked, cases }
     }
 
-    /// The addresses and the condition of each entry that can decide for a zone and a protocol.
+    /// The addresses, the condition and the nodes of each entry that can decide for a zone and a protocol.
     pub(super) fn limits(&self, zone: ScId, protocol: u8) -> impl Iterator<Item = Limit> {
         let entries = self.entries.get(&zone).into_iter().flatten();
         let entries = entries.filter(move |it| (it.first..=it.last).contains(&protocol.into()));
         entries.map(|it| {
-            let condition = self.policy.policy().condition(it.rule);
+            let policy = self.policy.policy();
+            let mut ends = [NodeLimit::SOURCE, NodeLimit::TARGET].into_iter();
+            let nodes = ends.find_map(|end| limit(&policy, it.rule, end));
+            let condition = policy.condition(it.rule);
             (
                 network(it.address, it.prefix),
                 condition.unwrap_or_default(),
+                nodes,
             )
         })
     }
@@ -230,7 +248,13 @@ impl<'p> ProtocolAnalysis<'p> {
         let deny = bare_denies(&self.policy.dsp).find(|(rule, it)| {
             let is_enforced =
                 !rule.condition.staged && when.time.unwrap_or(0) < rule.condition.until;
-            is_enforced && (covers(&it.from, &it.to) || covers(&it.to, &it.from))
+            let is_here = |scope: &Scope| {
+                let ends = [&scope.source_nodes, &scope.target_nodes];
+                zone.node.is_none() || ends.iter().all(|it| it.contains(zone.node))
+            };
+            is_enforced
+                && self.policy.scopes().get(&rule.id).is_none_or(is_here)
+                && (covers(&it.from, &it.to) || covers(&it.to, &it.from))
         });
         deny.map(|(rule, _)| rule.id)
     }
@@ -269,18 +293,22 @@ impl Compiled {
     }
 }
 
-/// The addresses and the condition under which an entry applies.
-pub(super) type Limit = (Set, Condition);
+/// The addresses, the condition and the zone's nodes under which an entry applies.
+pub(super) type Limit = (Set, Condition, Option<Set>);
 
 /// Splits `whole` into regions in which no entry begins or ceases to apply.
 pub(super) fn regions(whole: &Space, limits: &[Limit]) -> impl Iterator<Item = Space> {
-    let slices = slices(limits.iter().map(|(addresses, _)| addresses));
+    let slices = slices(limits.iter().map(|(addresses, ..)| addresses));
     slices.into_iter().flat_map(move |(covering, ranges)| {
         let mut space = whole.clone();
         space.0[ADDRESS] = Set::of(ranges).intersection(whole.addresses());
         let conditions = Vec::from_iter(covering.iter().map(|n| limits[*n].1));
-        periods(&space, &conditions)
-            .into_iter()
-            .map(|(space, _)| space)
+        let nodes = covering.iter().filter_map(|n| limits[*n].2.as_ref());
+        let classes = split(whole.source_nodes(), nodes).into_iter();
+        let regions = classes.flat_map(move |(_, nodes)| {
+            space.0[SOURCE_NODE] = nodes;
+            periods(&space, &conditions)
+        });
+        regions.map(|(space, _)| space)
     })
 }

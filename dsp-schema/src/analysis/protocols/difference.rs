@@ -6,8 +6,8 @@ use crate::analysis::files::always;
 use crate::analysis::partition::Parts;
 use crate::analysis::space::ADDRESS;
 use crate::analysis::{Compiled, Outcome, Set, Space};
+use dsi_engine::ScId;
 use dsi_engine::protocols::{Far, GRANTED, Opener, SCTP};
-use dsi_engine::{ScId, SnId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A comparison looks at no more than this many entries and regions, which takes about a second.
@@ -127,7 +127,7 @@ fn changes(
         };
         let decisions = sides.each_ref().map(|side| {
             let policy = side.policy.policy().at(at.moment);
-            policy.protocol_packet(zone, SnId::NONE, protocol, far, opener)
+            policy.protocol_packet(zone, at.source_node, protocol, far, opener)
         });
         let outcomes = decisions.each_ref().map(Outcome::of);
         if outcomes[0] != outcomes[1] {

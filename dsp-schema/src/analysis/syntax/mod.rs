@@ -61,8 +61,9 @@ impl Compiled {
         text: &str,
     ) -> Result<(Vec<Question>, When, Within), Diagnostics> {
         let mut words = words(text, 0);
-        let within = take_sets(&mut words, &self.names.sets);
+        let mut within = take_sets(&mut words, &self.names.sets);
         read(name, text, self, |reader, end| {
+            within.node = reader.take_node(&mut words);
             reader.question(self, &words, end)
         })
         .map(|(questions, when)| (questions, when, within))
@@ -152,7 +153,8 @@ fn expectations(
         let said = whole.split('#').next().unwrap_or("");
         let mut words = words(said, offset);
         if let Some(question) = words.get_mut(1..).filter(|_| takes_all) {
-            let within = take_sets(question, &policy.names.sets);
+            let mut within = take_sets(question, &policy.names.sets);
+            within.node = reader.take_node(question);
             found
                 .within
                 .extend((!within.is_any()).then_some((line, within)));

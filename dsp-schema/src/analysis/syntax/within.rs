@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the named sets in a question. A [`Question`](crate::analysis::Question) cannot hold them, so it is asked about
+//! Finds the named sets in a question, and the node of `default@NODE start`. A [`Question`](crate::analysis::Question) cannot hold them, so it is asked about
 //! all addresses or ports, and a [`Within`] narrows it.
 
+use super::tokens::part;
 use crate::analysis::question::Within;
 use crate::analysis::sets::{addresses_of, ports_of};
 use crate::model::Sets;
-use crate::parse::Value;
+use crate::parse::{Reader, Value};
+use dsi_engine::SnId;
 
 /// Replaces each name of a set by the words for all addresses or ports, and returns the sets.
 pub(super) fn take_sets(words: &mut [Value], sets: &Sets) -> Within {
@@ -31,4 +33,18 @@ pub(super) fn take_sets(words: &mut [Value], sets: &Sets) -> Within {
         }
     }
     within
+}
+
+impl Reader<'_> {
+    /// Removes the node from the subject of a question about `start`, and returns it.
+    pub(super) fn take_node(&mut self, words: &mut [Value]) -> Option<SnId> {
+        let [subject, verb, ..] = words else {
+            return None;
+        };
+        let is_start = verb.text.eq_ignore_ascii_case("start");
+        let at = subject.text.find('@').filter(|_| is_start)?;
+        let node = self.snid_of(&part(subject, at + 1..subject.text.len()));
+        *subject = part(subject, 0..at);
+        node
+    }
 }

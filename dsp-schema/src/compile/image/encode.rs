@@ -9,8 +9,8 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry,
-    SystemEntry, TransitionEntry,
+    AccessEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, NodeLimit, ProgramEntry,
+    SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 
 /// The bytes of an image entry that have not been written yet.
@@ -198,6 +198,17 @@ impl Write for ContainerEntry {
         }
         out.put(self.rule.to_le_bytes());
     }
+}
+
+/// The bytes of a record in the section of node limits.
+pub(super) fn node_limit(limit: &NodeLimit) -> [u8; NodeLimit::LEN] {
+    let mut bytes = [0; NodeLimit::LEN];
+    let mut out = Place(&mut bytes);
+    out.put(limit.rule.to_le_bytes());
+    out.put(limit.end.to_le_bytes());
+    out.put(limit.first.to_le_bytes());
+    out.put(limit.last.to_le_bytes());
+    bytes
 }
 
 /// A SnID in an entry; it never has more than 16 bits.

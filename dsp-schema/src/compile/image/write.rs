@@ -2,13 +2,13 @@
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
 use super::contents::{Contents, Extensions, Named, NetworkSettings};
-use super::encode::{Place, Write};
+use super::encode::{Place, Write, node_limit};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, FileEntry, HEADER_LEN, Kind, MAGIC,
     MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
-    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, SECTIONS,
-    TEXTS, Text, body, flags, header,
+    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS,
+    NodeLimit, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -145,19 +145,21 @@ impl Contents {
         extensions: &Extensions,
         network: NetworkSettings,
     ) -> Result<Vec<u8>, WriteError> {
-        self.write_with_files(extensions, network, &[])
+        self.write_version_10(extensions, network, &[], &[])
     }
 
-    /// Like [`Self::write_all`], with the sorted file rules of image format version 10.
-    pub(crate) fn write_with_files(
+    /// Like [`Self::write_all`], with the sorted file rules and node limits of image format version 10.
+    pub(crate) fn write_version_10(
         &self,
         extensions: &Extensions,
         network: NetworkSettings,
         files: &[FileEntry<'_>],
+        limits: &[NodeLimit],
     ) -> Result<Vec<u8>, WriteError> {
         let texts = Texts::of(extensions);
         let mut outsides = self.outsides.iter().map(|e| e.allow | e.deny);
         let needs_version_10 = !files.is_empty()
+            || !limits.is_empty()
             || outsides.any(|bits| bits & protocols::MASK != 0)
             || self.systems.iter().any(|e| e.allow & PERMISSIVE != 0);
         let flags = self.flags(extensions, network);
@@ -172,6 +174,7 @@ impl Contents {
         let has_containers = !extensions.containers.is_empty();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if !limits.is_empty() => (MAGIC_FILES, NODE_LIMITS as usize),
             _ if needs_version_10 => (MAGIC_FILES, FILES as usize),
             _ if has_containers => (MAGIC_CONTAINERS, Kind::Container as usize),
             _ if has_programs => (MAGIC_PROGRAMS, Kind::Program as usize),
@@ -217,6 +220,9 @@ impl Contents {
                 .iter()
                 .flat_map(|it| it.head().into_iter().chain(it.path.iter().copied()));
             out.add_plain(FILES, records.collect());
+        }
+        if !limits.is_empty() {
+            out.add_plain(NODE_LIMITS, limits.iter().flat_map(node_limit).collect());
         }
 
         let len = out.image.len();

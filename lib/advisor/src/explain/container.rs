@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Advice on denials that involve containers, where a rule is often not the fix.
 
-use dsi_engine::{Reason, ScId, container::Placement};
+use dsi_engine::{Reason, ScId, SnId, container::Placement};
 
 use crate::{
     container::Container,
@@ -32,9 +32,19 @@ pub(super) fn hints(
              \"userland-proxy\": false in /etc/docker/daemon.json"
         ));
     }
-    hints.extend(in_default().filter_map(|it| Some(unselected(&container(it)?, newest))));
+    hints.extend(in_default().filter_map(|it| {
+        Some(unselected(
+            &container(it)?,
+            node_of(denial.node_snid),
+            newest,
+        ))
+    }));
     hints.dedup();
     hints
+}
+
+fn node_of(snid: u32) -> SnId {
+    SnId::node(snid).unwrap_or(SnId::NONE)
 }
 
 fn container(process: &Process) -> Option<Container> {
@@ -61,7 +71,7 @@ fn unclassified(denial: &Denial, policy: Option<&NamedPolicy>) -> String {
         .to_owned();
     };
     if let Some(NamedPolicy { name, policy, .. }) = policy
-        && let Placement::Tie { rules } = container.placement(policy)
+        && let Placement::Tie { rules } = container.placement(policy, node_of(denial.node_snid))
     {
         let [first, second] = rules.map(|rule| policy.rule_in_words(rule, name));
         return format!(
@@ -75,14 +85,14 @@ fn unclassified(denial: &Denial, policy: Option<&NamedPolicy>) -> String {
 }
 
 /// How to get a container out of `default`.
-fn unselected(container: &Container, newest: Option<&NamedPolicy>) -> String {
+fn unselected(container: &Container, node: SnId, newest: Option<&NamedPolicy>) -> String {
     let label = container.names.label();
     let (kind, restart) = match container.is_pod() {
         true => ("pod", "recreate"),
         false => ("container", "restart"),
     };
     if let Some(NamedPolicy { name, policy, .. }) = newest
-        && let Placement::Zone { zone, .. } = container.placement(policy)
+        && let Placement::Zone { zone, .. } = container.placement(policy, node)
     {
         // The zone's selector may have lost to a selector with labels or a digest, which audit events do not include.
         let zone = policy.names().spell_context(zone.0);

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dsi_engine::{ScId, container::Placement, instance::Instance};
+use dsi_engine::{ScId, SnId, container::Placement, instance::Instance};
 use procfs::{FromRead, ProcessCGroups, process::Status};
 
 use super::{
@@ -112,7 +112,7 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
     let catch_all = existing.and_then(|it| container.catch_all(it.compiled()));
     if let Some(existing) = existing.filter(|_| catch_all.is_none()) {
         let policy = existing.compiled();
-        let zone = match container.placement(policy) {
+        let zone = match container.placement(policy, SnId::NONE) {
             Placement::Zone { zone, .. } => Some(zone),
             Placement::Tie { .. } => {
                 return Err("equally specific selectors of two zones match it, so it cannot start");
@@ -122,8 +122,10 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
                     cgroup: running.cgroup.as_bytes(),
                     user: running.user,
                 };
-                let selected = policy.policy().workload(&who, &[], |_| false);
-                selected.filter(|it| it.has_cgroup).map(|it| it.zone)
+                policy.find_on(SnId::NONE, |image| {
+                    let selected = image.policy().workload(&who, &[], |_| false);
+                    selected.filter(|it| it.has_cgroup).map(|it| it.zone)
+                })
             }
         };
         if let Some(zone) = zone {

@@ -102,8 +102,10 @@ impl<'a> Existing<'a> {
                 cgroup: service.cgroup.as_bytes(),
                 user: service.user.unwrap_or(ANY_USER),
             };
-            let selected = self.policy.policy().workload(&who, &[], |_| false)?;
-            Some((Entered::ByWorkload, selected.zone))
+            self.policy.find_on(SnId::NONE, |image| {
+                let zone = image.policy().workload(&who, &[], |_| false)?.zone;
+                Some((Entered::ByWorkload, zone))
+            })
         };
         let best = matches.min().map(|(_, entered, zone)| (entered, zone));
         let (entered, scid) = best.or_else(by_place)?;

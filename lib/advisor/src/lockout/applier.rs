@@ -4,7 +4,7 @@
 
 use std::{fs, path::PathBuf};
 
-use dsi_engine::{ScId, instance::Instance, workload::file_name};
+use dsi_engine::{ScId, SnId, instance::Instance, workload::file_name};
 
 use super::stranding::ZoneChange;
 use crate::policy::NamedPolicy;
@@ -15,6 +15,7 @@ const MAX_PARENTS: usize = 64;
 /// The process that applies a policy, on a node.
 pub struct Applier {
     zone: ScId,
+    node: SnId,
     /// The process and its ancestors, whose zones it would inherit.
     lineage: Vec<Ancestor>,
 }
@@ -67,7 +68,7 @@ impl Ancestor {
     }
 
     /// The zone that a policy's workloads select this process for, and the rule.
-    fn selected(&self, asked: &NamedPolicy) -> Option<(ScId, u32)> {
+    fn selected(&self, asked: &NamedPolicy, node: SnId) -> Option<(ScId, u32)> {
         let who = Instance {
             cgroup: self.cgroup.as_bytes(),
             user: self.user,
@@ -80,20 +81,28 @@ impl Ancestor {
             let mut own = self.programs.iter().flat_map(fs::canonicalize);
             wanted.is_ok_and(|wanted| own.any(|it| it == wanted))
         };
-        let selected = asked.policy.policy().workload(&who, &names, runs)?;
+        let selected = asked
+            .policy
+            .policy()
+            .on(node)
+            .workload(&who, &names, runs)?;
         (selected.zone != ScId::DEFAULT).then_some((selected.zone, selected.rule))
     }
 }
 
 impl Applier {
-    /// This process, which was in `zone` before it took the management ScID.
-    pub fn found(zone: ScId) -> Self {
+    /// This process, which was in `zone` before it took the management ScID, and runs on `node`.
+    pub fn found(zone: ScId, node: SnId) -> Self {
         let first = Ancestor::read(std::process::id());
         let lineage = std::iter::successors(first, |(_, parent)| {
             (*parent > 1).then(|| Ancestor::read(*parent))?
         });
         let lineage = lineage.take(MAX_PARENTS).map(|(it, _)| it).collect();
-        Self { zone, lineage }
+        Self {
+            zone,
+            node,
+            lineage,
+        }
     }
 
     /// Whether the process is in a zone already. Only then does [`Self::effect`] use the active policy.
@@ -114,7 +123,8 @@ impl Applier {
         }
         if !self.is_in_zone() {
             let mut oldest_first = self.lineage.iter().rev();
-            let (by, (zone, rule)) = oldest_first.find_map(|it| Some((it, it.selected(asked)?)))?;
+            let (by, (zone, rule)) =
+                oldest_first.find_map(|it| Some((it, it.selected(asked, self.node)?)))?;
             let what = format!(
                 "confine the process that applies it: zone {} selects {} in {}, by {}",
                 names.spell_context(zone.0),
@@ -174,6 +184,7 @@ mod tests {
             programs: Vec::new(),
         };
         Applier {
+            node: SnId::NONE,
             zone: ScId(zone),
             lineage: users.iter().map(ancestor).collect(),
         }
@@ -223,7 +234,8 @@ mod tests {
     fn this_process_is_found_by_its_program() {
         let is_confined = |path: &str| {
             let zone = format!(r#"<zone name="a" ScID="10"><workload path="{path}"/></zone>"#);
-            let effect = Applier::found(ScId::DEFAULT).effect(&policy("enforcing", &zone), None);
+            let effect =
+                Applier::found(ScId::DEFAULT, SnId::NONE).effect(&policy("enforcing", &zone), None);
             effect.is_some()
         };
         assert!(is_confined(

@@ -6,13 +6,13 @@
 //! some server addresses does not count as cutting the protocol off.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
 use dsi_api::v1;
 use dsi_engine::{Phase, ScId, SnId, SystemPermission, instance::Instance};
-use dsp_schema::analysis::{Compiled, End, Finding, Operation, Question, Set, When};
+use dsp_schema::analysis::{Compiled, End, Finding, Operation, Question, Set, When, node_classes};
 
 use super::Warning;
 use crate::{
@@ -102,21 +102,33 @@ fn every_node() -> Set {
 }
 
 impl Protocol {
-    /// The zones whose workloads select a unit of the protocol's clients; `default` if there are none.
-    fn zones(&self, policy: &Compiled) -> BTreeSet<ScId> {
-        let zone = |unit: &&str| {
-            let cgroup = format!("/system.slice/{unit}");
-            let who = Instance {
-                cgroup: cgroup.as_bytes(),
-                user: 0,
+    /// The zones whose workloads select a unit of the protocol's clients, each with the nodes on which they do; `default`
+    /// where there are none.
+    fn zones(&self, policy: &Compiled) -> BTreeMap<ScId, Set> {
+        let mut found: BTreeMap<ScId, Set> = BTreeMap::new();
+        for (node, nodes) in node_classes(&[policy]) {
+            let zone = |unit: &&str| {
+                let cgroup = format!("/system.slice/{unit}");
+                let who = Instance {
+                    cgroup: cgroup.as_bytes(),
+                    user: 0,
+                };
+                Some(
+                    policy
+                        .policy()
+                        .on(node)
+                        .workload(&who, &[], |_| false)?
+                        .zone,
+                )
             };
-            Some(policy.policy().workload(&who, &[], |_| false)?.zone)
-        };
-        let zones: BTreeSet<ScId> = self.clients.iter().filter_map(zone).collect();
-        match zones.is_empty() {
-            true => BTreeSet::from([ScId::DEFAULT]),
-            false => zones,
+            let zones = Vec::from_iter(self.clients.iter().filter_map(zone));
+            let default = zones.is_empty().then_some(ScId::DEFAULT);
+            for zone in zones.into_iter().chain(default) {
+                let all = found.entry(zone).or_default();
+                *all = all.union(&nodes);
+            }
         }
+        found
     }
 
     /// The nodes on which the protocol works for a client in a zone.
@@ -182,12 +194,14 @@ pub fn warnings(
     for protocol in &PROTOCOLS {
         let before = in_force.map_or_else(every_node, |NamedPolicy { policy, .. }| {
             let zones = protocol.zones(policy).into_iter();
-            zones.fold(Set::default(), |all, zone| {
-                all.union(&protocol.works_on(policy, zone))
+            zones.fold(Set::default(), |all, (zone, nodes)| {
+                all.union(&protocol.works_on(policy, zone).intersection(&nodes))
             })
         });
-        for zone in protocol.zones(&new.policy) {
-            let lost = before.minus(&protocol.works_on(&new.policy, zone));
+        for (zone, hosts) in protocol.zones(&new.policy) {
+            let lost = before
+                .minus(&protocol.works_on(&new.policy, zone))
+                .intersection(&hosts);
             let Some(place) = in_words(&lost, nodes) else {
                 continue;
             };
@@ -223,7 +237,7 @@ fn clock(new: &NamedPolicy) -> impl Iterator<Item = Warning> {
         let cases = policy.answer(&question).cases;
         policy.policy().meta().enforcing() && !cases.iter().any(|case| case.is_allowed())
     };
-    let zones: Vec<ScId> = ntp.zones(policy).into_iter().filter(is_denied).collect();
+    let zones: Vec<ScId> = ntp.zones(policy).into_keys().filter(is_denied).collect();
     zones.into_iter().map(|zone| {
         let zone = policy.names().spell_context(zone.0);
         Warning {

@@ -25,6 +25,7 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "selected-by-unit-template-cgroup-and-user-ok" => selection::by_process,
+        "selected-by-node-ok" => selection::by_node,
         "selected-by-path-also-after-an-upgrade-ok" => selection::by_path,
         "selected-by-path-that-the-caller-cannot-search-ok" => selection::private_directory,
         "entry-by-path-that-cannot-be-resolved-denied-that-is-absent-ok" => selection::unresolved,
@@ -45,6 +46,7 @@ pub const SUITE: Suite = Suite {
         "look-at-a-zone-by-a-user-or-a-container-denied-by-root-ok" => selection::look,
         "tcp-to-listed-ports-ok" => rules::tcp_allowed,
         "tcp-to-another-port-or-backwards-denied" => rules::tcp_denied,
+        "nodes-of-a-rule-others-denied-listed-ok" => rules::by_nodes,
         "tcp-stream-whose-port-is-withdrawn-aborted-its-twin-ok" => rules::tcp_revoked,
         "udp-request-and-reply-ok" => |c| rules::exchange(c, ""),
         "udp-reply-despite-a-deny-of-that-direction-ok" => |c| rules::exchange(c, rules::NOT_BACKWARDS),

@@ -66,6 +66,7 @@ impl Manager {
         let (answered, answers) = mpsc::channel();
         let metrics = Arc::<Metrics>::default();
         let classifier = Classifier {
+            snid: 1,
             module: Arc::new(FakeModule {
                 subscriptions: subscribed,
                 answers: answered,

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dsi_advisor::policy::NamedPolicy;
 use dsi_engine::ScId;
 use dsp_schema::analysis::{
-    Change, ChangeKind, Describer, Difference, Outcome, Pairing, Pairs, Set, difference,
+    Change, ChangeKind, Describer, Difference, Outcome, Pairing, Pairs, Set, container_changes,
+    difference,
 };
 
 use super::{
@@ -15,6 +16,9 @@ use super::{
     sentences::{Sentence, other, paths, protocol_name, verb, verdict},
 };
 use crate::commands::policy::answer::Where;
+
+/// The nodes on which each change of a container selector applies.
+type Nodes = BTreeMap<Change, Set>;
 
 /// The two policies that are compared.
 pub struct Pair<'p> {
@@ -66,7 +70,13 @@ impl Pair<'_> {
     }
 
     /// Builds the JSON form of a changed decision.
-    fn report(&self, words: &Describer<'_>, change: &Change, flows: Option<u64>) -> ChangeReport {
+    fn report(
+        &self,
+        words: &Describer<'_>,
+        change: &Change,
+        flows: Option<u64>,
+        nodes: &Nodes,
+    ) -> ChangeReport {
         let rules = |asked: &NamedPolicy, ids: &BTreeSet<u32>| {
             ids.iter().filter_map(|id| asked.rule(*id)).collect()
         };
@@ -78,7 +88,7 @@ impl Pair<'_> {
             pairs: pairs.count(),
         });
         ChangeReport {
-            about: self.about(words, &change.what),
+            about: self.about(words, &change.what, nodes.get(change)),
             group,
             before: rules(self.before, &change.before),
             after: rules(self.after, &change.after),
@@ -86,9 +96,9 @@ impl Pair<'_> {
         }
     }
 
-    fn about(&self, words: &Describer<'_>, what: &ChangeKind) -> About {
+    fn about(&self, words: &Describer<'_>, what: &ChangeKind, nodes: Option<&Set>) -> About {
         match what {
-            ChangeKind::Group { what, .. } => self.about(words, what),
+            ChangeKind::Group { what, .. } => self.about(words, what, nodes),
             ChangeKind::Encryption { zones, required } => About::Encryption {
                 zones: self.zones(zones),
                 now: if *required { "required" } else { "optional" },
@@ -117,6 +127,7 @@ impl Pair<'_> {
                 after,
             } => About::Container {
                 selector: selector.clone(),
+                nodes: nodes.and_then(|it| words.all_nodes(it)),
                 was: before.map(|scid| self.end(scid)),
                 now: after.map(|scid| self.end(scid)),
             },
@@ -191,7 +202,7 @@ impl Pair<'_> {
 
     /// Builds the text form of the changed decisions. Permissions with the same source, target and outcome share a
     /// line.
-    fn lines(&self, words: &Describer<'_>, changes: &[Change]) -> Vec<Line> {
+    fn lines(&self, words: &Describer<'_>, changes: &[Change], nodes: &Nodes) -> Vec<Line> {
         type Rules = (BTreeSet<u32>, BTreeSet<u32>, Option<u64>);
         let mut lines: Vec<(Sentence, Rules)> = Vec::new();
         type Alike<'c> = (&'static str, [Outcome; 2], [String; 3], Option<&'c Pairs>);
@@ -214,7 +225,10 @@ impl Pair<'_> {
                 ..
             }) = change.what.first()
             else {
-                lines.push((Sentence::Whole(other(words, &change.what, called)), rules));
+                lines.push((
+                    Sentence::Whole(other(words, &change.what, called, nodes.get(change))),
+                    rules,
+                ));
                 continue;
             };
             let (source, mut target) = words.ends_called(called, access, space, &access.domain());
@@ -290,14 +304,15 @@ pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
 
 pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
     let words = pair.words();
+    let nodes = Nodes::from_iter(container_changes(&pair.before.policy, &pair.after.policy));
     let changes = found.changes.iter().enumerate();
     let mut report = DiffReport {
         before: pair.before.name.clone(),
         after: pair.after.name.clone(),
         changes: changes
-            .map(|(n, change)| pair.report(&words, change, pair.hits.get(n).copied()))
+            .map(|(n, change)| pair.report(&words, change, pair.hits.get(n).copied(), &nodes))
             .collect(),
-        lines: pair.lines(&words, &found.changes),
+        lines: pair.lines(&words, &found.changes, &nodes),
         settings: found.settings,
         incomplete: found.incomplete,
         recorded: None,

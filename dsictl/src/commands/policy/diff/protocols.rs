@@ -46,7 +46,8 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport) {
         };
         let (sign, may, note) = may(change.outcomes);
         let (who, when) = (words.zones(&change.zones), words.when(space, whole));
-        let text = format!("{sign} {who} {may} {access}{when}{note} (protocol)");
+        let nodes = words.on_nodes(space.source_nodes());
+        let text = format!("{sign} {who}{nodes} {may} {access}{when}{note} (protocol)");
         let about = About::Protocol {
             zones: pair.zones(&change.zones),
             protocol,

@@ -139,6 +139,9 @@ pub enum About {
     },
     Container {
         selector: dsp_schema::model::ContainerSelector,
+        /// Absent if the change applies on all nodes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        nodes: Option<dsp_schema::analysis::SetSummary>,
         /// The zone that had the container selector in the old policy, if any.
         was: Option<End>,
         now: Option<End>,

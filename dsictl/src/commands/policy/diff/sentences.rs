@@ -2,7 +2,7 @@
 //! Puts a changed decision into a sentence.
 
 use dsi_engine::ScId;
-use dsp_schema::analysis::{ChangeKind, Describer, Operation, Outcome};
+use dsp_schema::analysis::{ChangeKind, Describer, Operation, Outcome, Set};
 
 use crate::commands::policy::answer::in_short;
 
@@ -79,8 +79,13 @@ pub const fn protocol_name(protocol: u8) -> &'static str {
     if protocol == 6 { "tcp" } else { "udp" }
 }
 
-/// Describes a change that does not concern a permission.
-pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String; 2]) -> String {
+/// Describes a change that does not concern a permission. `nodes` are those of a container selector's change.
+pub fn other(
+    words: &Describer<'_>,
+    what: &ChangeKind,
+    [source, target]: [String; 2],
+    nodes: Option<&Set>,
+) -> String {
     match what.first() {
         ChangeKind::Workload {
             path,
@@ -110,7 +115,8 @@ pub fn other(words: &Describer<'_>, what: &ChangeKind, [source, target]: [String
                 (None, Some(after)) => format!("{after} now selects"),
                 (before, None) => format!("{} no longer selects", before.unwrap_or_default()),
             };
-            format!("~ {who} containers with {selector} (workload)")
+            let nodes = nodes.map(|it| words.on_nodes(it)).unwrap_or_default();
+            format!("~ {who} containers with {selector}{nodes} (workload)")
         }
         ChangeKind::Transition {
             parent,

@@ -15,7 +15,7 @@ pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
 pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
 /// The same of one that has container selectors.
 pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
-/// The same of one that has file rules or names a protocol.
+/// The same of one that has file rules, protocols, permissive zones or node limits.
 pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
 /// The newest version of the format that this release reads.
 pub const FORMAT: u32 = 10;
@@ -32,6 +32,8 @@ pub const NAMES: u32 = 11;
 pub const TEXTS: u32 = 15;
 /// Kind of the section of file rules, which is a list of [`FileEntry`](super::FileEntry).
 pub const FILES: u32 = 18;
+/// Kind of the section that may follow it, which is a sorted list of [`NodeLimit`](super::NodeLimit).
+pub const NODE_LIMITS: u32 = 19;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {

@@ -35,6 +35,10 @@ pub struct PolicyMeta {
     pub(in super::super) containers: Table,
     /// Where the file rules are in the image.
     pub(in super::super) files: Text,
+    /// Where the node limits are in the image.
+    pub(in super::super) node_limits: Text,
+    /// Whether a permission between two zones has node limits.
+    pub(in super::super) limited_networks: bool,
     pub(in super::super) format: u8,
     /// Whether some entry has the bit [`REQUEST`](super::super::permission::REQUEST).
     pub(in super::super) requests: bool,
@@ -77,6 +81,8 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     programs: Table::EMPTY,
     containers: Table::EMPTY,
     files: Text { offset: 0, len: 0 },
+    node_limits: Text { offset: 0, len: 0 },
+    limited_networks: false,
     format: 3,
     requests: false,
     client_ports: false,
@@ -209,7 +215,12 @@ impl PolicyMeta {
 
     /// Whether a network permission names the node of its source or of its target.
     pub const fn has_node_rules(&self) -> bool {
-        self.flags & (flags::SOURCE_NODES | flags::TARGET_NODES) != 0
+        self.flags & (flags::SOURCE_NODES | flags::TARGET_NODES) != 0 || self.limited_networks
+    }
+
+    /// Whether a selector, an `<allow>` or a `<deny>` is limited to some nodes.
+    pub const fn has_node_limits(&self) -> bool {
+        self.node_limits.len != 0
     }
 
     /// Whether all traffic between nodes must use the tunnel.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A validated image, with access to all of its entries.
 
-use super::super::ids::ScId;
+use super::super::ids::{ScId, SnId};
 use super::super::permission::PERMISSIVE;
 use super::entries::{name_of, Entry, InstanceEntry, SystemEntry, Text};
 use super::error::ImageError;
@@ -15,22 +15,29 @@ use super::validate;
 pub struct Image<'a> {
     pub(in super::super) bytes: &'a [u8],
     pub(in super::super) meta: PolicyMeta,
+    pub(in super::super) node: SnId,
 }
 
 impl<'a> Image<'a> {
     /// Checks every byte once. O(length); may run long on a large image, so not under a lock.
     pub fn validate(bytes: &'a [u8]) -> Result<Self, ImageError> {
-        validate::validate(bytes, false).map(|meta| Self { bytes, meta })
+        validate::validate(bytes, false).map(|meta| Self::from_validated(bytes, meta))
     }
 
     /// The same, but also accepts a boot policy, which has version 0.
     pub fn validate_for_boot(bytes: &'a [u8]) -> Result<Self, ImageError> {
-        validate::validate(bytes, true).map(|meta| Self { bytes, meta })
+        validate::validate(bytes, true).map(|meta| Self::from_validated(bytes, meta))
     }
 
     /// The image again, from the same bytes and the [`Self::meta`] that their validation gave.
     pub const fn from_validated(bytes: &'a [u8], meta: PolicyMeta) -> Self {
-        Self { bytes, meta }
+        let node = SnId::NONE;
+        Self { bytes, meta, node }
+    }
+
+    /// The same image, for the selectors of a node. Without this, no selector that names nodes matches.
+    pub const fn on(self, node: SnId) -> Self {
+        Self { node, ..self }
     }
 
     /// What to keep beside the bytes, for [`Policy::from_validated`](super::super::Policy::from_validated).
@@ -59,6 +66,19 @@ impl<'a> Image<'a> {
             Kind::Container => self.meta.containers,
         };
         (0..table.count).map(move |n| E::read(bytes, entry_at::<E>(&table, n)))
+    }
+
+    /// The selectors of a kind, without those that are limited to other nodes; all if the node is not known. The limited
+    /// ones come last, because each overrides the same selector without a limit.
+    pub fn selectors<E: Entry + 'a>(&self) -> impl Iterator<Item = E> + '_ {
+        let policy = self.policy();
+        let general = self
+            .entries()
+            .filter(move |e: &E| !policy.has_node_limits(e.rule()));
+        general.chain(self.entries().filter(move |e: &E| {
+            policy.has_node_limits(e.rule())
+                && (self.node.is_none() || policy.applies_here(e.rule()))
+        }))
     }
 
     /// The zones that have `mode="permissive"`, in no particular order.

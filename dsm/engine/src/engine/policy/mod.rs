@@ -3,6 +3,7 @@
 //! decision.
 
 mod container;
+mod nodes;
 mod program;
 mod unix;
 mod workload;
@@ -83,7 +84,7 @@ impl Finding {
 impl Image<'_> {
     /// The view that answers questions.
     pub fn policy(&self) -> Policy<'_> {
-        Policy::from_validated(self.bytes, &self.meta)
+        Policy::from_validated(self.bytes, &self.meta).on(self.node)
     }
 }
 
@@ -93,6 +94,8 @@ pub struct Policy<'a> {
     bytes: &'a [u8],
     meta: &'a PolicyMeta,
     moment: Moment,
+    /// The nodes of the source and the target, which node limits are held against.
+    nodes: [SnId; 2],
 }
 
 impl<'a> Policy<'a> {
@@ -111,6 +114,7 @@ impl<'a> Policy<'a> {
             bytes,
             meta,
             moment: Moment::FIRST,
+            nodes: [SnId::NONE; 2],
         }
     }
 
@@ -138,18 +142,16 @@ impl<'a> Policy<'a> {
         found
     }
 
-    /// A rule with conditions as a finding has it: 0 if it does not hold now, with its bit if it is staged.
+    /// A rule with conditions or node limits as a finding has it: 0 if it does not hold here and now, with its bit if it is staged.
     #[cold]
     fn as_it_holds(&self, rule: u32) -> u32 {
-        match self.condition(rule) {
-            Some(condition) if condition.holds(&self.moment) => {
-                if condition.staged {
-                    rule
-                } else {
-                    rule & !CONDITIONAL
-                }
-            }
-            _ => 0,
+        let condition = self.condition(rule).unwrap_or(Condition::NONE);
+        if !condition.holds(&self.moment) || !self.applies_here(rule) {
+            0
+        } else if condition.staged {
+            rule
+        } else {
+            rule & !CONDITIONAL
         }
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Look-ups of permissions on AF_UNIX sockets, by the socket's name.
 
-use super::super::ids::ScId;
+use super::super::ids::{ScId, SnId};
 use super::super::image::{Entry, UnixEntry};
 use super::super::instance::Name;
 use super::super::permission::ProcessPermission;
@@ -13,6 +13,7 @@ impl Policy<'_> {
     pub(in super::super) fn find_unix(
         &self,
         subject: ScId,
+        node: SnId,
         target: ScId,
         permission: ProcessPermission,
         path: &[u8],
@@ -24,7 +25,7 @@ impl Policy<'_> {
         let mut probe = |name: Name<'_>| {
             self.each_unix(subject, name, |e| {
                 if e.target == target {
-                    finding.note(self, permission.bit(), e.allow, e.deny, e.rule);
+                    finding.note(&self.on(node), permission.bit(), e.allow, e.deny, e.rule);
                 }
             });
         };

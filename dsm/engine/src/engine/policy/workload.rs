@@ -48,10 +48,9 @@ impl<'a> Policy<'a> {
         let (mut rank, mut best) = (0_u32, None);
         let mut probe = |name: &Name<'_>, hash: u64, user: u32, file: &[u8]| {
             let words = WorkloadEntry::words(WorkloadEntry::mix(hash, file), user);
-            self.scan(&self.meta().workloads, words, |e: &WorkloadEntry| {
+            self.each_workload(words, |e| {
                 let path = self.text(e.path);
-                let matches =
-                    e.key() == words && name.is(self.text(e.name)) && file_name(path) == file;
+                let matches = name.is(self.text(e.name)) && file_name(path) == file;
                 if matches && rank < below {
                     best = Some(Selected {
                         zone: e.zone,
@@ -63,7 +62,6 @@ impl<'a> Policy<'a> {
                     });
                     rank = rank.wrapping_add(1);
                 }
-                false
             });
         };
         // Root's processes in another user's slice set that user's session up, which takes the rights of the default zone.
@@ -84,6 +82,21 @@ impl<'a> Policy<'a> {
         best
     }
 
+    /// Calls `f` with each selector of a key that applies on this node. Those that name nodes come last, and so win.
+    fn each_workload(&self, words: (u64, u64), mut f: impl FnMut(&WorkloadEntry)) {
+        let limits = self.meta().has_node_limits();
+        for is_limited in [false].into_iter().chain(limits.then_some(true)) {
+            self.scan(&self.meta().workloads, words, |e: &WorkloadEntry| {
+                let is_due =
+                    || self.has_node_limits(e.rule) == is_limited && self.applies_here(e.rule);
+                if e.key() == words && (!limits || is_due()) {
+                    f(e);
+                }
+                false
+            });
+        }
+    }
+
     /// The zone of the sockets that systemd creates for a socket unit, whose cgroup this is: the zone that selects the
     /// socket unit, or else the one that selects the service or template of the same name.
     pub fn socket_unit_zone(&self, cgroup: &[u8]) -> Option<ScId> {
@@ -94,11 +107,10 @@ impl<'a> Policy<'a> {
         let by_name = |name: Name<'_>| {
             let words = WorkloadEntry::words(WorkloadEntry::mix(name.hash(), b""), ANY_USER);
             let mut zone = None;
-            self.scan(&self.meta().workloads, words, |e: &WorkloadEntry| {
-                if e.key() == words && e.path.len == 0 && name.is(self.text(e.name)) {
+            self.each_workload(words, |e| {
+                if e.path.len == 0 && name.is(self.text(e.name)) {
                     zone = Some(e.zone);
                 }
-                zone.is_some()
             });
             zone
         };

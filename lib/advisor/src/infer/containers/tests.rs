@@ -99,7 +99,7 @@ fn a_container_may_write_its_writable_bind_mounts_from_the_host() {
 
 fn zones(text: &str, servers: &[Server]) -> Vec<String> {
     let policy = compile(text);
-    let zone = |(container, ..): &Server| match container.placement(&policy) {
+    let zone = |(container, ..): &Server| match container.placement(&policy, SnId::NONE) {
         Placement::Zone { zone, .. } => policy.names().spell_context(zone.0),
         other => format!("{other:?}"),
     };

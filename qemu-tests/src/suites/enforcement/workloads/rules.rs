@@ -100,6 +100,44 @@ pub(super) fn tcp_denied(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// Munster is node 1, and colby node 2.
+pub(super) fn by_nodes(cluster: &mut Cluster) -> TestResult {
+    let rules = format!(
+        r#"<allow from="app" to="db" tcp="5432" from_nodes="1 3-999" to_nodes="2-999"/>
+           <allow from="app" to="db" unix="/run/db/main.sock" to_nodes="1"/>
+           <allow from="app" to="{OUTSIDE}" icmp="echo" from_nodes="2"/>"#
+    );
+    enforce(cluster, &rules)?;
+    let (munster, colby) = nodes(cluster)?;
+    let serve = listen(&[5432]) + " until,/tmp/never";
+    let _servers = [start(munster, DB, &serve)?, start(colby, DB, &serve)?];
+    let to = |server: &Node| connect(2, &format!("{}:5432", server.ip), ALLOWED_MS);
+    run(munster, APP, &to(colby))?.ok()?;
+    for (node, snid) in [(munster, 1), (colby, 2)] {
+        let head = format!("denied sscid=30 ssnid={snid} tscid=40 tsnid={snid} ");
+        denied_connect(node, APP, &to(node), node, &head)?;
+    }
+
+    let (path, steps) = (
+        "/run/db/main.sock",
+        "socket,s,1,1,0 connect,s,/run/db/main.sock",
+    );
+    let _servers = [
+        start(munster, DB, &greet(munster, path)?)?,
+        start(colby, DB, &greet(colby, path)?)?,
+    ];
+    run(munster, APP, steps)?.ok()?;
+    fails(run(colby, APP, steps)?, "connect", EACCES)?;
+
+    let steps = format!("socket,s,2,2,1 timeout,s,{ALLOWED_MS} ping,s,{OUTSIDE}");
+    run(munster, APP, &steps)?.exits_with(12)?;
+    enforce(
+        cluster,
+        &rules.replace(r#"from_nodes="2""#, r#"from_nodes="1""#),
+    )?;
+    run(munster, APP, &steps)?.ok().map(drop)
+}
+
 pub(super) fn tcp_revoked(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, TCP)?;
     let node = cluster.node("munster")?;

@@ -72,6 +72,17 @@ fn is_refused(node: &Node, unit: &str, command: &str, [from, to]: [u32; 2]) -> T
     Denial::wait(node, mark, &head)?.says("reason", "unsafe-exec")
 }
 
+pub(super) fn by_node(cluster: &mut Cluster) -> TestResult {
+    let zones = r#"<zone name="test" ScID="31">
+        <workload unit="app.service" nodes="2-9"/><workload unit="trial.service" nodes="2-9"/></zone>"#;
+    enforce(cluster, zones)?;
+    let (munster, colby) = probe::nodes(cluster)?;
+    gets(munster, APP, PROBE, 30)?;
+    gets(munster, "trial.service", PROBE, 2)?;
+    gets(colby, APP, PROBE, 31)?;
+    gets(colby, "trial.service", PROBE, 31)
+}
+
 pub(super) fn by_process(cluster: &mut Cluster) -> TestResult {
     let node = munster(cluster)?;
     for (unit, zone) in [

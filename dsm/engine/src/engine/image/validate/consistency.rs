@@ -14,6 +14,7 @@ use super::super::entries::{
 };
 use super::super::error::ImageError;
 use super::super::header::{self, flags};
+use super::super::layout::Kind;
 use super::super::meta::PolicyMeta;
 use super::super::table::Table;
 use super::check::{check, each};
@@ -32,6 +33,8 @@ pub(super) struct Summary {
     pub(super) client_ports: bool,
     /// Whether an entry denies traffic between two zones.
     pub(super) zone_denies: bool,
+    /// Whether an entry between two zones has node limits.
+    pub(super) limited_networks: bool,
     /// Whether an entry is about a protocol.
     pub(super) protocols: bool,
     /// Whether an entry has the bit [`PERMISSIVE`].
@@ -52,6 +55,7 @@ impl Summary {
             requests: false,
             client_ports: false,
             zone_denies: false,
+            limited_networks: false,
             protocols: false,
             permissive_zones: false,
             chroots: false,
@@ -78,15 +82,20 @@ impl Summary {
     }
 
     fn add_networks(&mut self, bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+        let policy = Policy::from_validated(bytes, meta);
+        let is_limited = |rule| rule & CONDITIONAL != 0 && policy.has_node_limits(rule);
         each(bytes, &meta.networks, |at, e: NetworkEntry| {
+            let is_inside = ![e.source, e.target].contains(&ScId::OUTSIDE);
+            self.limited_networks |= is_inside && is_limited(e.rule);
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
-            self.zone_denies |= e.deny != 0 && ![e.source, e.target].contains(&ScId::OUTSIDE);
+            self.zone_denies |= e.deny != 0 && is_inside;
             self.requests |= has_bit(meta, (REQUEST, 6), at.wrapping_add(12), [e.allow, e.deny])?;
             Ok(())
         })?;
         each(bytes, &meta.ports, |_, e: PortEntry| {
             self.flags |= network_flags([e.source_node, e.target_node], e.deny);
             self.zone_denies |= e.deny != 0;
+            self.limited_networks |= is_limited(e.rule);
             self.requests |= (e.allow | e.deny) & REQUEST != 0;
             let datagrams = NetworkPermission::Send.bit() | NetworkPermission::Receive.bit();
             self.client_ports |= (e.allow | e.deny) & datagrams != 0;
@@ -186,7 +195,11 @@ pub(super) fn check_needs_version_10(
     summary: &Summary,
 ) -> Result<(), ImageError> {
     check(
-        meta.format != 10 || meta.has_files() || summary.protocols || summary.permissive_zones,
+        meta.format != 10
+            || meta.has_files()
+            || meta.has_node_limits()
+            || summary.protocols
+            || summary.permissive_zones,
         header::MAGIC,
         "version 3 to 9 for a policy without version 10 features",
         u64_at(bytes, header::MAGIC),
@@ -273,7 +286,8 @@ pub(super) fn check_containers(bytes: &[u8], meta: &PolicyMeta) -> Result<(), Im
     })
 }
 
-/// Checks that an entry has the bit [`CONDITIONAL`] exactly if its rule has a condition.
+/// Checks that an entry has the bit [`CONDITIONAL`] exactly if its rule has a condition, or node limits that apply to
+/// its kind.
 pub(super) fn check_conditions(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
     conditioned::<SocketEntry>(bytes, meta, &meta.sockets)?;
     conditioned::<NetworkEntry>(bytes, meta, &meta.networks)?;
@@ -285,10 +299,20 @@ pub(super) fn check_conditions(bytes: &[u8], meta: &PolicyMeta) -> Result<(), Im
 }
 
 fn conditioned<E: Entry>(bytes: &[u8], meta: &PolicyMeta, table: &Table) -> Result<(), ImageError> {
+    let policy = Policy::from_validated(bytes, meta);
+    let takes_limits = matches!(
+        E::KIND,
+        Kind::NetworkPermission
+            | Kind::OutsidePermission
+            | Kind::PortPermission
+            | Kind::UnixPermission
+    );
     each(bytes, table, |at, e: E| {
         let rule = e.rule();
+        let is_limited = takes_limits && meta.has_node_limits() && policy.has_node_limits(rule);
         check(
-            (rule & CONDITIONAL != 0) == has_condition(bytes, meta, rule & !CONDITIONAL),
+            (rule & CONDITIONAL != 0)
+                == (is_limited || has_condition(bytes, meta, rule & !CONDITIONAL)),
             at.wrapping_add(E::LEN).wrapping_sub(4),
             "a conditional bit that matches the rule",
             rule as u64,

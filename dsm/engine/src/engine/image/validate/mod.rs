@@ -5,6 +5,7 @@
 mod check;
 mod consistency;
 mod files;
+mod node_limits;
 mod preamble;
 mod sections;
 
@@ -17,6 +18,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     let header = Header::read(bytes, for_boot)?;
     let mut meta = sections::read(bytes, &header)?;
 
+    node_limits::check_node_limits(bytes, &meta)?;
     let summary = Summary::of(bytes, &meta)?;
     consistency::check_needs_version_6(bytes, &meta, &summary)?;
     consistency::check_needs_version_10(bytes, &meta, &summary)?;
@@ -33,6 +35,7 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     meta.requests = summary.requests;
     meta.client_ports = summary.client_ports;
     meta.zone_denies = summary.zone_denies;
+    meta.limited_networks = summary.limited_networks;
     meta.protocols = summary.protocols;
     meta.permissive_zones = summary.permissive_zones;
     meta.outside_prefixes = summary.outside_prefixes;

@@ -12,7 +12,8 @@ use super::super::entries::{
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::layout::{
-    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES, TEXTS,
+    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES,
+    NODE_LIMITS, TEXTS,
 };
 use super::super::meta::{PolicyMeta, REFUSE_ALL};
 use super::super::table::{entry_at, Table};
@@ -80,6 +81,12 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
     if header.has_files() {
         let (offset, len) = reader.plain(17, FILES)?;
         meta.files = Text { offset, len };
+    }
+    if header.sections == NODE_LIMITS as usize {
+        let (offset, len) = reader.plain(18, NODE_LIMITS)?;
+        let expected = "18 sections for a policy without node limits";
+        check(len != 0, header::SECTIONS, expected, NODE_LIMITS.into())?;
+        meta.node_limits = Text { offset, len };
     }
     reader.finish()?;
     Ok(meta)

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Checks of the rules that are limited to some nodes.
+
+use crate::diagnostics::{Collector, Report};
+use crate::model::names::Names;
+use crate::model::{Rule, RuleBody, View};
+use dsi_engine::ScId;
+use dsi_engine::image::MAX_BUCKET_LEN;
+use std::collections::{BTreeMap, HashMap};
+
+/// The most limited rules with one key. The rest of a hash bucket is left for rules without nodes.
+const MOST_ALIKE: u32 = MAX_BUCKET_LEN * 3 / 4;
+
+/// Reports selectors that are identical and share a node, but belong to different zones.
+pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+    let mut ranges: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for &rule in rules {
+        let (zone, selector) = match &rule.body {
+            RuleBody::Workload { zone, selector } => (*zone, Ok(selector)),
+            RuleBody::Container { zone, selector } => (*zone, Err(selector)),
+            _ => continue,
+        };
+        if let Some(scope) = view.limited(rule) {
+            let runs = scope.source_nodes.runs().iter();
+            let own = runs.map(|&(first, last)| (first, last, zone, rule));
+            ranges.entry(selector).or_default().extend(own);
+        }
+    }
+    for mut ranges in ranges.into_values() {
+        ranges.sort_by_key(|(first, ..)| *first);
+        // If any ranges of two zones overlap, then some range overlaps the earlier one that reaches furthest.
+        let mut furthest = ranges[0];
+        for range @ (first, last, zone, rule) in ranges {
+            if first <= furthest.1 && zone != furthest.2 {
+                let report = Report::new(
+                    "workload-tie",
+                    format!("two zones have this selector on node {first}"),
+                    "list each node in only one of them",
+                    rule.span.clone(),
+                );
+                faults.report(report.with(furthest.3.span.clone(), "the other workload"));
+                break;
+            }
+            if last > furthest.1 {
+                furthest = range;
+            }
+        }
+    }
+}
+
+/// The error for the first selector or pair of zones that has more limited rules than the kernel scans.
+pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
+    let report = |what: String, rule: &Rule| {
+        Report::new(
+            "too-many-node-rules",
+            format!("more than {MOST_ALIKE} {what} name nodes"),
+            "merge them by listing their nodes together",
+            rule.span.clone(),
+        )
+    };
+    let (mut selectors, mut counts) = (HashMap::new(), HashMap::<_, u32>::new());
+    for rule in rules.iter().filter(|rule| view.limited(rule).is_some()) {
+        if let RuleBody::Workload { selector, .. } = &rule.body
+            && *selectors
+                .entry(selector)
+                .and_modify(|n| *n += 1)
+                .or_insert(1)
+                > MOST_ALIKE
+        {
+            return Some(report("workloads with this selector".to_owned(), rule));
+        }
+        let RuleBody::Access(access) = &rule.body else {
+            continue;
+        };
+        let [sources, targets] = [&access.from, &access.to].map(|end| {
+            let outside = (end.outside && access.traffic.is_all()).then_some(ScId::OUTSIDE);
+            Vec::from_iter(end.zones.iter().flat_map(|it| it.iter()).chain(outside))
+        });
+        for (source, target) in sources
+            .iter()
+            .flat_map(|a| targets.iter().map(move |b| (a, b)))
+        {
+            let count = counts.entry((*source, *target)).or_default();
+            *count += 1;
+            if *count > MOST_ALIKE {
+                let names = Names::of(view.dsp);
+                let [source, target] = [source, target].map(|it| names.spell_context(it.0));
+                return Some(report(format!("rules from {source} to {target}"), rule));
+            }
+        }
+    }
+    None
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Reads the attributes that limit a rule to some nodes: `nodes` of a `<workload>`, and `from_nodes` and `to_nodes`.
+
+use super::elements::Value;
+use super::reader::Reader;
+use crate::diagnostics::Report;
+use crate::model::members::Nodes;
+use crate::model::short_form::{Access, Peers};
+use roxmltree::Node;
+
+impl Reader<'_> {
+    pub(super) fn workload_nodes(&mut self, node: Node<'_, '_>) -> Option<()> {
+        let list = self.attribute(node, "nodes")?;
+        self.scope().source_nodes = self.node_list("nodes", &list)?;
+        Some(())
+    }
+
+    pub(super) fn access_nodes(&mut self, node: Node<'_, '_>, access: &Access) -> Option<()> {
+        let from = self.nodes_of_end(node, "from_nodes", &access.from);
+        let to = self.nodes_of_end(node, "to_nodes", &access.to);
+        let (from, to) = (from?, to?);
+        if !access.traffic.unix.is_empty() && from.intersection(&to).is_none() {
+            let list = self.attribute(node, "to_nodes")?;
+            return self.bad_nodes(
+                "an AF_UNIX socket connects processes of one node, but no node is in both lists",
+                "move unix to a rule of its own",
+                &list,
+            );
+        }
+        if !from.is_any() || !to.is_any() {
+            let scope = self.scope();
+            (scope.source_nodes, scope.target_nodes) = (from, to);
+        }
+        Some(())
+    }
+
+    /// The nodes of one end of a rule; any node without the attribute.
+    fn nodes_of_end(
+        &mut self,
+        node: Node<'_, '_>,
+        attribute: &'static str,
+        end: &Peers,
+    ) -> Option<Nodes> {
+        let Some(list) = self.attribute(node, attribute) else {
+            return Some(Nodes::any());
+        };
+        if end.has_outside() {
+            return self.bad_nodes(
+                &format!(
+                    "{attribute} limits zones, but this end has peers outside, which are on no node"
+                ),
+                "give the peers outside a rule of their own, without this attribute",
+                &list,
+            );
+        }
+        if node.has_attribute("protocols") {
+            return self.bad_nodes(
+                &format!("a rule with protocols cannot have {attribute}, because their packets have no labels"),
+                "move protocols to a rule of its own, and limit the zone's <workload> with nodes",
+                &list,
+            );
+        }
+        self.node_list(attribute, &list)
+    }
+
+    fn bad_nodes<T>(&mut self, message: &str, help: &str, list: &Value) -> Option<T> {
+        let report = Report::new("bad-nodes", message, help, list.span.clone());
+        self.faults.report(report);
+        None
+    }
+}
