@@ -98,3 +98,26 @@ fn network(entry: &OutsideEntry) -> Option<IpNet> {
         address => IpNet::new(address, entry.prefix).ok(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_opens_only_the_nodes_that_it_names() {
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <allow from="outside" to="default" tcp="443" to_nodes="5-9"/></DSP>"#;
+        let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
+        let input = dsp_schema::CompileInput {
+            cluster_uuid: [7; 16],
+            version: 1,
+        };
+        let image = document.compile(&input).unwrap();
+        let image = Image::validate(&image).unwrap();
+        let is_open = |node| {
+            let openings = of(&image, SnId::from_u16(node), Moment::FIRST);
+            openings.contains_key(&Traffic::Tcp((443, 443)))
+        };
+        assert_eq!([5, 4].map(is_open), [true, false]);
+    }
+}

@@ -60,3 +60,25 @@ impl Selector {
         all
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dsi_engine::SnId;
+
+    use super::*;
+
+    #[test]
+    fn a_selector_for_other_nodes_is_stored_only_if_the_node_is_unknown() {
+        let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <zone name="a" ScID="10"><workload unit="a.service" nodes="5-9"/></zone></DSP>"#;
+        let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
+        let input = dsp_schema::CompileInput {
+            cluster_uuid: [7; 16],
+            version: 1,
+        };
+        let image = document.compile(&input).unwrap();
+        let image = Image::validate(&image).unwrap();
+        let count = |node| Selector::all(&image.on(SnId::from_u16(node))).len();
+        assert_eq!([5, 4, 0].map(count), [1, 0, 1]);
+    }
+}
