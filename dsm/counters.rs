@@ -79,6 +79,8 @@ const NAMES: [&str; REFUSED as usize] = [
     "out-held",
     "out-hold-failed",
     "in-unlabelled",
+    "dns-lost",
+    "host-timeouts",
     "out-no-key",
     "in-kernel",
     "socket-adopted",

@@ -7,7 +7,7 @@
 #![forbid(unsafe_code)]
 
 use crate::netlink::transfer;
-use crate::state::{launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
+use crate::state::{hosts, launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
 use crate::sys::handover::{kind, Record, Sink, Table};
 use crate::{audit, counters, sys};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -39,7 +39,7 @@ pub(crate) fn export_settings(sink: &mut Sink) -> Result {
     policy::export(sink);
     levels::export(sink);
     transport::export(sink);
-    Ok(())
+    hosts::export(sink)
 }
 
 /// Passes on what hooks have learned; none is running.
@@ -88,6 +88,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
+        kind::HOST => hosts::import(record).map_err(|it| it.errno())?,
         kind::ROOM => {}
         kind::LAST_SOCKET => sockets::handover::import(record),
         kind::LOST_OWNERS => owners::import(record),

@@ -14,7 +14,7 @@ use crate::engine::{image, network, Phase, ScId, SnId};
 use crate::hooks::{containers, files::shared, identity, revoke, workload};
 use crate::refusal::Refusal;
 use crate::state::{
-    self, fetching,
+    self, fetching, hosts,
     keys::Key,
     launch,
     networks::{Kind, List},
@@ -49,6 +49,7 @@ struct Shared;
 impl Drop for Shared {
     fn drop(&mut self) {
         policy::clear();
+        hosts::clear();
         signers::clear();
         program_signer::clear();
         let map = {
@@ -331,6 +332,11 @@ pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
     }
     state::changed();
     Ok(())
+}
+
+/// `hosts-set`.
+pub(crate) fn hosts_set(request: &Request<'_>) -> Result<(), Refusal> {
+    hosts::set(need(request, attribute::HOSTS_ENTRIES, "entries")?)
 }
 
 /// One step of `node-get`: the node after `after`.

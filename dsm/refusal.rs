@@ -102,6 +102,9 @@ refusals! {
     OtherPolicy { found: u64, active: u64 } => of(ESTALE), 0, "the answer follows policy {found}, but {active} is active";
     NoContainerZone { found: u32 } => EINVAL, 0, "the policy selects no container for ScID {found}";
 
+    Hosts { most: usize } => ENOSPC, HOSTS_ENTRIES, "the table of host names is full ({most} addresses): remove some first";
+    HostsLength { found: usize, each: usize } => EINVAL, HOSTS_ENTRIES, "invalid length {found}: an entry has {each} bytes";
+
     Nodes { most: usize } => ENOSPC, 0, "the node map is full ({most} nodes): remove one with node-del";
     Addresses { found: u32, most: usize } => ENOSPC, NODE_ADDRESS, "too many addresses ({found}): a node can have at most {most}";
     AddressLength { found: usize } => of(EAFNOSUPPORT), NODE_ADDRESS,

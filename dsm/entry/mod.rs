@@ -9,6 +9,7 @@ mod define;
 mod errno;
 mod file;
 mod handover;
+mod hosts;
 mod inode;
 mod ipc;
 mod machine;

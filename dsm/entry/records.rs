@@ -15,7 +15,7 @@ use crate::sys::sync::ptrmap::Held;
 use kernel::{alloc::KVVec, ffi::c_int, prelude::*};
 
 /// Hands a reply over to the shim, which frees it with `kvfree` unless it is empty.
-fn hand_over(reply: Result<KVVec<u64>>, bytes: &mut *mut u8) -> isize {
+pub(super) fn hand_over(reply: Result<KVVec<u64>>, bytes: &mut *mut u8) -> isize {
     match reply {
         Ok(words) if words.is_empty() => 0,
         Ok(words) => {

@@ -6,18 +6,20 @@
 //! management does.
 
 use super::egress::{self, Way};
+use super::hosts::Host;
 use super::{carry_out, contexts, decide, is_open, lifecycle, refuse, room, Question, Refused, Verdict};
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::{Event, Side};
+use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
-use crate::engine::{Flow, Reason, ScId, SocketPermission};
+use crate::engine::{Flow, Reason, Remote, ScId, SocketPermission};
 use crate::state::sockets::{self, Socket, Tcp, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::verdicts::Service;
 use crate::state::{self, clock, launch, nodes, policy, tasks};
-use crate::sys::net::{Destination, SockView};
+use crate::sys::net::{Destination, Sleeper, SockView};
 use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::transit;
+use crate::sys::{hosts, transit};
 use core::sync::atomic::{fence, Ordering};
 
 /// Asks the policy whether a zone may do something with a socket of a ScID, and adds a plain grant to the zone's mask.
@@ -110,17 +112,35 @@ impl Call<'_> {
         ask(self.generation, ends, permission, self.hook, Some(&flow)).map(|()| Grant::Cached)
     }
 
-    /// Checks the call's destination too, if that is outside.
+    /// Checks the call's destination too, if that is outside. `is_peer`: that is the other end of the socket's connection.
     #[inline(always)]
-    fn check_egress(&self, grant: Grant, side: Option<Side>) -> Result<Grant, Refused> {
+    fn check_egress(&self, grant: Grant, side: Option<Side>, is_peer: bool) -> Result<Grant, Refused> {
         match self.view.destination() {
-            Destination::Ip(address) if grant != Grant::Unchecked && nodes::get(address, self.held).is_none() => self.leave(grant, side),
+            Destination::Ip(address) if grant != Grant::Unchecked && nodes::get(address, self.held).is_none() => self.leave(grant, side, is_peer),
             _ => Ok(grant),
         }
     }
 
+    /// The pattern that the socket remembers for the call's destination.
+    fn pattern(&self, is_peer: bool) -> HostId {
+        match (self.tcp, self.udp.zip(self.view.peer())) {
+            (Some(tcp), _) if is_peer => tcp.connection.host(),
+            (_, Some((udp, peer))) => udp.host(peer),
+            _ => HostId::NONE,
+        }
+    }
+
+    /// The zone and the destination of a call that opens a flow, if only an unknown address keeps a rule from allowing it.
+    fn unknown_host(&self) -> Option<Host> {
+        let (view, peer @ (address, port)) = (self.view, self.view.peer()?);
+        let side = self.udp.and_then(|udp| Pair::of(udp, peer, self.held).side);
+        let host = Host { zone: self.subject, address, remembered: self.pattern(false) };
+        let (way, remote) = (Way::of(view.protocol(), view.to_group(), side), Remote { address, port, own_port: view.local_port() });
+        (egress::lacks_name(host, way, &remote, self.held) && nodes::get(address.to_ip(), self.held).is_none()).then_some(host)
+    }
+
     #[inline(never)]
-    fn leave(&self, grant: Grant, side: Option<Side>) -> Result<Grant, Refused> {
+    fn leave(&self, grant: Grant, side: Option<Side>, is_peer: bool) -> Result<Grant, Refused> {
         let view = self.view;
         // The address may be a service's, which NAT turns into a node's. The packet is checked instead.
         if transit::has_nat() && !view.to_group() {
@@ -134,7 +154,8 @@ impl Call<'_> {
         }
         let flow = view.flow();
         let flow = Flow { sport: self.socket.map_or(flow.sport, |socket| socket.ruled_port(flow.sport)), ..flow };
-        egress::check(self.subject, Way::of(flow.protocol, view.to_group(), side), &flow, self.hook, self.held).map(|()| grant)
+        let pattern = if policy::has_host_names() { self.pattern(is_peer) } else { HostId::NONE };
+        egress::check(self.subject, Way::of(flow.protocol, view.to_group(), side), &flow, pattern, self.hook, self.held).map(|()| grant)
     }
 
     /// Whether the socket has cached that the process may use it so.
@@ -179,7 +200,7 @@ impl Call<'_> {
         let mut grant = self.check(SocketPermission::Send, self.view.local_port(), false)?;
         // An accepted connection was let in by its peer's permission, not by ours.
         if tcp.connection.state().role() != Role::Passive {
-            grant = self.check_egress(grant, None)?;
+            grant = self.check_egress(grant, None, has_peer)?;
         }
         tcp.sends_for(self.subject);
         self.allow(Use::Send, grant);
@@ -199,7 +220,7 @@ impl Call<'_> {
             return Ok(());
         }
         let grant = self.check(SocketPermission::Send, view.local_port(), is_known)?;
-        let grant = self.check_egress(grant, pair.and_then(|pair| pair.side)).inspect_err(|_| {
+        let grant = self.check_egress(grant, pair.and_then(|pair| pair.side), false).inspect_err(|_| {
             if let Some(pair) = pair.filter(|_| self.subject == udp.owner() && !view.to_group()) {
                 pair.apply(Event::SendRefused, self.held);
             }
@@ -238,6 +259,14 @@ fn with_call<R>(view: &SockView<'_>, hook: &'static str, mut adopts: bool, f: im
     }
 }
 
+/// A program connects as soon as it has its DNS reply, which the manager may still be reading. Waits for that.
+#[inline(never)]
+fn await_host(view: &SockView<'_>) {
+    if let Some((host, inside)) = with_call(view, "", false, |call| call.unknown_host().map(|host| (host, Sleeper::enter()))) {
+        hosts::ask_manager(host.zone, host.address, inside);
+    }
+}
+
 /// May the process bind the socket to the address?
 pub(crate) fn bind(view: &SockView<'_>) -> Verdict {
     with_call(view, "socket_bind", false, |call| call.check(SocketPermission::Bind, view.remote_port(), false).map(drop))
@@ -249,10 +278,19 @@ pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
     let Some(peer) = view.peer().filter(|_| !view.is_unspec()) else {
         return Ok(());
     };
+    // Resolvers sort a name's addresses by connecting a UDP socket to each, and send nothing. So only datagrams are checked.
+    let is_deferred = policy::has_host_names() && view.protocol() == UDP;
+    if policy::has_host_names() && !is_deferred {
+        await_host(view);
+    }
     with_call(view, "socket_connect", true, |call| {
         let grant = call.check(SocketPermission::Connect, view.local_port(), false)?;
+        if is_deferred {
+            call.begin(Role::Active);
+            return Ok(());
+        }
         let side = call.udp.filter(|_| view.local_port() != 0).and_then(|udp| Pair::of(udp, peer, call.held).side);
-        call.check_egress(grant, side).map(|_| call.begin(Role::Active))
+        call.check_egress(grant, side, false).map(|_| call.begin(Role::Active))
     })?;
     room::adjust(view);
     Ok(())
@@ -285,11 +323,13 @@ pub(crate) fn receive(view: &SockView<'_>, hook: &'static str) -> Result<bool, R
 pub(crate) fn send(view: &SockView<'_>) -> Verdict {
     if view.opening() {
         connect(view)?;
+    } else if policy::has_host_names() && view.protocol() != TCP {
+        await_host(view);
     }
     with_call(view, "socket_sendmsg", true, |call| match (call.tcp, call.udp) {
         (Some(tcp), _) => call.send_on_stream(tcp),
         (_, Some(udp)) => call.send_datagram(udp),
-        _ => call.check_egress(call.check(SocketPermission::Send, view.local_port(), false)?, None).map(drop),
+        _ => call.check_egress(call.check(SocketPermission::Send, view.local_port(), false)?, None, false).map(drop),
     })?;
     room::adjust(view);
     Ok(())

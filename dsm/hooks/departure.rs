@@ -10,6 +10,7 @@ use super::{carry_out, contexts, decide, flows, is_open, labels, refuse, seal, Q
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::Labelling;
 use crate::engine::flow::udp::Event;
+use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, TCP, UDP};
 use crate::engine::{header6, network, Flow, Peer, Reason, ScId, SocketPermission};
@@ -113,7 +114,16 @@ fn segment(tcp: &Tcp, leaving: &Leaving<'_, '_>, port: u16, generation: u64, hel
             tcp.connection.set_outside(state, generation);
         }
         let is_due = !is_open(generation) && (packet.is_first() || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
-        return if is_due { to_outside(tcp, None, packet, scid, held) } else { Departure::Bare };
+        if !is_due {
+            return Departure::Bare;
+        }
+        // A SYN has begun a new connection, which remembers nothing.
+        let mut pattern = tcp.connection.host();
+        let departure = to_outside(tcp, None, packet, (scid, &mut pattern), held);
+        if pattern != HostId::NONE {
+            tcp.connection.set_host(state, pattern);
+        }
+        return departure;
     };
     let Labelling::Label(start) = labelling else {
         return Departure::Bare;
@@ -144,7 +154,7 @@ fn datagram(udp: &Udp, packet: &Packet<'_>, port: u16, generation: u64, held: &H
     let label = match nodes::get(packet.daddr(), held).map(|node| labels::make(node, packet, (scid, port), None, held)) {
         Some(Some(made)) => seal::words(&made, packet),
         Some(None) => return Departure::Bare,
-        None if !is_open && matches!(to_outside(udp, Some(udp), packet, scid, held), Departure::Refuse) => return Departure::Refuse,
+        None if !is_open && matches!(to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held), Departure::Refuse) => return Departure::Refuse,
         None => NO_LABEL,
     };
     if let Some(flow) = cache.filter(|_| is_cacheable(&label)) {
@@ -165,14 +175,20 @@ fn may_borrow(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
 ///
 /// On a node with NAT, only the packet shows where a call leads. Elsewhere, a datagram may have escaped the check of its
 /// call: one call may send a thousand (sendmmsg), of which the kernel checks the first, and a corked one leaves without a call.
+/// `pattern` is as in [`egress::decision`], for a segment.
 #[inline(never)]
-fn to_outside(socket: &Socket, udp: Option<&Udp>, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) -> Departure {
+fn to_outside(socket: &Socket, udp: Option<&Udp>, packet: &Packet<'_>, (scid, pattern): (ScId, &mut HostId), held: &Held<'_>) -> Departure {
     // Rules name the address that the program used, and a reply comes from there.
     let (asked, source) = (packet.asked(), nodes::local(scid));
     let (flow, remote) = (&Flow { sport: socket.ruled_port(asked.sport), ..asked }, Address::of(asked.daddr));
     let pair = udp.map(|udp| Pair::of(udp, (remote, asked.dport), held));
     let way = Way::of(flow.protocol, udp.is_some() && packet.leaves_to_group(), pair.and_then(|pair| pair.side));
-    let decision = egress::decision(source, way, flow, held);
+    let named = udp.filter(|_| policy::has_host_names());
+    *pattern = named.map_or(*pattern, |udp| udp.host((remote, asked.dport)));
+    let decision = egress::decision(source, way, flow, pattern, held);
+    if let Some(udp) = named.filter(|_| *pattern != HostId::NONE) {
+        udp.set_host((remote, asked.dport), *pattern);
+    }
     let is_new = match pair.and_then(|pair| pair.flow) {
         _ if !decision.permit => None,
         Some(state) => flows::datagram(state, false, scid, decision.reason.number()),

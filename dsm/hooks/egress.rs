@@ -3,10 +3,12 @@
 //! May a zone talk to a machine that is no node? Its own node decides, because nobody else can. Any context; RCU is held.
 
 use super::flows::{self, Packets};
+use super::hosts::Host;
 use super::{carry_out, decide, Question, Verdict};
 use crate::engine::flow::udp::Side;
+use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
-use crate::engine::{Decision, Flow, Peer, Remote, ScId, SnId};
+use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote, ScId, SnId};
 use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
@@ -35,21 +37,47 @@ impl Way {
             _ => Self::Datagram,
         }
     }
+
+    /// What the policy says about it.
+    #[inline(always)]
+    fn ask(self, policy: &Policy<'_>, source: Peer, remote: &Remote) -> Decision {
+        match self {
+            Self::Connection => policy.network_connect(source, Peer::OUTSIDE, remote),
+            Self::Datagram => policy.network_datagram(source, Peer::OUTSIDE, remote),
+            Self::Reply => policy.network_reply(source, Peer::OUTSIDE, remote),
+            Self::Group => policy.network_multicast(source, Peer::OUTSIDE, remote),
+        }
+    }
 }
 
-/// The decision on a zone's flow.
-pub(super) fn decision(source: Peer, way: Way, flow: &Flow, held: &Held<'_>) -> Decision {
+/// The decision on a zone's flow. `pattern` is the one that the flow remembers, and afterwards the one that allows it.
+pub(super) fn decision(source: Peer, way: Way, flow: &Flow, pattern: &mut HostId, held: &Held<'_>) -> Decision {
     // Its servers, and the resolver that finds them, need not be nodes.
     if source.scid == ScId::MANAGEMENT {
         return Decision::PERMIT;
     }
     let remote = Remote::receiver_of(flow);
-    decide(policy::get(held).as_ref(), source.scid, |policy| match way {
-        Way::Connection => policy.network_connect(source, Peer::OUTSIDE, &remote),
-        Way::Datagram => policy.network_datagram(source, Peer::OUTSIDE, &remote),
-        Way::Reply => policy.network_reply(source, Peer::OUTSIDE, &remote),
-        Way::Group => policy.network_multicast(source, Peer::OUTSIDE, &remote),
+    decide(policy::get(held).as_ref(), source.scid, |policy| {
+        if !policy.meta().has_host_names() {
+            return way.ask(policy, source, &remote);
+        }
+        let host = Host { zone: source.scid, address: remote.address, remembered: *pattern };
+        let (decision, found) = host.decide(policy, held, &|policy| way.ask(policy, source, &remote));
+        *pattern = found;
+        decision
     })
+}
+
+/// Whether a zone's flow is refused now, but a rule with `names` would allow it if its address were known.
+pub(super) fn lacks_name(host: Host, way: Way, remote: &Remote, held: &Held<'_>) -> bool {
+    let Some(policy) = policy::get(held) else {
+        return false;
+    };
+    let source = nodes::local(host.zone);
+    let is_named = |policy: &Policy<'_>| policy.grants_host(source, remote, way == Way::Connection);
+    host.find(&policy, held, |policy| is_named(policy).then_some(())).is_none()
+        && is_named(&policy.named(HostId::ANY))
+        && way.ask(&policy, source, remote).reason == Reason::NoPermission
 }
 
 /// Its packets, for the records.
@@ -66,9 +94,9 @@ pub(super) fn enforce(decision: Decision, source: Peer, way: Way, flow: &Flow, h
 }
 
 /// Both for a zone on this node.
-pub(super) fn check(subject: ScId, way: Way, flow: &Flow, hook: &'static str, held: &Held<'_>) -> Verdict {
+pub(super) fn check(subject: ScId, way: Way, flow: &Flow, mut pattern: HostId, hook: &'static str, held: &Held<'_>) -> Verdict {
     let source = nodes::local(subject);
-    enforce(decision(source, way, flow, held), source, way, flow, hook, held)
+    enforce(decision(source, way, flow, &mut pattern, held), source, way, flow, hook, held)
 }
 
 /// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.

@@ -9,16 +9,17 @@ use super::admit::{take_segment, HOOK};
 use super::flows::{self, Packets};
 use super::rules::{Arrival, Ruling, Standing};
 use super::sender::{Sender, Stream};
-use super::{carry_out, is_open, plaintext, refuse, unmapped, Question, Verdict};
+use super::{carry_out, is_open, plaintext, refuse, resolver, unmapped, Question, Verdict};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{Role, Unlabelled};
 use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::TCP;
 use crate::engine::{Decision, Flow, Peer, Reason, Remote, ScId};
-use crate::state::records::Ticket;
+use crate::state::records::{self, Ticket};
 use crate::state::sockets::{self, Datagram, Socket};
 use crate::state::udp::Pair;
 use crate::state::{self, nodes, policy, tasks};
+use crate::sys::hosts::Reply;
 use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
@@ -247,6 +248,19 @@ pub(super) fn report(
         incoming.reject();
     }
     verdict
+}
+
+/// The ends of an allowed packet from port 53, if it may be a resolver's answer. The manager decides whom it trusts.
+pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Reply> {
+    let Receiver { socket, stream, standing, .. } = Receiver::of(sock, packet, held);
+    let (zone, sender) = (sockets::owner_of(socket), Sender::of(packet, stream, held, || None));
+    let is_answer = matches!(standing, Standing::Client | Standing::Stream(Role::Active)) && !packet.to_group();
+    let is_proven = sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
+    // Any user can bind the port that NAT shows as 53.
+    let is_server = sender.port == 0 || resolver::is_answer(sender.peer.scid, packet);
+    let is_own = sender.peer.scid == zone && zone != ScId::DEFAULT;
+    (is_answer && is_proven && is_server && !is_own && !zone.is_exempt())
+        .then(|| Reply::new(sender.peer, packet.source().0, zone, records::hash(&[sock.key() as u64])))
 }
 
 /// May a datagram in a UDP socket's queue be read, as things now are? Its label is verified again: it may have arrived under

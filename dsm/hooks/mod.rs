@@ -17,6 +17,7 @@ pub(crate) mod exec;
 pub(crate) mod files;
 mod flows;
 mod hold;
+mod hosts;
 pub(crate) mod identity;
 pub(crate) mod incoming;
 pub(crate) mod known;

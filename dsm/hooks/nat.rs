@@ -9,6 +9,7 @@ use super::egress::{self, in_transit, Way};
 use super::{decide, flows, is_open, refuse, seal};
 use crate::counters::{self, Event};
 use crate::engine::flow::tcp::opening_start;
+use crate::engine::host::HostId;
 use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Mode, Reason};
@@ -158,7 +159,7 @@ fn leaves_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
         return Fate::Remove;
     }
     let (source, way) = (label.sender(), Way::of(flow.protocol, false, None));
-    let decision = egress::decision(source, way, flow, held);
+    let decision = egress::decision(source, way, flow, &mut HostId::default(), held);
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
         // Its sender took the destination for a node, and has not counted it.
         flows::record_attempt(&egress::packets(source, way, flow), decision, held);

@@ -6,9 +6,11 @@
 use super::departure::{self, Departure};
 use super::egress::{self, Way};
 use super::flows::{self, Packets};
+use super::hosts::Host;
 use super::sender::Sender;
 use super::{decide, incoming, is_open, plaintext, protocols, refuse, rules, Verdict};
 use crate::counters::{self, Event};
+use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
 use crate::state::{self, nodes, policy, sockets, tasks};
@@ -37,7 +39,7 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>
     if needs_tunnel && sender.fault.is_none() && incoming.is_plaintext() {
         sender.fault = Some(Reason::Plaintext);
     }
-    let (decision, flow, scid) = (judge(policy.as_ref(), packet, &sender, owner), &packet.flow(), owner.unwrap_or(ScId::DEFAULT));
+    let (decision, flow, scid) = (judge(policy.as_ref(), packet, &sender, owner, held), &packet.flow(), owner.unwrap_or(ScId::DEFAULT));
     // A copy of a TCP or UDP packet is counted at its own socket.
     if !matches!(flow.protocol, TCP | UDP) {
         let (source, target, reply, multicast) = (sender.verified(), nodes::local(scid), packet.is_icmp_reply(), packet.to_group());
@@ -47,7 +49,7 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>
 }
 
 /// The decision on a packet. `owner`: `None` if that could not be kept.
-fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owner: Option<ScId>) -> Decision {
+fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owner: Option<ScId>, held: &Held<'_>) -> Decision {
     let (source, remote) = (sender.peer, Remote::sender_of(&packet.flow()));
     let hosting = policy.filter(|_| source != Peer::OUTSIDE).map(|policy| policy.hosting(source.snid, source.scid));
     match (owner, sender.fault, hosting.filter(Decision::is_refusal)) {
@@ -55,14 +57,17 @@ fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owne
         (_, Some(reason), _) => refuse(policy, reason),
         _ if source.scid == ScId::KERNEL && packet.is_icmp_reply() => Decision::PERMIT,
         (.., Some(refusal)) => refusal,
-        (Some(owner), ..) => decide(policy, owner, |policy| rules::datagram(policy, packet, source, nodes::local(owner), &remote)),
+        (Some(owner), ..) => decide(policy, owner, |policy| {
+            let host = Host { zone: owner, address: remote.address, remembered: HostId::NONE };
+            host.decide(policy, held, &|policy| rules::datagram(policy, packet, source, nodes::local(owner), &remote)).0
+        }),
     }
 }
 
 /// As [`incoming::may_stay`].
 pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let owner = sockets::owner(sock, held);
-    let by_label = || judge(policy::get(held).as_ref(), packet, &Sender::of(packet, None, held, || None), owner).permit;
+    let by_label = || judge(policy::get(held).as_ref(), packet, &Sender::of(packet, None, held, || None), owner, held).permit;
     is_open(state::generation()) || sees_all(owner) || protocols::may_stay(sock, packet, held).unwrap_or_else(by_label)
 }
 
@@ -90,7 +95,7 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
     }
     let way = if packet.leaves_to_group() { Way::Group } else { Way::Datagram };
     let is_outside = way == Way::Group || nodes::get(packet.daddr(), held).is_none();
-    if is_checked && is_outside && egress::check(scid, way, &packet.flow(), departure::HOOK, held).is_err() {
+    if is_checked && is_outside && egress::check(scid, way, &packet.flow(), HostId::NONE, departure::HOOK, held).is_err() {
         counters::add(Event::OutRefused);
         return Departure::Drop;
     }

@@ -5,12 +5,11 @@
 //! It listens on a random port of 127.0.0.11 in each container's network namespace, and NAT sends port 53 there. Rules
 //! name a server's own port, which nobody knows in this case. Any context.
 
-use crate::engine::{packet::Headers, ScId};
+use crate::engine::{host::DNS_PORT, packet::Headers, ScId};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use core::net::Ipv4Addr;
 
-pub(super) const PORT: u16 = 53;
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Whether either end of a packet has its address.
@@ -28,5 +27,5 @@ pub(super) fn is_query(sock: SockRef<'_>, owner: ScId, packet: &Packet<'_>) -> b
 /// Whether a packet comes from the resolver, as its client knows it.
 #[inline(always)]
 pub(super) fn is_answer(sender: ScId, packet: &Packet<'_>) -> bool {
-    packet.saddr() == ADDRESS && sender == ScId::DEFAULT && packet.ports() >> 16 == u32::from(PORT)
+    packet.saddr() == ADDRESS && sender == ScId::DEFAULT && packet.ports() >> 16 == u32::from(DNS_PORT)
 }

@@ -8,11 +8,13 @@
 //!
 //! Process context, no locks held; sleeps. In permissive mode every connection goes on.
 
+use super::hosts::Host;
 use super::{decide, refuse, rules, sender, workload};
 use crate::engine::flow::tcp::{Role, State};
+use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
-use crate::engine::{Peer, Reason, Remote, ScId, SocketPermission};
+use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::state::sockets::{self, Tcp};
 use crate::state::{self, clock, nodes, policy, udp};
 use crate::sys::net::HeldSock;
@@ -142,5 +144,17 @@ fn may_go_on((tcp, state): (&Tcp, State), at: &Established, user: Option<ScId>, 
     };
     let port = if state.peer_port() == 0 { at.remote_port } else { state.peer_port() };
     let remote = Remote { address: Address::of(at.remote), port, own_port };
-    rules::reach(policy, source, [scid, owner], |policy, target| rules::connection(policy, state.role(), source, target, &remote)).permit
+    let ask = |policy: Option<&Policy<'_>>| {
+        rules::reach(policy, source, [scid, owner], |policy, target| rules::connection(policy, state.role(), source, target, &remote))
+    };
+    let Some(policy) = policy.filter(|policy| source == Peer::OUTSIDE && policy.meta().has_host_names()) else {
+        return ask(policy).permit;
+    };
+    let host = Host { zone: owner, address: remote.address, remembered: tcp.connection.host() };
+    let (decision, pattern) = host.decide(policy, held, &|policy| ask(Some(policy)));
+    if pattern != HostId::NONE {
+        // An earlier rule may have allowed it by its address.
+        tcp.connection.set_host(state, pattern);
+    }
+    decision.permit
 }

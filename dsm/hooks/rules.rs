@@ -3,10 +3,12 @@
 //! What do the rules say about a packet that reaches a socket? Asks the policy, and keeps its permits by service. Any
 //! context; RCU is held.
 
+use super::hosts::Host;
 use super::sender::Sender;
 use super::{decide, plaintext, refuse, resolver};
 use crate::engine::flow::tcp::Role;
-use crate::engine::packet::Headers;
+use crate::engine::host::{HostId, DNS_PORT};
+use crate::engine::packet::{Headers, TCP};
 use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
 use crate::state::sockets::{self, Socket};
 use crate::state::verdicts::{Kind, Permit, Service};
@@ -107,17 +109,31 @@ impl Arrival<'_> {
         let (address, shown_port) = packet.source();
         let remote = Remote { address, port: if sender.port == 0 { shown_port } else { sender.port }, own_port };
         let resolved = if resolver::is_query(self.sock, sockets::owner_of(self.socket), packet) {
-            Some(Remote { own_port: resolver::PORT, ..remote })
+            Some(Remote { own_port: DNS_PORT, ..remote })
         } else {
             (sender.port != 0 && resolver::is_answer(sender.peer.scid, packet)).then_some(Remote { port: shown_port, ..remote })
         };
         let Some(resolved) = resolved.map(|remote| self.ask(sender, &remote).0) else {
-            return self.ask_once(sender, &remote);
+            let by_name = self.policy.filter(|policy| policy.meta().has_host_names() && sender.peer == Peer::OUTSIDE);
+            return by_name.and_then(|policy| self.ask_by_name(policy, sender, &remote)).unwrap_or_else(|| self.ask_once(sender, &remote));
         };
         match resolved.decision.reason {
             Reason::NoPermission => Ruling { own_port: resolved.own_port, ..self.ask(sender, &remote).0 },
             _ => resolved,
         }
+    }
+
+    /// As [`Self::ask`], for a packet from outside, if a pattern of its address allows it.
+    #[inline(never)]
+    fn ask_by_name(&self, policy: &Policy<'_>, sender: &Sender, remote: &Remote) -> Option<Ruling> {
+        let remembered = match self.standing {
+            Standing::Stream(Role::Passive) | Standing::Server => return None,
+            _ if self.packet.protocol() == TCP => sockets::tcp(self.sock, self.held).map(|tcp| tcp.connection.host()),
+            _ => sockets::udp(self.sock, self.held).map(|udp| udp.host((remote.address, remote.port))),
+        };
+        let host = Host { zone: sockets::owner_of(self.socket), address: remote.address, remembered: remembered.unwrap_or(HostId::NONE) };
+        let ask = |policy: &Policy<'_>| Some(Arrival { policy: Some(policy), ..*self }.ask(sender, remote).0).filter(|it| !it.decision.is_refusal());
+        Some(host.find(policy, self.held, ask)?.0)
     }
 
     /// As [`Self::ask`], unless the service has a permit.

@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod fetching;
 pub(crate) mod files;
 pub(crate) mod handshakes;
+pub(crate) mod hosts;
 pub(crate) mod keys;
 pub(crate) mod launch;
 pub(crate) mod levels;

@@ -9,7 +9,7 @@ use crate::sys::handover::{kind, Record, Sink};
 use crate::refusal::Refusal;
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
-use crate::sys::{clock, params, revoke::Stay, transit};
+use crate::sys::{clock, hosts, params, revoke::Stay, transit};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
@@ -57,6 +57,14 @@ static KERNEL_AS_DEFAULT: AtomicBool = AtomicBool::new(false);
 #[inline(always)]
 pub(crate) fn kernel_as_default() -> bool {
     KERNEL_AS_DEFAULT.load(Ordering::Relaxed)
+}
+
+static HAS_HOST_NAMES: AtomicBool = AtomicBool::new(false);
+
+/// Whether a rule has `names`.
+#[inline(always)]
+pub(crate) fn has_host_names() -> bool {
+    HAS_HOST_NAMES.load(Ordering::Relaxed)
 }
 
 /// Shows the policy in force, if there is one, and its epoch to `f`. A verdict may be kept with
@@ -277,6 +285,9 @@ fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<St
     // The last step that can fail.
     files::activate(&Policy::from_validated(&next.image, &next.meta)).map_err(|_| Refusal::NoMemory)?;
     TIME.store(clock::now(), Ordering::Relaxed);
+    // First, because the next statement waits for a grace period in which the new policy applies.
+    HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);
+    hosts::watch(meta.watches_dns());
     IN_FORCE.replace(Some(next));
     EPOCH.store(epoch, Ordering::Release);
     HANDSHAKE.store(!meta.every_packet(), Ordering::Relaxed);

@@ -31,6 +31,7 @@ pub(crate) mod attribute {
     pub(crate) const TRANSPORT_VERIFIED: u16 = b::DSI_A_TRANSPORT_VERIFIED as u16;
     pub(crate) const TRANSPORT_UNVERIFIED: u16 = b::DSI_A_TRANSPORT_UNVERIFIED as u16;
     pub(crate) const TRANSPORT_FETCHING: u16 = b::DSI_A_TRANSPORT_FETCHING as u16;
+    pub(crate) const HOSTS_ENTRIES: u16 = b::DSI_A_HOSTS_ENTRIES as u16;
     pub(crate) const KEY_EPOCH: u16 = b::DSI_A_KEY_EPOCH as u16;
     pub(crate) const KEY_SECRET: u16 = b::DSI_A_KEY_SECRET as u16;
     pub(crate) const KEY_ACTIVE: u16 = b::DSI_A_KEY_ACTIVE as u16;

@@ -48,6 +48,7 @@ pub(crate) mod errors;
 pub(crate) mod files;
 pub(crate) mod genl;
 pub(crate) mod handover;
+pub(crate) mod hosts;
 pub(crate) mod local;
 pub(crate) mod lsm;
 pub(crate) mod measure;

@@ -188,6 +188,20 @@ attribute-sets:
       - {name: instance, type: u64, doc: "The instance of the status reply; serial numbers restart at 1 with each load"}
       - {name: phase, type: u32, enum: phase, doc: "The node's lifecycle phase at the time of the decision"}
       - {name: path, type: string, doc: 'Name of the AF_UNIX socket of a unix_connect or unix_send denial, or path of a file (docs/internals/files.md); a backslash and bytes outside "!" to "~" are escaped as \xNN'}
+  -
+    name: hosts
+    attributes:
+      - {name: entries, type: binary, doc: "Addresses of zones, each with its patterns (KnownHost in dsm/engine/src/engine/host.rs); one without patterns is removed"}
+      - {name: id, type: u64, doc: "Identifies a question, also when it is repeated"}
+      - {name: scid, type: u32, doc: "The zone that receives the reply, or that waits"}
+      - {name: address, type: binary, checks: {exact-len: 16}, doc: "The reply's sender, or the address that the zone waits for; one of IPv4 is mapped"}
+      - {name: sscid, type: u32, doc: "The zone of the reply's sender by its verified label, or outside"}
+      - {name: ssnid, type: u32}
+      - {name: contained, type: u8, doc: "1 if the receiver is not in the initial network namespace"}
+      - {name: stream, type: u64, doc: "Identifies the TCP socket; absent for a datagram"}
+      - {name: sequence, type: u32, doc: "The TCP sequence number of data"}
+      - {name: opens, type: u8, doc: "1 if the connection's data starts at this sequence number"}
+      - {name: data, type: binary, doc: "At most 16000 bytes of the payload; a longer segment takes several events"}
 
 operations:
   enum-model: unified
@@ -220,9 +234,15 @@ operations:
     - {name: node-release, doc: "Allow unloading whatever the active policy says; data is this node's release (docs/internals/signer-sets.md), signed like a policy", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
     - {name: batch-begin, doc: "Let this socket's node-set, node-del and networks-set reply before the connections that they forbid are aborted; one sweep does that at batch-end, when the socket is closed, or after 5 s without such a command", attribute-set: node, do: {}}
     - {name: batch-end, doc: "End the batch; access that its changes do not allow is revoked before the reply", attribute-set: node, do: {}}
+    - {name: dns-reply, doc: "A socket has received an answer from port 53, under a policy that has names or resolvers, or that is permissive for some zone", attribute-set: hosts, event: {attributes: [scid, sscid, ssnid, address, contained, stream, sequence, opens, data]}, mcgrp: hosts}
+    - {name: host-question, doc: "A process waits to reach an address that only a rule with names could allow; repeated every 250 ms for 3 s", attribute-set: hosts, event: {attributes: [id, scid, address]}, mcgrp: hosts}
+    - {name: host-answer, doc: "Let that process continue with the addresses that are known now", attribute-set: hosts, do: {request: {attributes: [id]}}}
+    - {name: hosts-set, doc: "Add, replace or remove addresses of host names", attribute-set: hosts, do: {request: {attributes: [entries]}}}
+    - {name: hosts-get, doc: "Dump the addresses of host names", attribute-set: records, dump: {reply: {attributes: [data]}}}
 
 mcast-groups:
   list:
     - {name: audit, flags: [admin-perm]}
     - {name: containers, flags: [admin-perm]}
     - {name: keys, flags: [admin-perm]}
+    - {name: hosts, flags: [admin-perm]}

@@ -5,6 +5,8 @@
 use super::flow::Flow;
 use super::owner::Borrowers;
 use crate::engine::flow::tcp::{Connection, Role};
+use crate::engine::flow::udp::Endpoint;
+use crate::engine::host::HostId;
 use crate::engine::ScId;
 use crate::state::{policy, records};
 use crate::sys::net::Family;
@@ -63,6 +65,8 @@ pub(crate) struct Udp {
     pub(in crate::state) has_groups: AtomicBool,
     /// Whether it may have flows in the table.
     pub(in crate::state) has_further: AtomicBool,
+    /// The pattern by which its first flow was allowed.
+    pub(super) host: AtomicU32,
     /// The flow with its first peer, which is the only peer of most clients. Nothing evicts it.
     pub(crate) first: Flow,
 }
@@ -84,7 +88,20 @@ impl Tcp {
 impl Udp {
     #[inline(always)]
     pub(super) fn new(socket: Socket, key: usize) -> Self {
-        Self { socket, id: next_id(), key, has_groups: AtomicBool::new(false), has_further: AtomicBool::new(false), first: Flow::default() }
+        let (has_groups, has_further) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self { socket, id: next_id(), key, has_groups, has_further, host: AtomicU32::new(0), first: Flow::default() }
+    }
+
+    /// The pattern by which its flow with a peer was allowed. Only the first flow has one.
+    pub(crate) fn host(&self, peer: Endpoint) -> HostId {
+        if self.first.state.is_with(peer) { HostId::new(self.host.load(Relaxed)) } else { HostId::NONE }
+    }
+
+    /// Records that.
+    pub(crate) fn set_host(&self, peer: Endpoint, host: HostId) {
+        if self.first.state.is_with(peer) {
+            self.host.store(host.get(), Relaxed);
+        }
     }
 }
 

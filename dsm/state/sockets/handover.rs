@@ -11,7 +11,7 @@ use crate::engine::ScId;
 use crate::state::clock;
 use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
-use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 /// TCP sockets. Their records are of one kind with those of UDP sockets.
 pub(crate) static TCP_TABLE: &dyn Table = &STREAMS;
@@ -68,17 +68,17 @@ impl Entry for Tcp {
 impl Entry for Udp {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
         let first = self.first.state.to_words(clock::now());
-        let mut words = self.to_words(object, self.id, [0; 5]).into_iter().chain(first);
-        let has_no_groups = u64::from(!self.has_groups.load(Relaxed));
-        sink.put(kind, &core::array::from_fn::<_, 19, _>(|_| words.next().unwrap_or(has_no_groups)), &[]);
+        let last = [u64::from(!self.has_groups.load(Relaxed)), self.host.load(Relaxed).into()];
+        let mut words = self.to_words(object, self.id, [0; 5]).into_iter().chain(first).chain(last);
+        sink.put(kind, &core::array::from_fn::<_, 20, _>(|_| words.next().unwrap_or(0)), &[]);
     }
 
-    /// Version 2 has none of the last five words.
+    /// Version 2 has none of the last six words.
     fn import(record: &Record<'_>) -> Self {
-        let [key, id, .., state, idle, high, low, has_no_groups] = record.first::<19>();
+        let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));
         let [has_groups, has_further] = [has_no_groups == 0, first.state.is_claimed()].map(AtomicBool::new);
-        Self { socket: Socket::import(record), id, key: key as usize, has_groups, has_further, first }
+        Self { socket: Socket::import(record), id, key: key as usize, has_groups, has_further, host: AtomicU32::new(host as u32), first }
     }
 }
 

@@ -134,6 +134,7 @@ int dsm_capture_start(struct sk_buff *skb, struct genl_info *info)
 	if (info->attrs[DSI_A_CAPTURE_SNAP_LENGTH])
 		capture.snap_length = min_not_zero(nla_get_u32(info->attrs[DSI_A_CAPTURE_SNAP_LENGTH]), (u32)DSM_MOST_SNAP_LENGTH);
 	smp_store_release(&dsm_capturing, true);
+	set_bit(DSM_TAP_CAPTURE, &dsm_taps);
 	return 0;
 }
 
@@ -142,6 +143,7 @@ static void stop(void)
 	lockdep_assert_held(&lock);
 	if (!dsm_capturing)
 		return;
+	clear_bit(DSM_TAP_CAPTURE, &dsm_taps);
 	WRITE_ONCE(dsm_capturing, false);
 	unregister_pernet_subsys(&hooks_ops);
 	synchronize_net();

@@ -3,6 +3,7 @@
 #ifndef DSM_SYS_COMMANDS_H
 #define DSM_SYS_COMMANDS_H
 
+#include <linux/completion.h>
 #include <net/genetlink.h>
 
 /* genl.c */
@@ -10,9 +11,31 @@ int dsm_nl_enter(struct netlink_ext_ack *extack);
 int dsm_nl_start_admin(struct netlink_callback *cb);
 int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len);
 void dsm_nl_send_wanted(const u16 *snids, size_t count);
+bool dsm_nl_hosts_listening(void);
+struct sk_buff *dsm_nl_hosts_event(u8 cmd, size_t len);
+int dsm_nl_send_hosts_event(struct sk_buff *message);
 
-/* container.c */
-bool dsm_container_answer(u64 id, u32 scid);
+/* known.c: who gets copies of the packets that arrive. */
+enum { DSM_TAP_CAPTURE, DSM_TAP_DNS };
+extern unsigned long dsm_taps;
+
+/* question.c */
+struct dsm_question {
+	struct list_head link;
+	struct completion answered;
+	u64 id;
+	u32 zone;
+	u32 answer;
+};
+
+unsigned int dsm_question_open(struct dsm_question *question, u32 zone);
+bool dsm_question_wait(struct dsm_question *question);
+u32 dsm_question_close(struct dsm_question *question);
+bool dsm_question_answer(u64 id, u32 answer);
+
+/* hosts.c */
+void dsm_hosts_copy(struct sock *sk, struct sk_buff *skb);
+int dsm_hosts_answer(struct sk_buff *skb, struct genl_info *info);
 
 /* records.c */
 int dsm_records_start(struct netlink_callback *cb);

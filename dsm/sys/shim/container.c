@@ -3,18 +3,14 @@
  * Whether the running process is in a container, and the wait for the manager's answer about it. What the answer
  * means is decided in hooks/containers.rs.
  */
-#include <linux/completion.h>
 #include <linux/cred.h>
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fs_struct.h>
-#include <linux/list.h>
 #include <linux/mm_types.h>
 #include <linux/mount.h>
 #include <linux/namei.h>
-#include <linux/random.h>
 #include <linux/sched.h>
-#include <linux/spinlock.h>
 #include <linux/user_namespace.h>
 
 #include "commands.h"
@@ -86,18 +82,6 @@ u32 dsm_containment(void)
 	return found;
 }
 
-struct question {
-	struct list_head link;
-	struct completion answered;
-	u64 id;
-	u32 scid;
-};
-
-static LIST_HEAD(questions);
-static DEFINE_SPINLOCK(questions_lock);
-
-/* A question is repeated this often, for a manager that was starting or has lost it. */
-#define ROUND (HZ / 4)
 /* 60 s for a manager that listens, and 10 s for one to come. */
 #define ROUNDS 240
 #define ROUNDS_IF_UNHEARD 6
@@ -105,38 +89,16 @@ static DEFINE_SPINLOCK(questions_lock);
 /* Asks the manager for the zone of the running process. Returns 0 if it is refused, killed, or not answered. Sleeps. */
 u32 dsm_container_ask(const u8 *cgroup, size_t len)
 {
-	struct question question = { .id = get_random_u64() };
+	struct dsm_question question;
 	int rounds = ROUNDS;
 
-	init_completion(&question.answered);
-	scoped_guard(spinlock, &questions_lock)
-		list_add_tail(&question.link, &questions);
+	dsm_question_open(&question, 0);
 	while (rounds > 0) {
 		const int error = dsm_nl_send_question(question.id, cgroup, len);
 
-		if (error == -ENODEV || wait_for_completion_killable_timeout(&question.answered, ROUND))
+		if (error == -ENODEV || dsm_question_wait(&question))
 			break;
 		rounds -= error == -ESRCH ? ROUNDS_IF_UNHEARD : 1;
 	}
-	/* With the lock, nobody is completing the question when it leaves the stack. */
-	guard(spinlock)(&questions_lock);
-	list_del(&question.link);
-	return question.scid;
-}
-
-/* Ends the wait of a question; false if it is not open. */
-bool dsm_container_answer(u64 id, u32 scid)
-{
-	struct question *question;
-
-	guard(spinlock)(&questions_lock);
-	list_for_each_entry(question, &questions, link) {
-		if (question->id == id) {
-			question->scid = scid;
-			list_del_init(&question->link);
-			complete(&question->answered);
-			return true;
-		}
-	}
-	return false;
+	return dsm_question_close(&question);
 }

@@ -25,7 +25,7 @@
 #include "genl.h"
 #include "shim.h"
 
-enum { GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS };
+enum { GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS, GROUP_HOSTS };
 
 static struct genl_family family;
 /* Whether the family may be used for sending; cleared, and a grace period awaited, first. */
@@ -836,11 +836,40 @@ static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
 		return -EINVAL;
 	}
 	ret = dsm_nl_on_container_answer(nla_get_u64(info->attrs[DSI_A_CONTAINER_POLICY_VERSION]), scid, &fault);
-	if (ret || dsm_container_answer(nla_get_u64(info->attrs[DSI_A_CONTAINER_ID]), scid))
+	if (ret || dsm_question_answer(nla_get_u64(info->attrs[DSI_A_CONTAINER_ID]), scid))
 		return answer(info, ret, &fault);
 	NL_SET_ERR_MSG_ATTR(info->extack, info->attrs[DSI_A_CONTAINER_ID], "no process waits for this answer");
 	return -ENOENT;
 }
+
+/* Host names ----------------------------------------------------------------------------- */
+
+/* Under rcu_read_lock, which the caller holds until it has sent its event. */
+bool dsm_nl_hosts_listening(void)
+{
+	return READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_HOSTS);
+}
+
+/* An event with room for a few numbers and `len` bytes. */
+struct sk_buff *dsm_nl_hosts_event(u8 cmd, size_t len)
+{
+	struct sk_buff *message = genlmsg_new(SZ_128 + len, GFP_ATOMIC | __GFP_NOWARN);
+
+	if (message)
+		genlmsg_put(message, 0, 0, &family, 0, cmd);
+	return message;
+}
+
+int dsm_nl_send_hosts_event(struct sk_buff *message)
+{
+	nlmsg_end(message, nlmsg_hdr(message));
+	return genlmsg_multicast(&family, message, 0, GROUP_HOSTS, GFP_ATOMIC);
+}
+
+static const struct nla_policy hosts_policy[] = {
+	[DSI_A_HOSTS_ENTRIES] = { .type = NLA_BINARY },
+	[DSI_A_HOSTS_ID] = { .type = NLA_U64 },
+};
 
 /* The family ----------------------------------------------------------------------------- */
 
@@ -885,7 +914,7 @@ static const struct nla_policy capture_policy[] = {
 /* Rust would take an attribute beyond a request's array for absent. */
 #define FITS(_policy) (ARRAY_SIZE(_policy) <= DSM_NL_ATTRS)
 static_assert(FITS(config_policy) && FITS(key_policy) && FITS(policy_policy) && FITS(node_policy) &&
-	      FITS(networks_policy) && FITS(transport_policy));
+	      FITS(networks_policy) && FITS(transport_policy) && FITS(hosts_policy));
 
 static const struct genl_split_ops ops[] = {
 	BARE_DO(NULL, NULL, DSI_CMD_STATUS_GET, do_status_get),
@@ -924,6 +953,10 @@ static const struct genl_split_ops ops[] = {
 	MANAGER_DO(DSI_CMD_NODE_RELEASE, do_command, policy_policy),
 	BARE_DO(pre_manager, post_command, DSI_CMD_BATCH_BEGIN, do_batch),
 	BARE_DO(pre_manager, post_map, DSI_CMD_BATCH_END, do_batch),
+	/* Nor is this one frozen. */
+	CHECKED_DO(check_manager, NULL, DSI_CMD_HOST_ANSWER, dsm_hosts_answer, hosts_policy),
+	MANAGER_DO(DSI_CMD_HOSTS_SET, do_command, hosts_policy),
+	RECORDS_DUMP(DSI_CMD_HOSTS_GET),
 };
 
 static const struct genl_multicast_group groups[] = {
@@ -931,6 +964,7 @@ static const struct genl_multicast_group groups[] = {
 	[GROUP_AUDIT] = { .name = DSM_NL_GROUP_AUDIT, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 	[GROUP_CONTAINERS] = { .name = DSM_NL_GROUP_CONTAINERS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 	[GROUP_KEYS] = { .name = DSM_NL_GROUP_KEYS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
+	[GROUP_HOSTS] = { .name = DSM_NL_GROUP_HOSTS, .flags = GENL_MCAST_CAP_SYS_ADMIN },
 };
 
 static struct genl_family family __ro_after_init = {

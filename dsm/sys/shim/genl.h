@@ -18,6 +18,7 @@
 #define DSM_NL_GROUP_AUDIT "audit"
 #define DSM_NL_GROUP_CONTAINERS "containers"
 #define DSM_NL_GROUP_KEYS "keys"
+#define DSM_NL_GROUP_HOSTS "hosts"
 
 #define DSM_NL_KEY 16
 #define DSM_NL_ATTRS 8 /* above the number of every attribute that Rust reads */

@@ -248,16 +248,28 @@ static __always_inline int arrives(struct sock *sk, struct sk_buff *skb)
 	return 0;
 }
 
-static noinline int arrives_during_capture(struct sock *sk, struct sk_buff *skb)
+unsigned long dsm_taps __read_mostly;
+
+/* TCP and UDP have the source port in the same place. */
+static __always_inline bool is_from_dns(const struct sock *sk, const struct sk_buff *skb)
+{
+	return (dsm_is_udp(sk) || sk->sk_protocol == IPPROTO_TCP) && dsm_is_mediated(sk) && udp_hdr(skb)->source == htons(53);
+}
+
+static noinline int arrives_tapped(struct sock *sk, struct sk_buff *skb)
 {
 	const int verdict = arrives(sk, skb);
 
-	if (!verdict)
+	if (!verdict && test_bit(DSM_TAP_CAPTURE, &dsm_taps))
 		dsm_capture(sk, skb, false);
+	if (!verdict && test_bit(DSM_TAP_DNS, &dsm_taps) && is_from_dns(sk, skb))
+		dsm_hosts_copy(sk, skb);
 	return verdict;
 }
 
 int dsm_hook_socket_sock_rcv_skb(struct sock *sk, struct sk_buff *skb)
 {
-	return unlikely(READ_ONCE(dsm_capturing)) ? arrives_during_capture(sk, skb) : arrives(sk, skb);
+	if (unlikely(READ_ONCE(dsm_taps)) && (test_bit(DSM_TAP_CAPTURE, &dsm_taps) || is_from_dns(sk, skb)))
+		return arrives_tapped(sk, skb);
+	return arrives(sk, skb);
 }

@@ -36,9 +36,11 @@ enum dsm_counter {
 	DSM_COUNT_OUT_HELD,
 	DSM_COUNT_OUT_HOLD_FAILED,
 	DSM_COUNT_IN_UNLABELLED,
+	DSM_COUNT_DNS_LOST,
+	DSM_COUNT_HOST_TIMEOUTS,
 	DSM_COUNT_C_END,
 };
-#define DSM_COUNTERS 72
+#define DSM_COUNTERS 80
 
 /* See Size in dsm/sys/sync/size.rs. */
 enum dsm_size {

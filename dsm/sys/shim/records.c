@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-/* The netlink commands records-take, socket-get and levels-set. Rust makes a dump's records, and they are sent in pieces. */
+/* The netlink commands records-take, socket-get, hosts-get and levels-set. Rust makes a dump's records, and they are sent in pieces. */
 #include <linux/slab.h>
 
 #include "commands.h"
@@ -18,13 +18,14 @@ struct records_dump {
 int dsm_records_start(struct netlink_callback *cb)
 {
 	struct records_dump *dump = (struct records_dump *)cb->ctx;
-	const bool sockets = genl_info_dump(cb)->genlhdr->cmd == DSI_CMD_SOCKET_GET;
+	const u8 cmd = genl_info_dump(cb)->genlhdr->cmd;
 	ssize_t len = dsm_nl_start_admin(cb);
 
 	BUILD_BUG_ON(sizeof(*dump) > sizeof(cb->ctx));
 	len = len ?: dsm_nl_enter(cb->extack);
 	if (!len) {
-		len = sockets ? dsm_nl_on_sockets(&dump->bytes) : dsm_nl_on_records(&dump->bytes);
+		len = cmd == DSI_CMD_SOCKET_GET ? dsm_nl_on_sockets(&dump->bytes) :
+		      cmd == DSI_CMD_HOSTS_GET ? dsm_nl_on_hosts(&dump->bytes) : dsm_nl_on_records(&dump->bytes);
 		dsm_command_leave();
 	}
 	if (len < 0)

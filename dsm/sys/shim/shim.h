@@ -15,6 +15,7 @@
 #include "handover.h"
 #include "hold.h"
 #include "hooks.h"
+#include "hosts.h"
 #include "mem.h"
 #include "net.h"
 #include "queue.h"

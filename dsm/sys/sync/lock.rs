@@ -3,7 +3,7 @@
 //! The locks that commands take: what each guards, and in which order. The packet path takes none.
 //!
 //! Order: [`SIGNERS`] before [`INSTALL`] before [`NODES`]; [`INSTALL`] before [`LINKS`] before the locks of files before [`FILES`];
-//! [`TRANSFERS`], [`SWEEP`], [`RECORDS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
+//! [`TRANSFERS`], [`SWEEP`], [`RECORDS`], [`HOSTS`] and [`PROGRAMS`] alone. The kernel's rtnl may be held when
 //! [`NODES`] is taken, so it must never be taken under one of these.
 //!
 //! The data lives with its owner, in a [`Guarded`] that names its lock.
@@ -49,6 +49,8 @@ locks! {
     SWEEP,
     /// Held while the records are taken, or their levels are set.
     RECORDS,
+    /// The addresses of host names.
+    HOSTS,
     /// The key that signs programs. An exec takes it to verify a signature.
     PROGRAMS,
     /// Held while the links in listed paths are resolved.

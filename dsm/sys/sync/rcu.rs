@@ -378,20 +378,28 @@ impl<K: Key, V: Clone + Send + Sync + 'static> Writer<K, V> {
     }
 
     fn copy_into(&self, table: &Table<K, V>) -> Result<(), AllocError> {
-        let Some(old) = self.table() else {
-            return Ok(());
-        };
-        for bucket in old.buckets.iter() {
+        self.try_for_each(|key, value| {
+            let copy = Prepared::new(key, value.clone())?;
+            if let Some(to) = table.bucket(key) {
+                copy.0.next.store(to.load(Ordering::Relaxed), Ordering::Relaxed);
+                to.store(KBox::into_raw(copy.0), Ordering::Relaxed);
+            }
+            Ok(())
+        })
+    }
+
+    /// The number of entries.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Calls `f` with each entry, up to the first error.
+    pub(crate) fn try_for_each<E>(&self, mut f: impl FnMut(K, &V) -> Result<(), E>) -> Result<(), E> {
+        for bucket in self.table().map_or(&[][..], |table| &table.buckets) {
             let mut at = bucket.load(Ordering::Relaxed);
             // SAFETY: only the writer takes entries out, and it is borrowed here.
             while let Some(entry) = unsafe { at.as_ref() } {
-                let copy = Prepared::new(entry.key, entry.value.clone())?;
-                if let Some(to) = table.bucket(entry.key) {
-                    copy.0
-                        .next
-                        .store(to.load(Ordering::Relaxed), Ordering::Relaxed);
-                    to.store(KBox::into_raw(copy.0), Ordering::Relaxed);
-                }
+                f(entry.key, &entry.value)?;
                 at = entry.next.load(Ordering::Relaxed);
             }
         }

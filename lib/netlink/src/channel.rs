@@ -55,6 +55,8 @@ pub(crate) struct Family {
     pub(crate) containers: Option<u32>,
     /// Number of the multicast group `keys`.
     pub(crate) keys: Option<u32>,
+    /// Number of the multicast group `hosts`.
+    pub(crate) hosts: Option<u32>,
 }
 
 /// Selects a multicast group.
@@ -146,6 +148,7 @@ impl Channel {
             audit: group(spec::GROUP_AUDIT),
             containers: group(spec::GROUP_CONTAINERS),
             keys: group(spec::GROUP_KEYS),
+            hosts: group(spec::GROUP_HOSTS),
         })
     }
 

@@ -441,7 +441,7 @@ impl Netlink {
     }
 
     /// Sends a request for records, which the module returns in several replies.
-    fn words<R>(
+    pub(crate) fn words<R>(
         &mut self,
         command: u8,
         read: fn(&[u8]) -> Result<R, String>,

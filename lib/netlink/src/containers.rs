@@ -33,8 +33,8 @@ impl ContainerQuestions {
     /// # Errors
     /// The module is not loaded or reads no image newer than version 8, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
-        let command = operation::CONTAINER_QUESTION;
-        Repeated::open(command, |family| family.containers, read).map(Self)
+        let commands = &[operation::CONTAINER_QUESTION];
+        Repeated::open(commands, |family| family.containers, read).map(Self)
     }
 
     /// The next question; `None` if there was none within `timeout`.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use netlink_packet_core::{DecodeError, NetlinkPayload};
+use netlink_sys::Socket;
 use rustix::io::Errno;
 
 use crate::{
@@ -16,36 +17,44 @@ use crate::{
 /// Reads the attributes of one event.
 type Reader<T> = fn(Attributes<'_>) -> Result<T, DecodeError>;
 
-/// A subscription to the module's events of one netlink command, on a socket of its own.
+/// A subscription to the module's events of some netlink commands, on a socket of its own.
 pub(crate) struct Repeated<T> {
     channel: Channel,
-    command: u8,
+    commands: &'static [u8],
     read: Reader<T>,
     waiting: VecDeque<T>,
 }
 
 impl<T> Repeated<T> {
-    pub(crate) fn open(command: u8, group: Group, read: Reader<T>) -> Result<Self, NetlinkError> {
+    pub(crate) fn open(
+        commands: &'static [u8],
+        group: Group,
+        read: Reader<T>,
+    ) -> Result<Self, NetlinkError> {
         let mut channel = Channel::open()?;
-        channel.subscribe(operation_name(command), group)?;
+        channel.subscribe(operation_name(commands[0]), group)?;
         Ok(Self {
             channel,
-            command,
+            commands,
             read,
             waiting: VecDeque::new(),
         })
     }
 
+    pub(crate) fn socket(&self) -> &Socket {
+        self.channel.socket()
+    }
+
     /// The next event; `None` if there was none within `timeout`.
     pub(crate) fn next(&mut self, timeout: Duration) -> Result<Option<T>, NetlinkError> {
         let deadline = Instant::now() + timeout;
-        let operation = operation_name(self.command);
+        let operation = operation_name(self.commands[0]);
         let fail = |source| NetlinkError::Socket { operation, source };
         let socket = self.channel.socket();
         while self.waiting.is_empty() && channel::readable(socket, Some(deadline)).map_err(fail)? {
             match self.channel.notification() {
                 Ok(datagram) => {
-                    let events = decode(&datagram, self.command, self.read)?;
+                    let events = decode(&datagram, self.commands, self.read)?;
                     self.waiting.extend(events);
                 }
                 Err(error) if error.raw_os_error() == Some(Errno::NOBUFS.raw_os_error()) => {}
@@ -56,15 +65,15 @@ impl<T> Repeated<T> {
     }
 }
 
-fn decode<T>(datagram: &[u8], command: u8, read: Reader<T>) -> Result<Vec<T>, NetlinkError> {
+fn decode<T>(datagram: &[u8], commands: &[u8], read: Reader<T>) -> Result<Vec<T>, NetlinkError> {
     let protocol = |detail| NetlinkError::Protocol {
-        operation: operation_name(command),
+        operation: operation_name(commands[0]),
         detail,
     };
     let mut events = Vec::new();
     for message in channel::messages::<Payload>(datagram) {
         if let NetlinkPayload::InnerMessage(inner) = message.map_err(protocol)?.payload
-            && inner.payload.command == command
+            && commands.contains(&inner.payload.command)
         {
             let event = read(inner.payload.attributes());
             events.push(event.map_err(|error| protocol(error.to_string()))?);

@@ -22,7 +22,7 @@ impl KeyRequests {
     /// # Errors
     /// The module is not loaded or is too old, or the caller lacks `CAP_SYS_ADMIN`.
     pub fn open() -> Result<Self, NetlinkError> {
-        Repeated::open(operation::KEYS_WANTED, |family| family.keys, read).map(Self)
+        Repeated::open(&[operation::KEYS_WANTED], |family| family.keys, read).map(Self)
     }
 
     /// The SnIDs of the next request; `None` if there was none within `timeout`. The module repeats a request every second

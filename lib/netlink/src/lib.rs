@@ -11,6 +11,7 @@ mod client;
 mod containers;
 mod error;
 mod events;
+mod hosts;
 mod keys;
 mod message;
 mod records;
@@ -26,6 +27,7 @@ pub use self::{
     client::{Netlink, TxKey, UNREPORTED_IMAGE_FORMAT},
     containers::{ContainerQuestion, ContainerQuestions},
     error::NetlinkError,
+    hosts::{DnsReply, HostEvent, HostEvents, Segment},
     keys::KeyRequests,
     records::{
         FlowRecord, Level, MAX_ZONE_LEVELS, PortRecord, ProcessRecord, Records, SocketEntry,

@@ -111,7 +111,10 @@ pub struct SocketEntry {
 }
 
 /// Calls `read` with the kind and the words of each record. `read` returns `None` if a record has too few words.
-fn each(bytes: &[u8], mut read: impl FnMut(u32, &[u64]) -> Option<()>) -> Result<(), String> {
+pub(crate) fn each(
+    bytes: &[u8],
+    mut read: impl FnMut(u32, &[u64]) -> Option<()>,
+) -> Result<(), String> {
     let words = bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes);
     let words: Vec<u64> = words.collect();
     let mut rest = words.as_slice();

@@ -20,6 +20,8 @@ pub const GROUP_AUDIT: &str = "audit";
 pub const GROUP_CONTAINERS: &str = "containers";
 /// Multicast group on which the module requests keys.
 pub const GROUP_KEYS: &str = "keys";
+/// Multicast group on which the module copies DNS replies, and asks about addresses.
+pub const GROUP_HOSTS: &str = "hosts";
 
 /// Declares an enumeration of the specification; numbers that a newer module may send are kept as they are. A released
 /// enumeration cannot get variants, so later values are constants.

@@ -6,6 +6,7 @@ use crate::{
     audit,
     capture::read_packet,
     channel,
+    hosts::{read_event, read_hosts},
     message::Payload,
     records::{read_records, read_sockets},
     reply::{read_node, read_status, read_task},
@@ -27,8 +28,9 @@ pub fn read_any(datagram: &[u8]) -> (usize, usize) {
                 let _ = read_node(attributes);
                 let _ = read_task(attributes);
                 let _ = read_packet(attributes);
+                let _ = read_event(attributes);
                 let words = attributes.bytes(records::DATA).unwrap_or_default();
-                let _ = (read_records(words), read_sockets(words));
+                let _ = (read_records(words), read_sockets(words), read_hosts(words));
             }
             NetlinkPayload::Error(error) => {
                 channel::extack(&error.header, message.header.flags & NLM_F_CAPPED != 0);

@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use dsi_netlink::spec::{FAMILY, GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS};
+use dsi_netlink::spec::{FAMILY, GROUP_AUDIT, GROUP_CONTAINERS, GROUP_HOSTS, GROUP_KEYS};
 use serde::Deserialize;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -129,5 +129,8 @@ fn family_and_groups_are_those_of_the_specification() {
     let spec = spec();
     assert_eq!(spec.name, FAMILY);
     let groups = Vec::from_iter(spec.mcast_groups.list.iter().map(|group| &group.name));
-    assert_eq!(groups, [GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS]);
+    assert_eq!(
+        groups,
+        [GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS, GROUP_HOSTS]
+    );
 }

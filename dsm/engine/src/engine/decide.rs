@@ -302,6 +302,9 @@ impl Policy<'_> {
         let mut finding = policy.find_network(&tuple, remote.own_port, bits);
         if source == Peer::OUTSIDE || target == Peer::OUTSIDE {
             policy.find_outside(&tuple, remote, bits, &mut finding);
+            if policy.is_named() && target == Peer::OUTSIDE && !finding.is_granted() {
+                policy.find_named(source.scid, remote, bits, &mut finding);
+            }
         }
         finding
     }
@@ -405,6 +408,16 @@ impl Policy<'_> {
         let bit = NetworkPermission::Connect.bit();
         let finding = self.find_between(initiator, listener, bit, remote);
         self.settle_traffic(finding, false, [initiator.scid, listener.scid])
+    }
+
+    /// Whether a rule for the pattern that the policy is [asked under](Self::named) grants a zone a connection or a request.
+    #[inline]
+    pub fn grants_host(&self, client: Peer, remote: &Remote, is_connection: bool) -> bool {
+        let connect = NetworkPermission::Connect.bit();
+        let bit = if is_connection { connect } else { REQUEST };
+        let (policy, mut finding) = (self.between(client.snid, SnId::NONE), Finding::default());
+        policy.find_named(client.scid, remote, bit, &mut finding);
+        finding.grant != 0
     }
 
     /// May a datagram to a group or broadcast address leave its sender, or reach a member?

@@ -18,6 +18,7 @@ pub mod decide;
 pub mod files;
 pub mod flow;
 pub mod header6;
+pub mod host;
 pub mod identity;
 pub mod ids;
 pub mod image;

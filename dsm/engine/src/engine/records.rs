@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The records of the netlink commands `records-take` and `socket-get`.
+//! The records of the netlink commands `records-take`, `socket-get` and `hosts-get`.
 //!
 //! A reply is a sequence of 64-bit words in host order. A record starts with a [`header`]. A reader skips the kinds that
 //! it does not know, and the words behind those that it knows.
@@ -23,6 +23,8 @@ pub mod kind {
     /// `ScID << 32 | peer's ScID`; `peer's SnID << 48 | protocol << 40 | TCP state << 32 | port << 16 | peer's port`; the
     /// inode; the local and the peer's [`super::Address`].
     pub const SOCKET: u32 = 6;
+    /// [`KnownHost`](super::super::host::KnownHost).
+    pub const HOST: u32 = 7;
 }
 
 /// The layout of a process record. It starts with `pid << 32 | uid` and the ScID. Texts are padded with zeros.

@@ -29,6 +29,11 @@ pub(crate) mod operation {
     pub(crate) const NODE_RELEASE: u8 = 26;
     pub(crate) const BATCH_BEGIN: u8 = 27;
     pub(crate) const BATCH_END: u8 = 28;
+    pub(crate) const DNS_REPLY: u8 = 29;
+    pub(crate) const HOST_QUESTION: u8 = 30;
+    pub(crate) const HOST_ANSWER: u8 = 31;
+    pub(crate) const HOSTS_SET: u8 = 32;
+    pub(crate) const HOSTS_GET: u8 = 33;
 
     pub(crate) const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -59,6 +64,11 @@ pub(crate) mod operation {
         ("node-release", 26),
         ("batch-begin", 27),
         ("batch-end", 28),
+        ("dns-reply", 29),
+        ("host-question", 30),
+        ("host-answer", 31),
+        ("hosts-set", 32),
+        ("hosts-get", 33),
     ];
 }
 
@@ -191,4 +201,18 @@ pub(crate) mod event {
     pub(crate) const INSTANCE: u16 = 23;
     pub(crate) const PHASE: u16 = 24;
     pub(crate) const PATH: u16 = 25;
+}
+
+pub(crate) mod hosts {
+    pub(crate) const ENTRIES: u16 = 1;
+    pub(crate) const ID: u16 = 2;
+    pub(crate) const SCID: u16 = 3;
+    pub(crate) const ADDRESS: u16 = 4;
+    pub(crate) const SSCID: u16 = 5;
+    pub(crate) const SSNID: u16 = 6;
+    pub(crate) const CONTAINED: u16 = 7;
+    pub(crate) const STREAM: u16 = 8;
+    pub(crate) const SEQUENCE: u16 = 9;
+    pub(crate) const OPENS: u16 = 10;
+    pub(crate) const DATA: u16 = 11;
 }

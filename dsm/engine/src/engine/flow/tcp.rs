@@ -4,6 +4,7 @@
 //! Under a policy that labels by handshake (`by_handshake`), a label covers the initial sequence numbers of both ends. Once
 //! it is verified, the connection is bound to that peer, and later segments are *bare*: they have no label.
 
+use super::super::host::HostId;
 use super::super::packet::{Headers, Tuple};
 use super::super::seal::Seal;
 use super::super::{Peer, ScId, SnId, Start};
@@ -36,6 +37,8 @@ const ROLE_SHIFT: u32 = 32;
 const ENDED: u64 = 1 << 34;
 /// Counts the socket's connections, so that nothing that is learned late about one applies to the next.
 const SERIAL: u64 = 0xFFFF << 48;
+/// The SnID in the word of the peer.
+const PEER_NODE: u64 = 0xFFFF << 32;
 
 // A cached verdict's stamp is the generation, the serial, and these. No generation reaches their bits.
 const EPOCH_SHIFT: u32 = 37;
@@ -198,7 +201,8 @@ pub struct Connection {
     state: AtomicU64,
     /// The initial sequence numbers: ours in the upper half, and the peer's.
     starts: AtomicU64,
-    /// The serial, and once the peer has shown a label its SnID << 32 and its ScID.
+    /// The serial, and once the peer has shown a label its SnID << 32 and its ScID. For a peer outside, the [`HostId`] by
+    /// which it was allowed is in place of the ScID.
     peer: AtomicU64,
     /// What is allowed to arrive, and the MAC if that is a label.
     inbound: Stamped,
@@ -303,10 +307,35 @@ impl Connection {
     #[inline(always)]
     pub fn peer(&self) -> Option<Peer> {
         let word = self.peer.load(Ordering::Relaxed);
-        (word & !SERIAL != 0).then_some(Peer {
+        (word & PEER_NODE != 0).then_some(Peer {
             scid: ScId(word as u32),
             snid: SnId::from_u16((word >> 32) as u16),
         })
+    }
+
+    /// The pattern by which the connection was allowed, if it leads outside.
+    #[inline(always)]
+    pub fn host(&self) -> HostId {
+        let word = self.peer.load(Ordering::Relaxed);
+        HostId::new(if word & PEER_NODE == 0 {
+            word as u32
+        } else {
+            0
+        })
+    }
+
+    /// Records that, unless the peer has shown a label or another connection has begun.
+    #[inline(always)]
+    pub fn set_host(&self, state: State, host: HostId) {
+        self.replace_host(state, state.0 & SERIAL | u64::from(host.get()));
+    }
+
+    /// Writes the word of the peer, if that has no node yet. Returns whether it did.
+    fn replace_host(&self, state: State, word: u64) -> bool {
+        let before = self.peer.load(Ordering::Relaxed);
+        let swap =
+            || (self.peer).compare_exchange(before, word, Ordering::Relaxed, Ordering::Relaxed);
+        before & (SERIAL | PEER_NODE) == state.0 & SERIAL && swap().is_ok()
     }
 
     /// The sender of a bare segment, if the peer may send one.
@@ -411,7 +440,8 @@ impl Connection {
         let shown = label.seal.label;
         let (none, peer) = (state.0 & SERIAL, peer_word(state, shown.scid, shown.snid));
         let bound = (self.peer).compare_exchange(none, peer, Ordering::Relaxed, Ordering::Relaxed);
-        if bound.is_err_and(|bound| bound != peer) {
+        // NAT may lead a connection that was opened by name to a node.
+        if bound.is_err_and(|bound| bound != peer && !self.replace_host(state, peer)) {
             return Err(OtherPeer);
         }
         let kind = match (segment.is_first(), segment.is_syn()) {
@@ -531,15 +561,9 @@ impl Connection {
     /// What a successor needs: the role, the peer, the state's lower half, the sequence numbers, and whether it has ended.
     pub fn to_words(&self) -> [u64; 5] {
         let (state, starts) = (self.state(), self.starts.load(Ordering::Relaxed));
-        let peer = |peer: Peer| u64::from(peer.scid.0) << 32 | u64::from(peer.snid.get());
+        let peer = (self.peer.load(Ordering::Relaxed) & !SERIAL).rotate_left(32);
         let (role, bits) = (state.role() as u64, u64::from(state.0 as u32));
-        [
-            role,
-            self.peer().map_or(0, peer),
-            bits,
-            starts,
-            state.is_ended().into(),
-        ]
+        [role, peer, bits, starts, state.is_ended().into()]
     }
 
     /// Takes them.

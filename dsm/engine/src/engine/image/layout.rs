@@ -15,7 +15,7 @@ pub const MAGIC_NETWORK: [u8; 8] = *b"DSIPOL\0\x07";
 pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
 /// The same of one that has container selectors.
 pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
-/// The same of one that has file rules, protocols, permissive zones or node limits.
+/// The same of one that has file rules, protocols, permissive zones, node limits, host names or resolvers.
 pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
 /// The newest version of the format that this release reads.
 pub const FORMAT: u32 = 10;
@@ -34,6 +34,10 @@ pub const TEXTS: u32 = 15;
 pub const FILES: u32 = 18;
 /// Kind of the section that may follow it, which is a sorted list of [`NodeLimit`](super::NodeLimit).
 pub const NODE_LIMITS: u32 = 19;
+/// Kind of the first of two sections that may follow that, which is a sorted list of [`HostGrant`](super::HostGrant).
+pub const HOST_GRANTS: u32 = 20;
+/// Kind of the second, which is a sorted list of [`Resolver`](super::Resolver).
+pub const RESOLVERS: u32 = 21;
 
 /// Where the first of so many sections starts.
 pub const fn body(sections: usize) -> usize {

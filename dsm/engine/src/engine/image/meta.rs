@@ -37,6 +37,10 @@ pub struct PolicyMeta {
     pub(in super::super) files: Text,
     /// Where the node limits are in the image.
     pub(in super::super) node_limits: Text,
+    /// Where the grants by host name are in the image.
+    pub(in super::super) host_grants: Text,
+    /// Where the resolvers are in the image.
+    pub(in super::super) resolvers: Text,
     /// Whether a permission between two zones has node limits.
     pub(in super::super) limited_networks: bool,
     pub(in super::super) format: u8,
@@ -82,6 +86,8 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     containers: Table::EMPTY,
     files: Text { offset: 0, len: 0 },
     node_limits: Text { offset: 0, len: 0 },
+    host_grants: Text { offset: 0, len: 0 },
+    resolvers: Text { offset: 0, len: 0 },
     limited_networks: false,
     format: 3,
     requests: false,
@@ -221,6 +227,22 @@ impl PolicyMeta {
     /// Whether a selector, an `<allow>` or a `<deny>` is limited to some nodes.
     pub const fn has_node_limits(&self) -> bool {
         self.node_limits.len != 0
+    }
+
+    /// Whether a rule has `names`.
+    #[inline(always)]
+    pub const fn has_host_names(&self) -> bool {
+        self.host_grants.len != 0
+    }
+
+    /// Whether the policy lists its `resolvers`.
+    pub const fn has_resolvers(&self) -> bool {
+        self.resolvers.len != 0
+    }
+
+    /// Whether DNS replies are copied to the manager: for rules with `names`, or so that `learn` can propose some.
+    pub const fn watches_dns(&self) -> bool {
+        self.has_host_names() || self.has_resolvers() || self.permissive_zones || !self.enforcing()
     }
 
     /// Whether all traffic between nodes must use the tunnel.

@@ -12,7 +12,7 @@
 //! | 7 | 15 | required encryption, the perimeter |
 //! | 8 | 16 | signed and pinned programs |
 //! | 9 | 17 | container selectors |
-//! | 10 | 18 or 19 | file rules, protocols, permissive zones, node limits |
+//! | 10 | 18, 19 or 21 | file rules, protocols, permissive zones, node limits, host names |
 //!
 //! Validation accepts only the canonical encoding of a policy: padding is zero, sections are contiguous, entries are
 //! sorted, and the flags match the rules. Look-ups therefore need no further checks. They cannot read beyond the end,

@@ -3,6 +3,7 @@
 //! decision.
 
 mod container;
+mod hosts;
 mod nodes;
 mod program;
 mod unix;
@@ -11,6 +12,7 @@ mod workload;
 pub use program::ProgramRule;
 
 use super::condition::{Condition, Moment, CONDITIONAL};
+use super::host::HostId;
 use super::ids::{ScId, SnId};
 use super::image::{
     flags, name_of, port_mask, AccessEntry, ConditionEntry, Entry, FileEntry, HostingEntry, Image,
@@ -96,6 +98,8 @@ pub struct Policy<'a> {
     moment: Moment,
     /// The nodes of the source and the target, which node limits are held against.
     nodes: [SnId; 2],
+    /// The pattern that the address outside has matched.
+    host: HostId,
 }
 
 impl<'a> Policy<'a> {
@@ -115,6 +119,7 @@ impl<'a> Policy<'a> {
             meta,
             moment: Moment::FIRST,
             nodes: [SnId::NONE; 2],
+            host: HostId::NONE,
         }
     }
 

@@ -65,6 +65,8 @@ impl Summary {
         summary.add_networks(bytes, meta)?;
         summary.add_outsides(bytes, meta)?;
         summary.add_systems(bytes, meta)?;
+        let mut grants = Policy::from_validated(bytes, meta).host_grants();
+        summary.requests |= grants.any(|it| it.allow & REQUEST != 0);
         Ok(summary)
     }
 
@@ -198,6 +200,8 @@ pub(super) fn check_needs_version_10(
         meta.format != 10
             || meta.has_files()
             || meta.has_node_limits()
+            || meta.has_host_names()
+            || meta.has_resolvers()
             || summary.protocols
             || summary.permissive_zones,
         header::MAGIC,

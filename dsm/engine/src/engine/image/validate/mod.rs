@@ -5,6 +5,7 @@
 mod check;
 mod consistency;
 mod files;
+mod hosts;
 mod node_limits;
 mod preamble;
 mod sections;
@@ -28,6 +29,8 @@ pub(super) fn validate(bytes: &[u8], for_boot: bool) -> Result<PolicyMeta, Image
     consistency::check_programs(bytes, &meta)?;
     consistency::check_containers(bytes, &meta)?;
     files::check_files(bytes, &meta)?;
+    hosts::check_grants(bytes, &meta)?;
+    hosts::check_resolvers(bytes, &meta)?;
     if header.has_conditions() {
         consistency::check_conditions(bytes, &meta)?;
     }

@@ -8,7 +8,7 @@ use super::super::header::{self, flags};
 use super::super::layout::{
     body, Kind, FILES, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES,
     MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_LEN, NODE_LIMITS,
-    SECTIONS, TEXTS,
+    RESOLVERS, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
@@ -169,8 +169,8 @@ fn read_flags(bytes: &[u8], format: u8) -> Result<u32, ImageError> {
 fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
-        10.. if sections == NODE_LIMITS as usize => return Ok(sections),
-        10.. => (FILES as usize, "18 or 19 sections in version 10"),
+        10.. if matches!(sections as u32, NODE_LIMITS | RESOLVERS) => return Ok(sections),
+        10.. => (FILES as usize, "18, 19 or 21 sections in version 10"),
         9 => (Kind::Container as usize, "17 sections in version 9"),
         8 => (Kind::Program as usize, "16 sections in version 8"),
         6 | 7 => (TEXTS as usize, "15 sections in versions 6 and 7"),

@@ -12,8 +12,8 @@ use super::super::entries::{
 use super::super::error::ImageError;
 use super::super::header;
 use super::super::layout::{
-    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, MAX_BUCKET_BITS, MAX_BUCKET_LEN, NAMES,
-    NODE_LIMITS, TEXTS,
+    body, Kind, DESCRIPTOR_LEN, FILES, HEADER_LEN, HOST_GRANTS, MAX_BUCKET_BITS, MAX_BUCKET_LEN,
+    NAMES, NODE_LIMITS, RESOLVERS, TEXTS,
 };
 use super::super::meta::{PolicyMeta, REFUSE_ALL};
 use super::super::table::{entry_at, Table};
@@ -82,11 +82,21 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         let (offset, len) = reader.plain(17, FILES)?;
         meta.files = Text { offset, len };
     }
-    if header.sections == NODE_LIMITS as usize {
+    if header.sections >= NODE_LIMITS as usize {
         let (offset, len) = reader.plain(18, NODE_LIMITS)?;
         let expected = "18 sections for a policy without node limits";
-        check(len != 0, header::SECTIONS, expected, NODE_LIMITS.into())?;
+        let is_needed = len != 0 || header.sections > NODE_LIMITS as usize;
+        check(is_needed, header::SECTIONS, expected, NODE_LIMITS.into())?;
         meta.node_limits = Text { offset, len };
+    }
+    if header.sections == RESOLVERS as usize {
+        let (offset, len) = reader.plain(19, HOST_GRANTS)?;
+        meta.host_grants = Text { offset, len };
+        let (offset, len) = reader.plain(20, RESOLVERS)?;
+        meta.resolvers = Text { offset, len };
+        let expected = "18 or 19 sections for a policy without names or resolvers";
+        let is_needed = meta.has_host_names() || meta.has_resolvers();
+        check(is_needed, header::SECTIONS, expected, RESOLVERS.into())?;
     }
     reader.finish()?;
     Ok(meta)
@@ -126,8 +136,13 @@ fn check_container_count(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
     )
 }
 
+/// Bytes of the section of texts, in an image that has one.
+pub(super) fn texts_len(bytes: &[u8]) -> u32 {
+    descriptor_field(bytes, 14, 2).1
+}
+
 fn check_container_texts(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
-    let (_, len) = descriptor_field(bytes, 14, 2);
+    let len = texts_len(bytes);
     each(bytes, &meta.containers, |at, e: ContainerEntry| {
         for (field, text) in e.texts() {
             let at = at.wrapping_add(field);

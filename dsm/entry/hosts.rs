@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The calls for rules by host name.
+
+use super::define::entries;
+use super::records::hand_over;
+use crate::hooks::incoming;
+use crate::state::hosts;
+use crate::sys::bindings;
+use crate::sys::net::SockRef;
+use crate::sys::packet::Incoming;
+use crate::sys::sync::ptrmap::Held;
+
+entries! {
+    fn dsm_on_dns_reply(sk: *mut bindings::sock, skb: *mut bindings::sk_buff, read: *const bindings::dsm_incoming, reply: *mut bindings::dsm_reply) -> bool {
+        // SAFETY: the receive hook's arguments, and what the shim has read of them; `reply` is the shim's alone. The IP layer
+        // holds the RCU read lock.
+        let (sock, packet, reply, held) = unsafe { (SockRef::from_raw(sk), Incoming::from_raw(sk, skb, &*read), &mut *reply, Held::assume()) };
+        incoming::dns_reply(sock, &packet.packet(), &held).map(|ends| *reply = ends.0).is_some()
+    }
+
+    fn dsm_nl_on_hosts(bytes: *mut *mut u8) -> isize {
+        // SAFETY: the pointer is the shim's, valid for the call.
+        hand_over(hosts::list(), unsafe { &mut *bytes })
+    }
+}

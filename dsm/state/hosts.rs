@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The addresses that the zones' host names have resolved to. Only the manager adds and removes them, so they stay while
+//! it is stopped. No change here invalidates a cached verdict: none denies, and an open flow outlives its address.
+
+use super::records;
+use crate::engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
+use crate::engine::outside::Address;
+use crate::engine::{self, ScId};
+use crate::refusal::Refusal;
+use crate::sys::handover::{kind, Record, Sink};
+use crate::sys::sync::lock::{self, Guarded};
+use crate::sys::sync::ptrmap::Held;
+use crate::sys::sync::rcu::{self, Prepared, RcuMap, Writer};
+use kernel::{alloc::KVVec, prelude::*};
+
+/// An address of a zone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Key(Address, u32);
+
+impl rcu::Key for Key {
+    /// It is keyed, because the owner of a name chooses the addresses.
+    #[inline(always)]
+    fn hash(self) -> u32 {
+        let Self(Address(high, low), zone) = self;
+        (records::hash(&[high, low, zone.into()]) >> 32) as u32
+    }
+}
+
+type Patterns = [HostId; MAX_PATTERNS];
+
+static KNOWN: RcuMap<Key, Patterns> = RcuMap::empty();
+/// `None` until the first address.
+static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> = Guarded::new(&lock::HOSTS, None);
+
+/// The zone's patterns that an address has matched. Any context.
+#[inline(always)]
+pub(crate) fn patterns<'a>(zone: ScId, address: Address, held: &'a Held<'_>) -> impl Iterator<Item = HostId> + 'a {
+    KNOWN.get(Key(address, zone.0), held).map_or(&[][..], |all| all).iter().copied().take_while(|it| *it != HostId::NONE)
+}
+
+/// `hosts-set`.
+pub(crate) fn set(bytes: &[u8]) -> Result<(), Refusal> {
+    const LEN: usize = 8 * KnownHost::WORDS;
+    if bytes.len() % LEN != 0 {
+        return Err(Refusal::HostsLength { found: bytes.len(), each: LEN });
+    }
+    let word = |entry: &[u8], n: usize| entry.get(8 * n..).and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_ne_bytes);
+    apply(bytes.chunks(LEN).map(|entry| KnownHost::decode(core::array::from_fn(|n| word(entry, n)))))
+}
+
+/// Adds, replaces or removes all entries in their order, or none.
+fn apply(entries: impl Iterator<Item = KnownHost>) -> Result<(), Refusal> {
+    let mut writer = WRITER.lock();
+    let writer = match &mut *writer {
+        Some(writer) => writer,
+        none => none.insert(Writer::new(&KNOWN).map_err(|_| Refusal::NoMemory)?),
+    };
+    let (mut changes, mut count) = (KVVec::new(), writer.len());
+    for it in entries {
+        let (key, is_kept) = (Key(it.address, it.zone), it.patterns[0] != HostId::NONE);
+        count += usize::from(is_kept && writer.get(key).is_none());
+        changes.push((key, is_kept.then(|| Prepared::new(key, it.patterns)).transpose()?), GFP_KERNEL)?;
+    }
+    if count > MAX_ADDRESSES {
+        return Err(Refusal::Hosts { most: MAX_ADDRESSES });
+    }
+    for (key, entry) in changes {
+        match entry {
+            Some(entry) => writer.put(entry),
+            None => drop(writer.remove(key)),
+        }
+    }
+    Ok(())
+}
+
+fn for_each(mut f: impl FnMut(&[u64]) -> Result) -> Result {
+    let each = |Key(address, zone), patterns: &Patterns| f(&KnownHost::new(zone, address, *patterns).encode());
+    WRITER.lock().as_ref().map_or(Ok(()), |writer| writer.try_for_each(each))
+}
+
+/// `hosts-get`.
+pub(crate) fn list() -> Result<KVVec<u64>> {
+    let mut reply = KVVec::new();
+    for_each(|words| records::push(&mut reply, engine::records::kind::HOST, [words, &[]]))?;
+    Ok(reply)
+}
+
+/// Passes the entries on.
+pub(crate) fn export(sink: &mut Sink) -> Result {
+    for_each(|words| {
+        sink.put(kind::HOST, words, &[]);
+        Ok(())
+    })
+}
+
+/// Takes one.
+pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
+    apply(core::iter::once(KnownHost::decode(record.first())))
+}
+
+/// Frees the table; for unloading.
+pub(crate) fn clear() {
+    *WRITER.lock() = None;
+}
