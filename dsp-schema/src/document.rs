@@ -4,6 +4,7 @@
 use crate::compile::{self, CompileError, CompileInput};
 use crate::diagnostics::Diagnostics;
 use crate::model::names::Names;
+use crate::model::short_form::Peers;
 use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets, View};
 use crate::parse::{self, Edition};
 
@@ -22,6 +23,8 @@ pub struct Document {
     pub scopes: Scopes,
     /// The named sets of addresses and ports.
     pub sets: Sets,
+    /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
+    pub resolvers: Option<Peers>,
 }
 
 impl From<Dsp> for Document {
@@ -32,6 +35,7 @@ impl From<Dsp> for Document {
             protocols: ProtocolRules::new(),
             scopes: Scopes::new(),
             sets: Sets::default(),
+            resolvers: None,
         }
     }
 }
@@ -61,7 +65,7 @@ impl Document {
 
     /// The names of its zones, nodes and rules.
     pub fn names(&self) -> Names {
-        Names::of_all(&self.dsp, &self.files, &self.sets)
+        Names::of_all(self.view(), &self.files, &self.sets)
     }
 
     pub(crate) const fn view(&self) -> View<'_> {
@@ -69,6 +73,7 @@ impl Document {
             dsp: &self.dsp,
             protocols: &self.protocols,
             scopes: &self.scopes,
+            resolvers: self.resolvers.as_ref(),
         }
     }
 
@@ -77,7 +82,8 @@ impl Document {
         !(self.files.rules.is_empty()
             && self.protocols.is_empty()
             && self.scopes.is_empty()
-            && self.sets.is_empty())
+            && self.sets.is_empty()
+            && self.resolvers.is_none())
     }
 
     /// The number of its rules.

@@ -54,5 +54,10 @@ pub const LIMITS: &[(&str, usize)] = &[
         dsi_engine::image::FileEntry::MAX_COUNT,
     ),
     ("bytes in those paths", check::files::MAX_PATH_BYTES),
+    (
+        "combinations of a name, a network and a range of ports for one zone",
+        dsi_engine::image::HostGrant::MAX_COUNT,
+    ),
+    ("zones and networks in `resolvers`", parse::MAX_RESOLVERS),
     ("bytes of the compiled image", dsi_engine::image::MAX_LEN),
 ];

@@ -20,6 +20,7 @@ pub(super) struct Traffic {
     /// The UDP ports. [`NO_PORT`] stands for `icmp="echo"`.
     udp: Set,
     protocols: BTreeSet<u8>,
+    names: BTreeSet<String>,
 }
 
 impl Traffic {
@@ -44,8 +45,23 @@ impl Traffic {
         traffic
     }
 
-    /// Merges the traffic `other` into `self`, unless only one of the two is AF_UNIX. Returns whether they were merged.
+    /// The same traffic, to the addresses of one name.
+    pub(super) fn named(self, name: String) -> Self {
+        let names = BTreeSet::from([name]);
+        Self { names, ..self }
+    }
+
+    /// Merges the traffic `other` into `self`, unless only one of the two is AF_UNIX, or a name would get a further port.
+    /// Returns whether they were merged.
     pub(super) fn unite(&mut self, other: &Self) -> bool {
+        if self.names != other.names {
+            let alike = (&self.tcp, &self.udp) == (&other.tcp, &other.udp)
+                && !self.names.is_empty()
+                && !other.names.is_empty();
+            self.names
+                .extend(other.names.iter().filter(|_| alike).cloned());
+            return alike;
+        }
         let alike = self.unix.is_empty() == other.unix.is_empty();
         if alike {
             self.unix.extend(other.unix.iter().cloned());
@@ -68,6 +84,7 @@ impl Traffic {
         };
         let echo = self.udp.contains(NO_PORT).then(|| "echo".to_owned());
         let lists = [
+            ("names", self.names.iter().cloned().collect()),
             ("tcp", ports(&self.tcp)),
             ("udp", ports(&self.udp)),
             ("icmp", Vec::from_iter(echo)),

@@ -3,13 +3,14 @@
 
 use super::claims::Claim;
 use super::compiled::Compiled;
+use super::hosts::Matches;
 use super::operation::{AccessRequest, Family, Operation};
 use super::partition::{Held, Parts, survey};
 use super::paths::{ByPath, covers};
 use super::processes::{Job, conditions, describe_outcomes, jobs};
 use super::question::{Question, When, Within};
 use super::set::Set;
-use super::space::{SOURCE_NODE, Space};
+use super::space::{ADDRESS, SOURCE_NODE, Space};
 use dsi_engine::{Decision, Reason, ScId, SnId};
 use std::collections::BTreeMap;
 
@@ -163,13 +164,17 @@ impl Compiled {
         self.answer_within(question, when, &Within::default())
     }
 
-    /// The same, for the addresses and ports in `within`.
+    /// The same, for the addresses, ports and host in `within`.
     pub fn answer_within(&self, question: &Question, when: &When, within: &Within) -> Answer {
         match question {
             Question::Permission { .. } | Question::Unix { .. } => match question.scope() {
                 Some((access, space)) => {
-                    let space = within.narrow(question, &access, when.within(space));
-                    self.permission(access, space, question.path())
+                    let mut space = within.narrow(question, &access, when.within(space));
+                    let named = Matches::of(self, &access, &within.hosts);
+                    if !within.hosts.is_empty() && space.0[ADDRESS] == Set::range(0, u128::MAX) {
+                        space.0[ADDRESS] = named.likely_addresses(access.deed, &space);
+                    }
+                    self.permission(access, space, question.path(), &named)
                 }
                 None => several(BTreeMap::new()),
             },
@@ -216,11 +221,18 @@ impl Compiled {
 
     /// Answers a question about a permission. Without a path, or with a directory's, socket paths with different
     /// outcomes get separate cases.
-    fn permission(&self, access: AccessRequest, asked: Space, path: Option<&str>) -> Answer {
+    pub(super) fn permission(
+        &self,
+        access: AccessRequest,
+        asked: Space,
+        path: Option<&str>,
+        named: &Matches<'_>,
+    ) -> Answer {
         let family = access.deed.family();
         let claims = self.claims.between(family, access.source, access.target);
+        let claims = claims.chain(named.claims.iter().copied());
         let claims = ByPath::of(access.deed, claims.map(|claim| (0, claim)));
-        let of = |path: &str| self.cases(access, &asked, path, claims.at(path));
+        let of = |path: &str| self.cases(access, &asked, path, claims.at(path), named);
         let general = of(path.unwrap_or_default());
         let mut special: BTreeMap<(Vec<Finding>, Space), Vec<String>> = BTreeMap::new();
         let within = |name: &&str| path.is_none_or(|path| covers(path, name));
@@ -252,6 +264,7 @@ impl Compiled {
         asked: &Space,
         path: &str,
         claims: Vec<Held<'_>>,
+        named: &Matches<'_>,
     ) -> Vec<(Vec<Finding>, Space)> {
         let AccessRequest { source, target, .. } = access;
         let both = [(Step::SourceHosting, source), (Step::TargetHosting, target)];
@@ -283,7 +296,7 @@ impl Compiled {
                     _ => self.hosting(*step, at.source_node, *scid),
                 })
                 .collect();
-            let decision = access.ask_of_path(&self.policy(), &at, path);
+            let decision = named.ask(&self.policy(), &access, &at, path);
             findings.push(Finding::of(Step::Permission, decision));
             parts.push(findings, space, ());
         });

@@ -5,6 +5,7 @@
 //! entries into products again, so the cost of an analysis follows the number of rules, not of entries. It reads only the
 //! image, so it cannot disagree with the compiler.
 
+use super::hosts::opened;
 use super::nodes::limit;
 use super::operation::{DATAGRAMS, Family, reverse};
 use super::set::Set;
@@ -14,6 +15,7 @@ use super::space::{
 use crate::model::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::InstanceEntry;
+use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::{
@@ -21,15 +23,16 @@ use dsi_engine::image::{
 };
 use dsi_engine::permission::Tuple;
 use dsi_engine::{Condition, Phase, ScId, SnId, protocols};
-use dsi_engine::{image::OutsideEntry, outside::Address};
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// The socket path or transition that a [`Claim`] is about, beside zones, nodes, addresses and ports.
+/// The socket path, host name or transition that a [`Claim`] is about, beside zones, nodes, addresses and ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Detail {
     /// The claim is about the AF_UNIX sockets with this path or abstract name.
     Path(String),
+    /// The claim is about the addresses of the names that match this pattern.
+    Host(String),
     /// A transition of the matching processes to a new zone.
     Transition(ProcessFilter, ScId),
 }
@@ -60,14 +63,21 @@ impl Claim {
     pub(super) fn path(&self) -> Option<&str> {
         match self.detail.as_deref()? {
             Detail::Path(path) => Some(path),
-            Detail::Transition(..) => None,
+            _ => None,
+        }
+    }
+
+    pub(super) fn host(&self) -> Option<&str> {
+        match self.detail.as_deref()? {
+            Detail::Host(pattern) => Some(pattern),
+            _ => None,
         }
     }
 
     pub(super) fn transition(&self) -> Option<(&ProcessFilter, ScId)> {
         match self.detail.as_deref()? {
             Detail::Transition(whose, new) => Some((whose, *new)),
-            Detail::Path(_) => None,
+            _ => None,
         }
     }
 
@@ -110,7 +120,22 @@ impl Claims {
         reader.outside();
         reader.transitions();
         reader.hostings();
-        let mut claims = reader.claims;
+        Self::indexed(reader.claims)
+    }
+
+    /// The same for its grants by host name.
+    pub(super) fn of_hosts(image: &Image<'_>, zones: &dyn Fn(ScId) -> bool) -> Self {
+        let claims = Vec::new();
+        let mut reader = Reader {
+            image,
+            zones,
+            claims,
+        };
+        reader.hosts();
+        Self::indexed(reader.claims)
+    }
+
+    fn indexed(mut claims: Vec<Claim>) -> Self {
         let datagrams = claims
             .iter()
             .filter(|claim| claim.family == Family::Network && claim.names(DATAGRAMS));
@@ -280,7 +305,30 @@ impl Reader<'_, '_> {
             row.at[PORTS] = ports(e.first, e.last);
             row
         }));
-        self.add(Family::Network, rows, &networks.values, &[]);
+        let networks = networks.values.into_iter();
+        let networks = Vec::from_iter(networks.map(|(address, prefix)| network(address, prefix)));
+        self.add(Family::Network, rows, &networks, &[]);
+    }
+
+    fn hosts(&mut self) {
+        let (policy, mut networks, mut patterns) =
+            (self.image.policy(), Numbered::new(), Numbered::new());
+        let rows = self.kept(policy.host_grants().map(|it| {
+            let mut row = Row::new(
+                local(it.zone, SnId::NONE, ScId::OUTSIDE),
+                it.allow,
+                0,
+                it.rule,
+            );
+            row.head.3 = patterns.number(policy.host_pattern(&it));
+            row.at[NETWORK] = networks.number(it.network);
+            row.at[PORTS] = ports(it.ports.0, it.ports.1);
+            row
+        }));
+        let networks = Vec::from_iter(networks.values.into_iter().map(opened));
+        let detail = |pattern| Detail::Host(String::from_utf8_lossy(pattern).into_owned());
+        let details = Vec::from_iter(patterns.values.into_iter().map(detail));
+        self.add(Family::Network, rows, &networks, &details);
     }
 
     fn transitions(&mut self) {
@@ -320,13 +368,7 @@ impl Reader<'_, '_> {
         rows.filter(|row| row.at[..2].iter().all(is_kept)).collect()
     }
 
-    fn add(
-        &mut self,
-        family: Family,
-        mut rows: Vec<Row>,
-        networks: &[(Address, u8)],
-        details: &[Detail],
-    ) {
+    fn add(&mut self, family: Family, mut rows: Vec<Row>, networks: &[Set], details: &[Detail]) {
         rows.sort_unstable();
         for same in rows.chunk_by(|a, b| a.head == b.head) {
             let (rule, allow, deny, detail) = same[0].head;
@@ -398,11 +440,7 @@ fn numbers(numbers: &[u32]) -> Set {
     Set::of(runs.map(range).collect())
 }
 
-fn sides(
-    product: &Product,
-    networks: &[(Address, u8)],
-    condition: &Condition,
-) -> [Option<Set>; DIMENSIONS] {
+fn sides(product: &Product, networks: &[Set], condition: &Condition) -> [Option<Set>; DIMENSIONS] {
     let [_, targets, source_nodes, target_nodes, places, ranges] = product;
     let mut sides: [Option<Set>; DIMENSIONS] = Default::default();
     for (dimension, nodes) in [(SOURCE_NODE, source_nodes), (TARGET_NODE, target_nodes)] {
@@ -410,8 +448,7 @@ fn sides(
     }
     if !networks.is_empty() {
         let places = places.iter().filter_map(|n| numbered(networks, *n));
-        let addresses = places.map(|(address, prefix)| network(*address, *prefix));
-        sides[ADDRESS] = Some(addresses.collect());
+        sides[ADDRESS] = Some(places.cloned().collect());
     }
     if !ranges.contains(&ANY_PORT) {
         // The ports in a rule are always those of the rule's target.

@@ -40,6 +40,8 @@ pub struct Compiled {
     pub(super) image: Vec<u8>,
     pub(super) meta: PolicyMeta,
     pub(super) claims: Claims,
+    /// The claims of the rules with `names`.
+    pub(super) host_claims: Claims,
     pub(super) workloads: Workloads,
     pub(super) short_form: bool,
 }
@@ -86,6 +88,7 @@ impl Compiled {
             scopes: document.scopes,
             image: Vec::new(),
             meta: image.meta(),
+            host_claims: Claims::of_hosts(image, &zones),
             claims: Claims::of(image, zones),
             workloads: Workloads::of(image),
         }

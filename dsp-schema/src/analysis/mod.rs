@@ -3,7 +3,7 @@
 //! or a file of expectations ([`Compiled::expectations`]), lists every decision in which two policies differ
 //! ([`difference()`]), and proposes the narrowest rules that allow a denied access ([`Compiled::propose`]).
 //! [`FileAnalysis`] and [`file_difference`] do the same for file rules, and [`ProtocolAnalysis`] and
-//! [`protocol_difference`] for IP protocols.
+//! [`protocol_difference`] for IP protocols. [`host_difference`] compares the rules with `names`.
 //!
 //! **Invariant.** Every answer comes from the engine: the functions that the kernel calls, applied to the compiled
 //! image. This module only chooses the questions to evaluate (`partition`) and describes the results.
@@ -19,6 +19,7 @@ mod difference;
 mod explain;
 mod files;
 mod grant;
+mod hosts;
 pub mod identities;
 mod insert;
 mod lockout;
@@ -49,6 +50,7 @@ pub use files::{
     FileFinding, FileQuestion, FileSubject, ModeChange, file_difference,
 };
 pub use grant::{Grant, Obstacle};
+pub use hosts::{HostChange, HostDifference, host_difference};
 pub use insert::{Addition, FileAddition, with_files, with_rules, zone_names};
 pub use lockout::{CutOff, Service, cut_off};
 pub use nodes::node_classes;

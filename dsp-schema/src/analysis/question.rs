@@ -177,16 +177,31 @@ impl When {
     }
 }
 
-/// The named sets that a question is limited to, and the node on which a process starts.
+/// The named sets or the host that a question is limited to, and the node on which a process starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Within {
     pub(super) addresses: Option<Set>,
     /// The ports of the subject and of the object.
     pub(super) ports: [Option<Set>; 2],
     pub(super) node: Option<SnId>,
+    pub(super) hosts: Vec<String>,
 }
 
 impl Within {
+    /// Makes the end outside an address that each of these names or wildcards has resolved to.
+    pub fn of_hosts(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            hosts: hosts.into_iter().map(Into::into).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The host name, if the question has one and is limited by nothing else.
+    pub fn only_host(&self) -> Option<&str> {
+        let host = self.hosts.first()?;
+        (*self == Self::of_hosts([host])).then_some(host)
+    }
+
     /// Whether it leaves the question as it is.
     pub fn is_any(&self) -> bool {
         *self == Self::default()

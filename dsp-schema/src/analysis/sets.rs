@@ -3,16 +3,16 @@
 
 use super::set::Set;
 use super::space::network;
+use crate::model::expand::stored_network;
 use crate::model::{NamedSet, Network, PortRange};
-use dsi_engine::outside::{Address, IPV4_PREFIX};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The addresses of some networks.
 pub(super) fn addresses_of(networks: &[Network]) -> Set {
-    let addresses = |&(first, bits): &Network| {
-        let offset = if first.is_ipv4() { IPV4_PREFIX } else { 0 };
-        network(Address::of(first), offset + bits)
+    let addresses = |written: &Network| {
+        let (first, bits) = stored_network(*written);
+        network(first, bits)
     };
     networks.iter().map(addresses).collect()
 }

@@ -121,7 +121,7 @@ pub(super) fn number_of(address: Address) -> u128 {
     u128::from(address.0) << 64 | u128::from(address.1)
 }
 
-fn address_of(number: u128) -> Address {
+pub(super) fn address_of(number: u128) -> Address {
     // An address is stored as the upper and the lower 64 bits of its number.
     Address((number >> 64) as u64, number as u64)
 }

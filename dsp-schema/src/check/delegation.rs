@@ -4,11 +4,13 @@
 
 use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
 use crate::model::members::Zones;
-use crate::model::{Dsp, Part, Permissions, RuleBody, lower};
+use crate::model::short_form::Access;
+use crate::model::{Part, Permissions, RuleBody, View, lower};
 use dsi_engine::ScId;
 
 /// Reports rules that go beyond what is delegated to their part.
-pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
+pub(crate) fn faults(view: View<'_>, faults: &mut Collector) {
+    let dsp = view.dsp;
     let parts = dsp.parts.iter().flat_map(|part| part.zones.runs());
     let given = Zones::of(parts.copied().collect());
     for rule in &dsp.rules {
@@ -17,13 +19,22 @@ pub(crate) fn faults(dsp: &Dsp, faults: &mut Collector) {
         let encryption = rule.encrypted.then(|| DiagnosticKind::NotDelegated {
             what: "a rule that requires encryption".to_owned(),
         });
-        if let Some(kind) = encryption.or_else(|| beyond(&given, part, &rule.body)) {
+        // What a name opens depends only on who may reach outside, so one piece stands for all.
+        let named = view.hosts_of(rule).map(|(access, _)| to_outside(access));
+        let body = named.as_ref().unwrap_or(&rule.body);
+        if let Some(kind) = encryption.or_else(|| beyond(&given, part, body)) {
             let granted = part.span.clone();
             faults.push(
                 Diagnostic::new(kind, rule.span.clone()).with(granted, "the part's delegation"),
             );
         }
     }
+}
+
+fn to_outside(access: &Access) -> RuleBody {
+    let mut access = access.clone();
+    access.to.outside = true;
+    RuleBody::Access(Box::new(access))
 }
 
 /// The error for a rule that exceeds its part's delegation. `given` holds the zones that are delegated to any part.

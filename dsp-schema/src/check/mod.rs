@@ -6,6 +6,7 @@ mod consent;
 mod containers;
 mod delegation;
 pub(crate) mod files;
+pub(crate) mod hosts;
 mod nodes;
 mod policy;
 pub(crate) mod protocols;

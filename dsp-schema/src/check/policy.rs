@@ -35,7 +35,7 @@ pub(crate) fn expanded<'d>(
     }
     // Without parts, every rule applies as written.
     if !dsp.parts.is_empty() {
-        delegation::faults(dsp, faults);
+        delegation::faults(view, faults);
         workloads::delegated(dsp, faults);
         containers::delegated(dsp, faults);
         let (sides, mut size) = (Sides::of(view), Size::default());

@@ -57,6 +57,7 @@ fn of_rules(
     unenforced(view, &mut found);
     idle(view, &mut found);
     super::protocols::warnings(view, &mut found);
+    super::hosts::warnings(view, &mut found);
     workloads::repeated(view, &mut found);
     containers::repeated(view, &mut found);
     containers::engines(dsp, &mut found);
@@ -273,7 +274,12 @@ fn idle(view: View<'_>, found: &mut Collector) {
     let View { dsp, protocols, .. } = view;
     let mut said: Vec<(&Rule, Said<'_>)> = Vec::new();
     for rule in &dsp.rules {
-        let is_compared = match &rule.body {
+        // A rule with names is compared as if it had none, but it covers no other.
+        let named = view.hosts_of(rule).map(|(access, hosts)| Rule {
+            body: hosts.widened(access),
+            ..rule.clone()
+        });
+        let is_compared = match &named.as_ref().unwrap_or(rule).body {
             RuleBody::Zone { .. } => false,
             RuleBody::Access(access) => {
                 let networks = access.from.networks.len() + access.to.networks.len();
@@ -284,17 +290,20 @@ fn idle(view: View<'_>, found: &mut Collector) {
                 (scope.networks.len().max(1) * scope.ports.len().max(1)) as u64 <= MOST_PIECES
             }),
         };
-        if is_compared {
-            view.pieces(rule, |piece, path| {
-                said.extend(Said::of(piece, path).map(|said| (rule, said)));
-            });
+        let mut add = |piece: &RuleBody, path| {
+            said.extend(Said::of(piece, path).map(|said| (rule, said)));
+        };
+        match named {
+            _ if !is_compared => {}
+            Some(named) => view.pieces(&named, |piece, _| add(piece, None)),
+            None => view.pieces(rule, add),
         }
     }
     // With more than `MOST_COMPARED` rules, only rules that name the same zones are compared.
     let mut alike: HashMap<_, Vec<_>> = HashMap::new();
     let few = said.len() <= MOST_COMPARED;
     let key = |one: &Said<'_>| (!few).then(|| (one.source.clone(), one.target.clone()));
-    for piece in &said {
+    for piece in said.iter().filter(|(it, _)| view.hosts_of(it).is_none()) {
         alike.entry(key(&piece.1)).or_default().push(piece);
     }
     let mut steps = 0;
@@ -304,15 +313,15 @@ fn idle(view: View<'_>, found: &mut Collector) {
         if protocols.contains_key(&rule.id) {
             continue;
         }
-        let mut covers = Vec::new();
+        let (mut covers, is_named) = (Vec::new(), view.hosts_of(rule).is_some());
         for (_, one) in pieces {
-            let others = &alike[&key(one)];
+            let others = alike.get(&key(one)).map_or(&[][..], Vec::as_slice);
             let others = &others[..others.len().min(MOST_COMPARED)];
             steps += others.len() * one.steps();
             if steps > MOST_STEPS {
                 return;
             }
-            covers.push(Cover::of(rule, one, others));
+            covers.push(Cover::of(rule, one, others, is_named));
         }
         let by_all = |by: fn(&Cover<'_>) -> bool| covers.iter().all(by);
         if let Some(by) = covers[0]
@@ -331,6 +340,16 @@ fn idle(view: View<'_>, found: &mut Collector) {
             .repeated
             .filter(|_| !rule.encrypted && by_all(|cover| cover.repeated.is_some()))
         {
+            if is_named {
+                let report = Report::new(
+                    "idle-names",
+                    "names limits nothing here, because another rule allows this for any name",
+                    "remove or narrow that rule",
+                    rule.span.clone(),
+                );
+                found.report(report.with(first.span.clone(), "the wider rule"));
+                continue;
+            }
             let kind = DiagnosticKind::Repeated;
             found.push(
                 Diagnostic::new(kind, rule.span.clone())
@@ -349,7 +368,7 @@ struct Cover<'d> {
 }
 
 impl<'d> Cover<'d> {
-    fn of(rule: &Rule, one: &Said<'d>, others: &[&(&'d Rule, Said<'d>)]) -> Self {
+    fn of(rule: &Rule, one: &Said<'d>, others: &[&(&'d Rule, Said<'d>)], is_named: bool) -> Self {
         let (mut denied, mut by) = (0, None);
         let (mut repeated, mut first) = ((0, 0), None);
         for (other_rule, other) in others {
@@ -363,7 +382,9 @@ impl<'d> Cover<'d> {
                 by.get_or_insert(*other_rule);
             }
             // Another part's grant may lack consent and have less effect than it seems, so it does not count.
-            if other_rule.id < rule.id && (other_rule.part == 0 || other_rule.part == rule.part) {
+            if (other_rule.id < rule.id || is_named)
+                && (other_rule.part == 0 || other_rule.part == rule.part)
+            {
                 repeated.0 |= other.permissions.grant & one.permissions.grant;
                 repeated.1 |= other.permissions.deny & one.permissions.deny;
                 if repeated != (0, 0) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Compiles a model to a policy image. The output depends only on the model and the [`CompileInput`].
 
+mod hosts;
 pub mod image;
 mod protocols;
 mod tables;
@@ -9,7 +10,7 @@ pub use tables::CompileInput;
 
 use crate::model::{Dsp, Files, View};
 use dsi_engine::image::ConditionEntry;
-use image::{NetworkSettings, WriteError};
+use image::{Later, NetworkSettings, WriteError};
 use tables::contents;
 
 /// Why a policy cannot be compiled.
@@ -70,6 +71,11 @@ fn write(dsp: View<'_>, files: &Files, input: &CompileInput) -> Result<Vec<u8>, 
         perimeter: dsp.perimeter,
     };
     let limits = dsp.scopes.iter().flat_map(|(id, it)| it.node_limits(*id));
-    let (files, limits) = (files.entries(), Vec::from_iter(limits));
-    Ok(contents.write_version_10(&extensions, network, &files, &limits)?)
+    let later = Later {
+        files: files.entries(),
+        limits: limits.collect(),
+        hosts: hosts::grants(dsp),
+        resolvers: hosts::resolvers(dsp),
+    };
+    Ok(contents.write_version_10(&extensions, network, &later)?)
 }

@@ -151,11 +151,16 @@ impl Merged<Placed> {
     }
 }
 
+/// A network as the image stores it.
+pub(crate) fn stored_network((address, bits): (IpAddr, u8)) -> (Address, u8) {
+    let offset = if address.is_ipv4() { IPV4_PREFIX } else { 0 };
+    (Address::of(address), offset + bits)
+}
+
 /// A rule's networks as the image stores them. A rule that names no network gets two: all IPv4 and all IPv6 addresses.
 fn networks_of(place: &Place) -> Vec<(Address, u8)> {
     match place.network {
-        Some((address @ IpAddr::V4(_), bits)) => vec![(Address::of(address), IPV4_PREFIX + bits)],
-        Some((address, bits)) => vec![(Address::of(address), bits)],
+        Some(network) => vec![stored_network(network)],
         None => vec![
             (Address::of(Ipv4Addr::UNSPECIFIED.into()), IPV4_PREFIX),
             (Address::of(Ipv6Addr::UNSPECIFIED.into()), 0),

@@ -140,7 +140,7 @@ impl Access {
 
 impl Traffic {
     /// The network permissions for each range of ports, or for any port.
-    fn services(&self) -> BTreeMap<Option<(u16, u16)>, u16> {
+    pub(crate) fn services(&self) -> BTreeMap<Option<(u16, u16)>, u16> {
         if self.is_all() {
             return BTreeMap::from([(None, CONNECT | REQUEST)]);
         }

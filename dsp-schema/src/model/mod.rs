@@ -6,6 +6,7 @@ mod container;
 pub(crate) mod expand;
 mod files;
 mod hazard;
+mod hosts;
 pub(crate) mod lower;
 pub mod members;
 pub mod names;
@@ -22,6 +23,8 @@ mod view;
 
 pub use container::ContainerSelector;
 pub use files::{FilePath, FileRule, Files, ListedPath, PathError};
+pub use hosts::Hosts;
+pub(crate) use hosts::host_pattern;
 pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
 pub use process::ProcessFilter;
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 use super::files::Files;
 use super::policy::Dsp;
 use super::sets::Sets;
+use super::view::View;
 use dsi_engine::ScId;
 use std::collections::BTreeMap;
 
@@ -33,6 +34,9 @@ pub struct Names {
     rules: Vec<RuleName>,
     #[serde(skip)]
     pub(crate) sets: Sets,
+    /// The `names` of each rule that has some.
+    #[serde(skip)]
+    hosts: BTreeMap<u32, Vec<String>>,
 }
 
 impl Names {
@@ -68,12 +72,18 @@ impl Names {
                 })
                 .collect(),
             sets: Sets::default(),
+            hosts: BTreeMap::new(),
         }
     }
 
     /// The same, with the rules for files and the named sets.
-    pub(crate) fn of_all(dsp: &Dsp, files: &Files, sets: &Sets) -> Self {
+    pub(crate) fn of_all(view: View<'_>, files: &Files, sets: &Sets) -> Self {
+        let dsp = view.dsp;
         let mut names = Self::of(dsp);
+        let rules = view.host_rules();
+        names.hosts = rules
+            .map(|(rule, _, it)| (rule.id, it.patterns.clone()))
+            .collect();
         names.sets = sets.clone();
         names.rules.extend(files.rules.iter().map(|rule| {
             let part = rule.part.checked_sub(1).and_then(|at| dsp.parts.get(at));
@@ -134,6 +144,11 @@ impl Names {
     /// Where the rule of an id comes from; `None` for 0, which is no rule.
     pub fn rule(&self, id: u32) -> Option<&RuleName> {
         self.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)
+    }
+
+    /// The host names and wildcards of a rule.
+    pub fn hosts_of_rule(&self, id: u32) -> &[String] {
+        self.hosts.get(&id).map_or(&[], Vec::as_slice)
     }
 
     /// A rule in words: `socket_permission "own-sockets", line 17`, or `no rule (the policy's default)`.

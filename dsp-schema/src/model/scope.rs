@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! What a rule covers beyond its [`RuleBody`], which is released and cannot grow.
 
+use super::hosts::Hosts;
 use super::members::Nodes;
 use super::rule::{Place, RuleBody};
 use super::sets::{Network, PortRange};
@@ -26,6 +27,8 @@ pub struct Scope {
     pub target_nodes: Nodes,
     /// The `mode` of a `<zone>`.
     pub mode: Option<Mode>,
+    /// The `names` of an `<allow>`, with its `to`.
+    pub hosts: Option<Hosts>,
 }
 
 impl Scope {

@@ -6,6 +6,7 @@ use super::policy::Dsp;
 use super::protocols::ProtocolRules;
 use super::rule::{Rule, RuleBody};
 use super::scope::{Scope, Scopes};
+use super::short_form::Peers;
 use dsi_engine::condition::CONDITIONAL;
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -16,6 +17,7 @@ pub(crate) struct View<'d> {
     pub(crate) dsp: &'d Dsp,
     pub(crate) protocols: &'d ProtocolRules,
     pub(crate) scopes: &'d Scopes,
+    pub(crate) resolvers: Option<&'d Peers>,
 }
 
 impl Deref for View<'_> {
@@ -35,6 +37,7 @@ impl<'d> View<'d> {
             dsp,
             protocols: &PROTOCOLS,
             scopes: &SCOPES,
+            resolvers: None,
         }
     }
 

@@ -75,6 +75,7 @@ pub(super) fn checked(
     if let Some(document) = draft.document {
         check::policy(document.view(), &mut draft.faults);
         check::protocols::errors(document.view(), &mut draft.faults);
+        check::hosts::errors(document.view(), &mut draft.faults);
         check::files::errors(&document.dsp, &document.files, &mut draft.faults);
         if draft.faults.is_empty() {
             return Ok((document, draft.setting));
@@ -147,6 +148,7 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
         files: Files::default(),
         protocols: ProtocolRules::new(),
         scopes: Scopes::new(),
+        resolvers: None,
     };
     let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
     let document = dsp.map(|dsp| Document {
@@ -154,6 +156,7 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
         files: reader.files,
         protocols: reader.protocols,
         scopes: reader.scopes,
+        resolvers: reader.resolvers,
         sets: std::mem::take(&mut reader.declared.sets),
     });
     let setting = Setting {

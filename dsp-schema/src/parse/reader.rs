@@ -5,6 +5,7 @@
 use super::document::Edition;
 use crate::diagnostics::{Collector, Id, Source};
 use crate::model::members::{Nodes, Zones};
+use crate::model::short_form::Peers;
 use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets};
 use dsi_engine::ScId;
 use std::collections::{BTreeMap, HashMap};
@@ -115,6 +116,8 @@ pub(crate) struct Reader<'s> {
     pub(super) protocols: ProtocolRules,
     /// The scopes of the rules that have been read.
     pub(super) scopes: Scopes,
+    /// The policy's `resolvers`, once they have been read.
+    pub(super) resolvers: Option<Peers>,
 }
 
 impl<'s> Reader<'s> {
@@ -133,7 +136,13 @@ impl<'s> Reader<'s> {
             files: Files::default(),
             protocols: ProtocolRules::new(),
             scopes: Scopes::new(),
+            resolvers: None,
         }
+    }
+
+    /// The names of the zones and their groups.
+    pub(crate) fn zone_names(&self) -> impl Iterator<Item = &str> {
+        self.declared.zones_of.keys().map(String::as_str)
     }
 
     /// Switches to reading the file of a part.

@@ -89,6 +89,8 @@ impl Reader<'_> {
             first += counts[n + 1];
             self.declared_within(part, &read[n + 1].contexts, own);
         }
+        self.turn_to(0, 0);
+        self.resolvers = self.resolvers(root);
         let mut rules = Vec::new();
         let mut namespaces = Vec::new();
         for (n, (file, section, children)) in rules_of.into_iter().enumerate() {
@@ -153,6 +155,7 @@ impl Reader<'_> {
                 "encryption",
                 "perimeter",
                 "files",
+                "resolvers",
             ]),
         );
         self.files.root = self.tag(root);

@@ -65,6 +65,7 @@ const ACCESS_ATTRIBUTES: &[&str] = &[
     "protocols",
     "from_nodes",
     "to_nodes",
+    "names",
 ];
 const NETWORK_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase", "encryption"];
 /// The attributes that only permissions may have.
@@ -207,7 +208,7 @@ impl Reader<'_> {
             } => (permissions.grant != 0, ends.has_outside()),
             RuleBody::Access(access) => (
                 access.allow,
-                access.from.has_outside() || access.to.has_outside(),
+                access.from.has_outside() || access.to.has_outside() || node.has_attribute("names"),
             ),
             _ => return false,
         };

@@ -146,13 +146,19 @@ impl Reader<'_> {
         {
             return self.none(DiagnosticKind::UnixOutside, self.place(unix.range_qname()));
         }
-        let access = Access {
+        let mut access = Access {
             allow: node.tag_name().name() == "allow",
             from,
             to,
             traffic,
         };
         self.access_nodes(node, &access)?;
+        self.take_hosts(node, &mut access)?;
+        for end in [&mut access.from, &mut access.to] {
+            if end.outside {
+                end.networks.clear();
+            }
+        }
         let access = self.without_protocols(access, protocols);
         Some(RuleBody::Access(Box::new(access)))
     }
@@ -221,7 +227,7 @@ impl Reader<'_> {
         )
     }
 
-    fn peers(&mut self, attribute: &'static str, list: &Value) -> Option<Peers> {
+    pub(super) fn peers(&mut self, attribute: &'static str, list: &Value) -> Option<Peers> {
         let (mut peers, mut zones) = (Peers::default(), Vec::new());
         self.items(attribute, list, |reader, item| {
             if item.text == "outside" {
@@ -240,9 +246,6 @@ impl Reader<'_> {
             [] | [_] => zones.pop(),
             _ => Some(Zones::of(self.copied(zones.iter().map(Zones::runs), list)?)),
         };
-        if peers.outside {
-            peers.networks.clear();
-        }
         peers.networks.sort_unstable();
         peers.networks.dedup();
         Some(peers)

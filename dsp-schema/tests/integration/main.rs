@@ -9,6 +9,7 @@ mod docs;
 mod examples;
 mod files;
 mod groups;
+mod hosts;
 mod incremental;
 mod input;
 mod lockout;

@@ -54,7 +54,7 @@ impl Compiled {
         })
     }
 
-    /// The same, for a question that may name sets.
+    /// The same, for a question that may name sets or a host.
     pub fn questions_within(
         &self,
         name: &str,
@@ -63,7 +63,7 @@ impl Compiled {
         let mut words = words(text, 0);
         let mut within = take_sets(&mut words, &self.names.sets);
         read(name, text, self, |reader, end| {
-            within.node = reader.take_node(&mut words);
+            reader.take_places(&mut words, &self.names, &mut within);
             reader.question(self, &words, end)
         })
         .map(|(questions, when)| (questions, when, within))
@@ -154,7 +154,7 @@ fn expectations(
         let mut words = words(said, offset);
         if let Some(question) = words.get_mut(1..).filter(|_| takes_all) {
             let mut within = take_sets(question, &policy.names.sets);
-            within.node = reader.take_node(question);
+            reader.take_places(question, &policy.names, &mut within);
             found
                 .within
                 .extend((!within.is_any()).then_some((line, within)));

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the named sets in a question, and the node of `default@NODE start`. A [`Question`](crate::analysis::Question) cannot hold them, so it is asked about
-//! all addresses or ports, and a [`Within`] narrows it.
+//! Finds the named sets and the host name in a question, and the node of `default@NODE start`. A
+//! [`Question`](crate::analysis::Question) cannot hold them, so it is asked about all addresses or ports, and a [`Within`]
+//! narrows it.
 
 use super::tokens::part;
 use crate::analysis::question::Within;
 use crate::analysis::sets::{addresses_of, ports_of};
+use crate::diagnostics::{Report, nearest, shown};
 use crate::model::Sets;
+use crate::model::names::Names;
 use crate::parse::{Reader, Value};
 use dsi_engine::SnId;
 
@@ -36,8 +39,48 @@ pub(super) fn take_sets(words: &mut [Value], sets: &Sets) -> Within {
 }
 
 impl Reader<'_> {
+    /// Moves the node and the host name of a question into `within`.
+    pub(super) fn take_places(&mut self, words: &mut [Value], names: &Names, within: &mut Within) {
+        within.node = self.take_node(words);
+        within.hosts.extend(self.take_host(words, names));
+    }
+
+    /// Replaces a host name by `outside`, and returns it. It needs a dot, and without `outside:` it must resemble no zone.
+    fn take_host(&mut self, words: &mut [Value], names: &Names) -> Option<String> {
+        let verb = words.get(1)?.text.to_ascii_lowercase();
+        let peer = match verb.strip_prefix("network:").unwrap_or(&verb) {
+            "connect" | "send" | "receive" => words.get_mut(2)?,
+            "reply" => words.first_mut()?,
+            _ => return None,
+        };
+        let name = peer.text.strip_prefix("outside:").unwrap_or(&peer.text);
+        let name = part(peer, peer.text.len() - name.len()..peer.text.len());
+        let is_bare = name.text.len() == peer.text.len();
+        let is_address = name.text.contains(':') || !name.text.contains(char::is_alphabetic);
+        let sets = names.sets.addresses.keys().map(String::as_str);
+        let zones = self.zone_names().filter(|it| is_bare && it.contains('.'));
+        let like = nearest(&name.text, sets.chain(zones)).map(str::to_owned);
+        let has_dot = name.text.contains('.');
+        let is_meant = match is_bare {
+            true => has_dot && like.is_none(),
+            false => has_dot || like.is_some(),
+        };
+        if is_address || name.text.contains('@') || !is_meant {
+            return None;
+        }
+        peer.text = "outside".to_owned();
+        if let Some(set) = like.filter(|_| !has_dot) {
+            let message = format!("unknown set of addresses {}", shown(&name.text));
+            let help = format!("did you mean {set}?");
+            self.faults
+                .report(Report::new("unknown-set", message, help, name.span));
+            return None;
+        }
+        self.host(&name)
+    }
+
     /// Removes the node from the subject of a question about `start`, and returns it.
-    pub(super) fn take_node(&mut self, words: &mut [Value]) -> Option<SnId> {
+    fn take_node(&mut self, words: &mut [Value]) -> Option<SnId> {
         let [subject, verb, ..] = words else {
             return None;
         };

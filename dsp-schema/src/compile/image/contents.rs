@@ -7,8 +7,8 @@ use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
-    HostingEntry, NetworkEntry, ProcessEntry, ProgramEntry, SocketEntry, SocketLabelEntry,
-    SystemEntry, TransitionEntry,
+    FileEntry, HostGrant, HostingEntry, NetworkEntry, NodeLimit, ProcessEntry, ProgramEntry,
+    Resolver, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 
 /// The settings and table entries of an image.
@@ -87,6 +87,16 @@ pub struct Extensions {
     pub programs: Vec<ProgramEntry>,
     /// Container selectors in the order of their rules, one for each rule at most. They need image format version 9.
     pub containers: Vec<ContainerRule>,
+}
+
+/// What version 10 adds, each list in the image's order.
+#[derive(Default)]
+pub(crate) struct Later<'d> {
+    pub(crate) files: Vec<FileEntry<'d>>,
+    pub(crate) limits: Vec<NodeLimit>,
+    /// The grants by host name, each with its pattern.
+    pub(crate) hosts: Vec<(HostGrant, &'d str)>,
+    pub(crate) resolvers: Vec<Resolver>,
 }
 
 /// The settings that version 7 of the image format adds to [`Contents`].

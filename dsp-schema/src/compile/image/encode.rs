@@ -9,9 +9,10 @@ use dsi_engine::image::PortEntry;
 use dsi_engine::image::UnixEntry;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    AccessEntry, ContainerEntry, Entry, HostingEntry, NetworkEntry, NodeLimit, ProgramEntry,
-    SocketLabelEntry, SystemEntry, TransitionEntry,
+    AccessEntry, ContainerEntry, Entry, HostGrant, HostingEntry, NetworkEntry, NodeLimit,
+    ProgramEntry, Resolver, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
+use dsi_engine::outside::Address;
 
 /// The bytes of an image entry that have not been written yet.
 pub(super) struct Place<'i>(pub(super) &'i mut [u8]);
@@ -208,6 +209,37 @@ pub(super) fn node_limit(limit: &NodeLimit) -> [u8; NodeLimit::LEN] {
     out.put(limit.end.to_le_bytes());
     out.put(limit.first.to_le_bytes());
     out.put(limit.last.to_le_bytes());
+    bytes
+}
+
+/// The bytes of a record in the section of grants by host name.
+pub(super) fn host_grant(grant: &HostGrant) -> [u8; HostGrant::LEN] {
+    let mut bytes = [0; HostGrant::LEN];
+    let mut out = Place(&mut bytes);
+    let (address, bits) = (grant.network).unwrap_or((Address(0, 0), HostGrant::ANYWHERE));
+    out.put(grant.zone.0.to_le_bytes());
+    out.put(grant.host.get().to_le_bytes());
+    out.put(address.0.to_be_bytes());
+    out.put(address.1.to_be_bytes());
+    for field in [grant.ports.0, grant.ports.1, grant.allow] {
+        out.put(field.to_le_bytes());
+    }
+    // A pattern has at most 253 bytes.
+    out.put([bits, grant.pattern.len as u8]);
+    out.put(grant.pattern.offset.to_le_bytes());
+    out.put(grant.rule.to_le_bytes());
+    bytes
+}
+
+/// The bytes of a record in the section of resolvers.
+pub(super) fn resolver(resolver: &Resolver) -> [u8; Resolver::LEN] {
+    let mut bytes = [0; Resolver::LEN];
+    let mut out = Place(&mut bytes);
+    let (address, bits) = resolver.network;
+    out.put(resolver.zone.0.to_le_bytes());
+    out.put(u32::from(bits).to_le_bytes());
+    out.put(address.0.to_be_bytes());
+    out.put(address.1.to_be_bytes());
     bytes
 }
 

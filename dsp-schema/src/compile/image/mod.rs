@@ -6,6 +6,7 @@ mod contents;
 mod encode;
 mod write;
 
+pub(super) use contents::Later;
 pub use contents::{
     ContainerRule, Contents, Extensions, Named, NetworkSettings, UnixRule, Workload,
 };

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
-use super::contents::{Contents, Extensions, Named, NetworkSettings};
-use super::encode::{Place, Write, node_limit};
+use super::contents::{Contents, Extensions, Later, Named, NetworkSettings};
+use super::encode::{Place, Write, host_grant, node_limit, resolver};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
-    ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, FileEntry, HEADER_LEN, Kind, MAGIC,
+    ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant, Kind, MAGIC,
     MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
     MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS,
-    NodeLimit, SECTIONS, TEXTS, Text, body, flags, header,
+    RESOLVERS, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -27,11 +27,12 @@ struct Texts {
     workloads: Vec<WorkloadEntry>,
     unix: Vec<UnixEntry>,
     containers: Vec<ContainerEntry>,
+    hosts: Vec<HostGrant>,
     bytes: Vec<u8>,
 }
 
 impl Texts {
-    fn of<'e>(extensions: &'e Extensions) -> Self {
+    fn of<'e>(extensions: &'e Extensions, later: &Later<'e>) -> Self {
         let mut bytes = Vec::new();
         let mut known: HashMap<&[u8], Text> = HashMap::from([(&[][..], Text::default())]);
         let mut text = |text: &'e [u8]| {
@@ -80,10 +81,16 @@ impl Texts {
             }
         });
         let containers = containers.collect();
+        let hosts = later.hosts.iter().map(|&(mut grant, pattern)| {
+            grant.pattern = text(pattern.as_bytes());
+            grant
+        });
+        let hosts = hosts.collect();
         Self {
             workloads,
             unix,
             containers,
+            hosts,
             bytes,
         }
     }
@@ -145,21 +152,22 @@ impl Contents {
         extensions: &Extensions,
         network: NetworkSettings,
     ) -> Result<Vec<u8>, WriteError> {
-        self.write_version_10(extensions, network, &[], &[])
+        self.write_version_10(extensions, network, &Later::default())
     }
 
-    /// Like [`Self::write_all`], with the sorted file rules and node limits of image format version 10.
+    /// Like [`Self::write_all`], with the sections of image format version 10.
     pub(crate) fn write_version_10(
         &self,
         extensions: &Extensions,
         network: NetworkSettings,
-        files: &[FileEntry<'_>],
-        limits: &[NodeLimit],
+        later: &Later<'_>,
     ) -> Result<Vec<u8>, WriteError> {
-        let texts = Texts::of(extensions);
+        let (texts, Later { files, limits, .. }) = (Texts::of(extensions, later), later);
+        let has_hosts = !later.hosts.is_empty() || !later.resolvers.is_empty();
         let mut outsides = self.outsides.iter().map(|e| e.allow | e.deny);
         let needs_version_10 = !files.is_empty()
             || !limits.is_empty()
+            || has_hosts
             || outsides.any(|bits| bits & protocols::MASK != 0)
             || self.systems.iter().any(|e| e.allow & PERMISSIVE != 0);
         let flags = self.flags(extensions, network);
@@ -174,6 +182,7 @@ impl Contents {
         let has_containers = !extensions.containers.is_empty();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
+            _ if has_hosts => (MAGIC_FILES, RESOLVERS as usize),
             _ if !limits.is_empty() => (MAGIC_FILES, NODE_LIMITS as usize),
             _ if needs_version_10 => (MAGIC_FILES, FILES as usize),
             _ if has_containers => (MAGIC_CONTAINERS, Kind::Container as usize),
@@ -221,8 +230,18 @@ impl Contents {
                 .flat_map(|it| it.head().into_iter().chain(it.path.iter().copied()));
             out.add_plain(FILES, records.collect());
         }
-        if !limits.is_empty() {
+        if sections >= NODE_LIMITS as usize {
             out.add_plain(NODE_LIMITS, limits.iter().flat_map(node_limit).collect());
+        }
+        if has_hosts {
+            out.add_plain(
+                HOST_GRANTS,
+                texts.hosts.iter().flat_map(host_grant).collect(),
+            );
+            out.add_plain(
+                RESOLVERS,
+                later.resolvers.iter().flat_map(resolver).collect(),
+            );
         }
 
         let len = out.image.len();

@@ -144,7 +144,7 @@ fn only_canonical_entries_are_valid() {
 #[test]
 fn the_version_must_match_the_section() {
     let valid = image(&[selector(10, 1, NAMED)]);
-    for (format, expected) in [(8, "16 sections"), (10, "18 or 19 sections")] {
+    for (format, expected) in [(8, "16 sections"), (10, "18, 19 or 21 sections")] {
         let mut image = valid.clone();
         image[header::MAGIC + 7] = format;
         is_refused(&image, expected);

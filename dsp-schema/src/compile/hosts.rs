@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! Builds the image's grants by host name, and its resolvers.
+
+use crate::model::View;
+use crate::model::expand::stored_network;
+use crate::model::members::Zones;
+use dsi_engine::ScId;
+use dsi_engine::host::HostId;
+use dsi_engine::image::{HostGrant, Resolver, Text};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, HashSet};
+
+/// The grants in the image's order, each with its pattern, whose place in the image is not set yet.
+pub(super) fn grants(view: View<'_>) -> Vec<(HostGrant, &str)> {
+    let mut rules: BTreeMap<(ScId, &str), Vec<_>> = BTreeMap::new();
+    for (rule, access, hosts) in view.host_rules() {
+        for zone in access.from.zones.iter().flat_map(Zones::iter) {
+            for pattern in &hosts.patterns {
+                let alike = rules.entry((zone, pattern)).or_default();
+                alike.push((view.number(rule), access, hosts));
+            }
+        }
+    }
+    let (mut grants, mut taken) = (Vec::new(), HashSet::new());
+    for ((zone, pattern), rules) in rules {
+        // The id depends on no other rule, unless two patterns of the zone collide.
+        let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(pattern).into();
+        let mut id = HostId::new(u32::from_le_bytes([a, b, c, d]));
+        while !id.is_pattern() || !taken.insert((zone, id)) {
+            id = HostId::new(id.get().wrapping_add(1));
+        }
+        for (rule, access, hosts) in rules {
+            for (ports, allow) in access.traffic.services() {
+                let (key, ports) = ((zone, id, Text::default()), ports.unwrap_or((0, u16::MAX)));
+                let grant = |network| (HostGrant::new(key, network, ports, allow, rule), pattern);
+                grants.extend(hosts.networks().map(|it| grant(it.map(stored_network))));
+            }
+        }
+    }
+    grants.sort_unstable_by_key(|(grant, _)| grant.order());
+    grants
+}
+
+/// The resolvers in the image's order.
+pub(super) fn resolvers(view: View<'_>) -> Vec<Resolver> {
+    let mut all = Vec::new();
+    if let Some(listed) = view.resolvers {
+        let zones = listed.zones.iter().flat_map(Zones::iter);
+        all.extend(zones.map(Resolver::of_zone));
+        let networks = listed.networks.iter().copied().map(stored_network);
+        all.extend(networks.map(Resolver::of_network));
+    }
+    all.sort_unstable();
+    all.dedup();
+    all
+}
