@@ -17,8 +17,8 @@ const FILES: [&str; 11] = [
 ];
 
 /// The types of zones.proto, which later releases may extend.
-const ZONE_TYPES: &str = "GetZoneFindingsRequest RestartOrder RestartResult RestartUnitsRequest RestartUnitsResponse \
-    ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
+const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts ReportHostsResponse RestartOrder RestartResult \
+    RestartUnitsRequest RestartUnitsResponse ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read `CARGO_MANIFEST_DIR` when the build script runs, because the target directory may have come from another

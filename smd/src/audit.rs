@@ -13,7 +13,6 @@ pub(crate) mod open_ports;
 mod owners;
 mod ports;
 mod queue;
-mod recent;
 mod recorder;
 mod users;
 

@@ -428,6 +428,7 @@ mod tests {
         let sources = [
             include_str!("metrics.rs"),
             include_str!("metrics/containers.rs"),
+            include_str!("metrics/hosts.rs"),
             include_str!("metrics/mesh.rs"),
             include_str!("metrics/identity.rs"),
         ];

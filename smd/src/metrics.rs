@@ -1,6 +1,7 @@
 //! The Prometheus metrics of a manager and its node's kernel. Each submodule defines and registers those of one service.
 
 pub(crate) mod containers;
+pub(crate) mod hosts;
 pub(crate) mod identity;
 mod mesh;
 
@@ -14,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use self::containers::ContainerMetrics;
+use self::hosts::HostMetrics;
 use self::identity::IdentityMetrics;
 use self::mesh::MeshMetrics;
 
@@ -64,6 +66,7 @@ pub struct Metrics {
     pub(crate) mesh: MeshMetrics,
     pub(crate) identity: IdentityMetrics,
     pub(crate) containers: ContainerMetrics,
+    pub(crate) hosts: HostMetrics,
     pub(crate) counters: Family<KernelCounter, Gauge>,
 }
 
@@ -185,6 +188,7 @@ impl Metrics {
         metrics.mesh.register(&mut registry);
         metrics.identity.register(&mut registry);
         metrics.containers.register(&mut registry);
+        metrics.hosts.register(&mut registry);
         (metrics, registry)
     }
 }

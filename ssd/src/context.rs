@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::audit::Audit;
 use crate::clock::Clock;
 use crate::distribution::delivery::Deliveries;
+use crate::distribution::host_names::HostNames;
 use crate::distribution::inspection::Inspections;
 use crate::distribution::introductions::Introductions;
 use crate::distribution::limits::ConcurrencyLimits;
@@ -38,6 +39,8 @@ pub struct Context {
     pub inspections: Arc<Inspections>,
     /// The managers' reports of what differs from the policy's zones.
     pub zones: Arc<ZoneReports>,
+    /// The managers' reports of the names that zones have looked up.
+    pub hosts: Arc<HostNames>,
     /// The zones' trust domains, encoded for the managers.
     pub trust_domains: Publisher,
     /// How long nodes accept each other's labels when they reach no server; zero means no limit.

@@ -146,7 +146,8 @@ const IDENTITY_METHODS: [(&str, Role); 2] = [
 ];
 
 /// The required roles for the administrators' service of zones.proto.
-const ZONE_METHODS: [(&str, Role); 2] = [
+const ZONE_METHODS: [(&str, Role); 3] = [
+    ("GetHostNames", Role::Read),
     ("GetZoneFindings", Role::Read),
     ("RestartUnits", Role::Policy),
 ];
@@ -186,7 +187,7 @@ mod tests {
         let identity = methods(include_str!("../../../proto/dsi/v1/identity.proto"));
         assert_eq!(IDENTITY_METHODS.map(|(name, _)| name), *identity);
         let mut zones = methods(include_str!("../../../proto/dsi/v1/zones.proto"));
-        zones.retain(|method| *method != "ReportZones");
+        zones.retain(|method| !method.starts_with("Report"));
         assert_eq!(ZONE_METHODS.map(|(name, _)| name), *zones);
     }
 

@@ -1,12 +1,52 @@
 //! The limits of the managers' zone reports, and methods of their types.
 
-use crate::v1::{ZoneReport, ZoneUnit, ZoneUnitKind};
+use std::net::IpAddr;
+
+use crate::v1::{Flow, Host, Hosts, ZoneReport, ZoneUnit, ZoneUnitKind};
 
 /// The maximum number of units, of restarts and of similar names in one report.
 pub const MAX_LISTED: usize = 128;
 
 /// The maximum number of workloads that one report lists as selecting something.
 pub const MAX_SELECTING: usize = 16384;
+
+/// The maximum number of addresses in one message about host names, and of names for each.
+pub const MAX_HOSTS: usize = 2048;
+/// See [`MAX_HOSTS`].
+pub const MAX_HOST_NAMES: usize = 4;
+
+impl Host {
+    /// The names of an address, as a zone on a node knows them.
+    pub fn new(snid: u32, scid: u32, address: IpAddr, names: Vec<String>) -> Self {
+        Self {
+            snid,
+            scid,
+            address: address.to_string(),
+            names,
+        }
+    }
+}
+
+impl From<Vec<Host>> for Hosts {
+    fn from(hosts: Vec<Host>) -> Self {
+        Self { hosts }
+    }
+}
+
+impl Flow {
+    /// The client's node and zone, and the server's address, if the server is outside and may have been looked up. A name
+    /// server is always given by its address.
+    pub fn outside_server(&self) -> Option<(u32, u32, IpAddr)> {
+        const OUTSIDE: u32 = u32::MAX;
+        let (snid, scid) = match (self.sscid, self.tscid, self.reply) {
+            (_, OUTSIDE, false) => (self.ssnid, self.sscid),
+            (OUTSIDE, _, true) => (self.tsnid, self.tscid),
+            _ => return None,
+        };
+        let address: IpAddr = self.address.parse().ok().filter(|_| self.port != 53)?;
+        Some((snid, scid, address.to_canonical()))
+    }
+}
 
 impl ZoneUnit {
     /// `nginx.service (nginx[812])`, with a container in place of the unit, or the process alone. It is not escaped.

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use dsi_netlink::Notice;
+use dsi_engine::ScId;
+use dsi_engine::host::DNS_PORT;
+use dsi_engine::packet::UDP;
+use dsi_netlink::{Class, Notice};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::recorder::{Collected, Recorder};
+use crate::hosts::Hosts;
 use crate::supervisor::Service;
 
 /// The longest and the shortest time between two passes of the audit recorder.
@@ -23,6 +27,7 @@ pub(crate) struct Collector {
 
 struct Recording {
     own: u32,
+    hosts: Hosts,
     service: Service,
     /// The audit recorder, while it is idle. During a pass, the task in `pass` owns it.
     idle: Option<Recorder>,
@@ -34,10 +39,14 @@ struct Recording {
 }
 
 impl Collector {
-    /// `recording` has this node's SnID and the service that counts the recorder's crashes.
-    pub(crate) fn new(notices: mpsc::Receiver<Notice>, recording: Option<(u32, Service)>) -> Self {
-        let recording = recording.map(|(own, service)| Recording {
+    /// `recording` has this node's SnID, the source of host names, and the service that counts the recorder's crashes.
+    pub(crate) fn new(
+        notices: mpsc::Receiver<Notice>,
+        recording: Option<(u32, Hosts, Service)>,
+    ) -> Self {
+        let recording = recording.map(|(own, hosts, service)| Recording {
             own,
+            hosts,
             service,
             idle: Some(Recorder::new(own)),
             pass: JoinSet::new(),
@@ -80,8 +89,10 @@ impl Recording {
     fn start(&mut self, notices: Vec<Notice>) {
         if let Some(mut recorder) = self.idle.take() {
             self.pending.clone_from(&notices);
+            let hosts = self.hosts.clone();
             self.pass.spawn_blocking(move || {
-                let collected = recorder.pass(notices);
+                let collected = recorder.pass(with_host_names(notices, &hosts));
+                hosts.report(&collected.report.flows);
                 (recorder, collected)
             });
         }
@@ -97,6 +108,27 @@ impl Recording {
         (self.idle, self.ended) = (Some(recorder), Instant::now());
         collected
     }
+}
+
+/// Gives each denial of a zone's access to a server outside the name that the zone has looked up, as its path.
+fn with_host_names(notices: Vec<Notice>, hosts: &Hosts) -> Vec<Notice> {
+    let server = |notice: &Notice| match notice {
+        Notice::Denial(it) if it.class == Class::Network && it.tscid == ScId::OUTSIDE.0 => {
+            // A name server is given by its address, but Go uses its port to sort the addresses of any name.
+            let is_sorting = it.protocol == UDP && it.hook == "socket_connect";
+            let address = it
+                .target
+                .filter(|_| it.target_port != DNS_PORT || is_sorting)?;
+            Some((it.sscid, address.to_canonical()))
+        }
+        _ => None,
+    };
+    let names = hosts.names(&Vec::from_iter(notices.iter().map(server)));
+    let named = notices.into_iter().zip(names).map(|pair| match pair {
+        (Notice::Denial(event), Some(name)) => Notice::UnixDenial(event, name),
+        (notice, _) => notice,
+    });
+    named.collect()
 }
 
 /// Waits for at least one notice, and returns all that have arrived.

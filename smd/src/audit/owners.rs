@@ -12,7 +12,7 @@ use dsi_netlink::{Class, Event, PortRecord, ProcessRecord, Reason};
 use super::context::{self, NAME_WAIT};
 use super::open_ports::listeners;
 use super::ports::{Port, Ports, Proc, is_alive};
-use super::recent::Recent;
+use crate::recent::Recent;
 
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use dsi_api::v1::ProcessContext;
 
-use super::recent::Recent;
+use crate::recent::Recent;
 
 const PORTS: usize = 32_768;
 /// The most owners that are kept for one port: first for a service's port, which replicas share, then for an ephemeral

@@ -8,8 +8,8 @@ use dsi_netlink::{FlowRecord, Netlink, NetlinkError, Notice, Reason, Records, Ve
 
 use super::context::NAME_WAIT;
 use super::owners::{Ends, Owners};
-use super::recent::Recent;
 use crate::kernel::is_unsupported;
+use crate::recent::Recent;
 
 /// The use of each policy rule is reported to the server at most this often.
 const RULE_PAUSE: Duration = Duration::from_secs(150);

@@ -5,17 +5,21 @@ use dsi_api::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
 use dsi_bundle::policy::MAX_MESSAGE_WITH_ROLLBACK;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::zone_reports;
+use crate::hosts::Reported;
 use crate::inspection::Requests;
 use crate::scan::ZoneLink;
 use crate::store::directory::Directory;
 
 /// Capacity of the message queues to the server and to the driver.
 const QUEUE: usize = 4;
+
+/// What is reported beside the manager's stream.
+type Reports = (ZoneLink, watch::Receiver<Reported>);
 
 /// What a connection reports to the driver.
 #[derive(Debug)]
@@ -48,7 +52,7 @@ impl Connection {
         directory: Directory,
         servers: Vec<ServerAddress>,
         hello: Hello,
-        zones: ZoneLink,
+        zones: Reports,
     ) -> Self {
         let (outgoing, to_server) = mpsc::channel(QUEUE);
         let (to_driver, heard) = mpsc::channel(QUEUE);
@@ -88,7 +92,7 @@ async fn run(
     to_server: mpsc::Receiver<FromManager>,
     answer: &mpsc::WeakSender<FromManager>,
     to_driver: &mpsc::Sender<ConnectionEvent>,
-    zones: ZoneLink,
+    (zones, hosts): Reports,
 ) -> Result<(), String> {
     // The credentials are read for each connection, so that a renewed certificate needs no restart.
     let credentials = directory.credentials().map_err(|error| error.to_string())?;
@@ -114,8 +118,10 @@ async fn run(
     if to_driver.send(ConnectionEvent::Connected).await.is_err() {
         return Ok(());
     }
-    // Dropping the set ends the task with this connection.
-    let _reporting = JoinSet::from_iter([zone_reports::send(leader.channel, zones)]);
+    // Dropping the set ends the tasks with this connection.
+    let mut reporting = JoinSet::new();
+    reporting.spawn(zone_reports::send(leader.channel.clone(), zones));
+    reporting.spawn(zone_reports::send_hosts(leader.channel, hosts));
     while let Some(message) = incoming.message().await.map_err(described)? {
         let heard = match &message.body {
             Some(to_manager::Body::Servers(list)) => {

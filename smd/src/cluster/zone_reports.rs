@@ -1,11 +1,14 @@
-//! Sends the scan's zone reports to the server, and passes its orders to restart units to the scan.
+//! Sends the scan's zone reports and the names of hosts to the server, and passes its orders to restart units to the scan.
 
 use std::time::Duration;
 
+use dsi_api::v1::Hosts;
 use dsi_api::v1::zone_reports_client::ZoneReportsClient;
+use tokio::sync::watch;
 use tonic::Code;
 use tonic::transport::Channel;
 
+use crate::hosts::Reported;
 use crate::scan::ZoneLink;
 
 /// The pause before a failed report is sent again.
@@ -37,6 +40,28 @@ pub(super) async fn send(channel: Channel, mut link: ZoneLink) {
         };
         if !continues {
             break;
+        }
+    }
+}
+
+/// Sends the names of the addresses in this node's flows, and then their changes.
+pub(super) async fn send_hosts(channel: Channel, mut reported: watch::Receiver<Reported>) {
+    let (mut client, mut sent) = (ZoneReportsClient::new(channel), 0);
+    loop {
+        let (hosts, last) = reported.borrow_and_update().since(sent);
+        if hosts.is_empty() {
+            match reported.changed().await {
+                Ok(()) => continue,
+                Err(_) => return,
+            }
+        }
+        match client.report_hosts(Hosts::from(hosts)).await {
+            Ok(_) => sent = last,
+            Err(status) if status.code() == Code::Unimplemented => return,
+            Err(status) => {
+                tracing::debug!(%status, "cannot send the names of hosts");
+                tokio::time::sleep(RETRY).await;
+            }
         }
     }
 }

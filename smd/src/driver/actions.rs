@@ -44,7 +44,7 @@ impl<F: FnOnce()> Driver<F> {
                     self.directory.clone(),
                     self.servers.borrow().clone(),
                     hello,
-                    self.scanner.link(),
+                    (self.scanner.link(), self.host_reports.subscribe()),
                 ));
             }
             Action::Disconnect => self.link = None,

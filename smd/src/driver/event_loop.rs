@@ -21,6 +21,7 @@ use crate::cluster::connection::{Connection, ConnectionEvent};
 use crate::cluster::gossip::{Gossip, GossipState};
 use crate::cluster::relay::RelayState;
 use crate::config::{AddressSettings, Config};
+use crate::hosts::Reported;
 use crate::inspection::Inspector;
 use crate::interfaces::AddressChange;
 use crate::kernel::thread::KernelThread;
@@ -58,6 +59,7 @@ pub(super) struct Driver<F> {
     pub(super) announced_format: u32,
     pub(super) can_fetch: Arc<AtomicBool>,
     pub(super) scanner: Scanner,
+    pub(super) host_reports: watch::Sender<Reported>,
     /// The boot guard's marker file, until it is created. That happens once the kernel has a policy.
     pub(super) marker: Option<PathBuf>,
     pub(super) boot: Option<TrustedBoot>,

@@ -16,6 +16,7 @@ use crate::audit::{Collector, Limits, Listener};
 use crate::boot::TrustedBoot;
 use crate::cluster::gossip::Gossip;
 use crate::config::Config;
+use crate::hosts::Hosts;
 use crate::identity::renewal::Renewal;
 use crate::inspection::Inspector;
 use crate::interfaces::Watcher;
@@ -180,7 +181,13 @@ impl Manager {
         let watched = |name| announce(name).watched_by(&self.watchdog);
         let (listener, notices) = Listener::start(self.access.clone(), watched("audit"))?;
         let snid = identity.node.snid;
-        let recording = self.access.is_local().then(|| (snid, announce("flows")));
+        let host_reports = watch::Sender::default();
+        let hosts = self.access.is_local().then(|| {
+            let service = watched("host-names");
+            Hosts::start(snid, host_reports.clone(), metrics.hosts.clone(), service)
+        });
+        let hosts = hosts.transpose()?;
+        let recording = hosts.clone().map(|it| (snid, it, announce("flows")));
         let access = self.access.clone();
         let open = Box::new(move || access.processes());
         let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
@@ -192,6 +199,7 @@ impl Manager {
         let access_control = watched("access-control");
         let operator = Executor::new(self.access.clone(), identity.clone())
             .with_progress(access_control.progress().clone())
+            .with_hosts(hosts)
             .reporting_to(links.link("access-control").server);
         let (image_format, can_fetch) = (operator.image_format(), operator.can_fetch());
         let kernel = KernelThread::start(operator, access_control)?;
@@ -267,6 +275,7 @@ impl Manager {
             announced_format: 0,
             can_fetch,
             scanner,
+            host_reports,
             marker: self.marker.clone(),
             boot: self.boot.clone(),
             prefetching: JoinSet::new(),

@@ -8,11 +8,12 @@ use dsi_api::v1::{Contacts, SignerChange, from_manager};
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_bundle::signers::Signers;
 use dsi_daemon::watchdog::Progress;
-use dsi_engine::image::FORMAT;
+use dsi_engine::image::{FORMAT, Image};
 use dsi_netlink::{NetlinkError, Status};
 
 use super::access::{Kernel, KernelAccess};
 use super::node_map::LoadedMap;
+use crate::hosts::Hosts;
 use crate::peers::{Peers, Taken};
 use crate::preflight;
 use crate::service_link::ServerLink;
@@ -107,6 +108,7 @@ pub struct Executor {
     /// Where the skipped entries of the node map are reported.
     server: Option<ServerLink>,
     progress: Progress,
+    hosts: Option<Hosts>,
 }
 
 impl Executor {
@@ -121,6 +123,7 @@ impl Executor {
             map: LoadedMap::default(),
             server: None,
             progress: Progress::default(),
+            hosts: None,
         }
     }
 
@@ -134,6 +137,11 @@ impl Executor {
     /// every few seconds, so the reports stop if either the loop or this thread hangs.
     pub(crate) fn with_progress(self, progress: Progress) -> Self {
         Self { progress, ..self }
+    }
+
+    /// Makes the executor keep the addresses of host names in step with the module and its policy.
+    pub(crate) fn with_hosts(self, hosts: Option<Hosts>) -> Self {
+        Self { hosts, ..self }
     }
 
     /// The newest policy image version that both this manager and the current module can read.
@@ -188,11 +196,7 @@ impl Executor {
                         gone: false,
                         message,
                     }),
-                    None => self.with(|kernel| {
-                        kernel
-                            .install_policy(&policy.bundle().image, &policy.bundle().signature)?;
-                        kernel.status()
-                    }),
+                    None => self.install(&policy),
                 };
                 Outcome::Installed(policy, result)
             }
@@ -219,6 +223,18 @@ impl Executor {
             self.kernel = None;
         }
         outcome
+    }
+
+    fn install(&mut self, policy: &VerifiedPolicy) -> Result<Status, OperationError> {
+        let (hosts, bundle) = (self.hosts.clone(), policy.bundle());
+        self.with(|kernel| {
+            let mut install = || kernel.install_policy(&bundle.image, &bundle.signature);
+            match hosts {
+                Some(hosts) => hosts.across(&policy.image().policy(), install)?,
+                None => install()?,
+            };
+            kernel.status()
+        })
     }
 
     /// What this machine lacks to enforce a policy, with the fix.
@@ -277,6 +293,15 @@ impl Executor {
             (Some(Ok(())), Some(peers)) => Some(peers.taken()),
             _ => None,
         };
+        if let Some(hosts) = &self.hosts {
+            hosts.attach(
+                policy
+                    .map(VerifiedPolicy::image)
+                    .as_ref()
+                    .map(Image::policy)
+                    .as_ref(),
+            );
+        }
         let mut status = kernel.status()?;
         if let Some(policy) = policy
             && policy.version() > status.policy_version

@@ -1,4 +1,6 @@
-//! The `ZoneReports` and `Zones` gRPC services: what the nodes find wrong with the zones, and restarts of units.
+//! The `ZoneReports` and `Zones` gRPC services: what the nodes find wrong with the zones, restarts of units, and host names.
+
+use std::net::SocketAddr;
 
 use dsi_api::v1::zone_reports_server::ZoneReports;
 use dsi_api::v1::zones_server::Zones;
@@ -12,7 +14,7 @@ use super::authz::{AdminAction, extension};
 use super::node_certificates::CallingNode;
 use super::status::{status_of, status_of_rejection};
 use crate::context::Context;
-use crate::state::{Command, Rejection};
+use crate::state::{Command, Rejection, SnId};
 use crate::store::Store;
 
 /// Both gRPC services of zones.proto.
@@ -24,26 +26,39 @@ pub struct ZoneService {
     pub shutdown: CancellationToken,
 }
 
+impl ZoneService {
+    /// The calling node and its address, if the call came on the connection of its manager's stream.
+    fn admitted<T>(&self, request: &Request<T>) -> Result<(SnId, SocketAddr), Status> {
+        // The certificate is not checked again: the connection outlives a renewal, and its old certificate would then
+        // look like a copy. The connection has been admitted, and its stream ends when the node loses that right.
+        let CallingNode { snid, .. } = extension(request)?;
+        let Context {
+            managers, zones, ..
+        } = &self.context;
+        let peer = request.remote_addr();
+        let peer = peer.filter(|it| managers.is_connected(snid) && zones.has_stream(snid, *it));
+        Ok((snid, peer.ok_or_else(other_connection)?))
+    }
+}
+
+fn other_connection() -> Status {
+    Status::failed_precondition("this connection does not carry the manager's stream")
+}
+
 #[tonic::async_trait]
 impl ZoneReports for ZoneService {
     async fn report_zones(
         &self,
         request: Request<v1::ZoneReport>,
     ) -> Result<Response<RestartOrder>, Status> {
-        // The certificate is not checked again: the connection outlives a renewal, and its old certificate would then
-        // look like a copy. The connection has been admitted, and its stream ends when the node loses that right.
-        let CallingNode { snid, .. } = extension(&request)?;
-        let peer = request.remote_addr();
-        let peer = peer.filter(|_| self.context.managers.is_connected(snid));
+        let (snid, peer) = self.admitted(&request)?;
         let report = request.into_inner();
         let version = report.policy_version;
         let waiting = report.units.iter();
         let waiting = waiting.filter(|it| it.is_restartable() && !report.has_tried(&it.unit));
         let waiting: Vec<String> = waiting.map(|it| it.unit.clone()).collect();
-        let orders = peer.and_then(|peer| self.context.zones.store(snid, peer, report));
-        let mut orders = orders.ok_or_else(|| {
-            Status::failed_precondition("this connection does not carry the manager's stream")
-        })?;
+        let orders = self.context.zones.store(snid, peer, report);
+        let mut orders = orders.ok_or_else(other_connection)?;
         if waiting.is_empty() {
             return Ok(Response::new(RestartOrder::default()));
         }
@@ -53,6 +68,15 @@ impl ZoneReports for ZoneService {
         let order = async { orders.wait_for(is_due).await.ok().map(|it| it.clone()) };
         let order = self.shutdown.run_until_cancelled(order).await;
         Ok(Response::new(order.flatten().unwrap_or_default()))
+    }
+
+    async fn report_hosts(
+        &self,
+        request: Request<v1::Hosts>,
+    ) -> Result<Response<v1::ReportHostsResponse>, Status> {
+        let (snid, _) = self.admitted(&request)?;
+        self.context.hosts.store(snid, request.into_inner().hosts);
+        Ok(Response::new(v1::ReportHostsResponse::default()))
     }
 }
 
@@ -107,6 +131,14 @@ impl Zones for ZoneService {
             self.context.zones.order(snid, order);
         }
         Ok(Response::new(v1::RestartUnitsResponse::default()))
+    }
+
+    async fn get_host_names(
+        &self,
+        request: Request<v1::Hosts>,
+    ) -> Result<Response<v1::Hosts>, Status> {
+        let hosts = self.context.hosts.find(request.into_inner().hosts);
+        Ok(Response::new(hosts.into()))
     }
 }
 

@@ -106,6 +106,7 @@ impl Server {
             reports: Arc::default(),
             inspections: Arc::default(),
             zones: Arc::default(),
+            hosts: Arc::default(),
             trust_domains: watch::Sender::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,

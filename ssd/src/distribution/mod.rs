@@ -5,6 +5,7 @@ pub(crate) mod delivery;
 pub(crate) mod encode;
 pub(crate) mod format_check;
 pub(crate) mod heartbeats;
+pub(crate) mod host_names;
 pub(crate) mod inspection;
 pub(crate) mod introductions;
 pub mod label_keys;

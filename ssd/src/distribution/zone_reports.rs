@@ -51,6 +51,14 @@ impl ZoneReports {
         (entry.peer, entry.is_current) = (peer, false);
     }
 
+    /// Whether that is the connection with this address.
+    pub fn has_stream(&self, snid: SnId, peer: SocketAddr) -> bool {
+        self.0
+            .lock()
+            .get(&snid)
+            .is_some_and(|it| it.peer == Some(peer))
+    }
+
     /// Stores a report unless a later one has overtaken it, and returns the node's orders. Returns `None` if it did not come
     /// on the connection of the manager's stream.
     pub fn store(

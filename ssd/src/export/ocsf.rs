@@ -319,6 +319,8 @@ fn denial(event: &AuditEvent, names: &BatchNames) -> Event {
         let owner = (event.tscid != 0).then(|| format!(", owned by {target}"));
         let [path, owner] = [path, owner].map(Option::unwrap_or_default);
         parties = format!("{path}by {source}{owner}");
+    } else if event.class == "network" && !event.path.is_empty() {
+        json["dst_endpoint"]["hostname"] = json!(event.path);
     }
     Event {
         code: "denial",

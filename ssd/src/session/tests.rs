@@ -224,6 +224,7 @@ impl PendingDelivery {
             reports: Arc::default(),
             inspections: Arc::default(),
             zones: Arc::default(),
+            hosts: Arc::default(),
             trust_domains: watch::Sender::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),

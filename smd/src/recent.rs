@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 /// Holds at least the last `SIZE` keys that were written, and at most twice as many.
 #[derive(Debug)]
-pub(super) struct Recent<K, V, const SIZE: usize> {
+pub(crate) struct Recent<K, V, const SIZE: usize> {
     new: HashMap<K, V>,
     old: HashMap<K, V>,
 }
@@ -18,19 +18,28 @@ impl<K, V, const SIZE: usize> Default for Recent<K, V, SIZE> {
 }
 
 impl<K: Eq + Hash, V, const SIZE: usize> Recent<K, V, SIZE> {
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.new.get(key).or_else(|| self.old.get(key))
     }
 
-    pub(super) fn insert(&mut self, key: K, value: V) {
+    pub(crate) fn insert(&mut self, key: K, value: V) {
         if self.new.len() == SIZE && !self.new.contains_key(&key) {
             self.old = std::mem::take(&mut self.new);
         }
+        self.old.remove(&key);
         self.new.insert(key, value);
     }
 
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+        self.new.remove(key).or_else(|| self.old.remove(key))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.old.iter().chain(&self.new)
+    }
+
     /// Removes the entries that `keep` rejects, and frees their memory.
-    pub(super) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         for generation in [&mut self.new, &mut self.old] {
             generation.retain(&mut keep);
             generation.shrink_to(2 * generation.len());

@@ -1,0 +1,251 @@
+//! Turns answers into entries of the table, and remembers the names of addresses. It calls no module.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dsi_api::zones::MAX_HOST_NAMES;
+use dsi_engine::host::required_prefix;
+use dsi_engine::outside::Address;
+use dsi_engine::{Policy, ScId};
+
+use super::answer::Answer;
+use super::resolvers::{Origin, Resolvers, lists_zone};
+use super::rules::Rules;
+use super::table::{Match, Table};
+use crate::metrics::hosts::HostMetrics;
+use crate::recent::Recent;
+
+/// An address is kept for its TTL, but within these limits. Programs keep addresses for longer than they should.
+pub(super) const SHORTEST: Duration = Duration::from_secs(3600);
+const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long a new rule revives an expired answer. Open connections adopt the rule meanwhile.
+const GRACE: Duration = Duration::from_secs(60);
+/// The origin of what the manager looks up.
+pub(super) const OWN_LOOKUP: Origin = Origin::Machine(ScId::DEFAULT.0);
+/// The names of at least this many addresses are remembered.
+const REMEMBERED: usize = 16_384;
+/// The most names that are looked up for one unknown address.
+const MAX_LOOKUPS: usize = 64;
+/// The pause between two warnings of answers that do not count.
+const WARNING_PAUSE: Duration = Duration::from_secs(300);
+
+/// The zone that an answer is for; `None` for all.
+type Audience = Option<u32>;
+
+/// A name that an address was an answer for.
+struct Seen {
+    name: Arc<str>,
+    origin: Origin,
+    /// Whether the answer has counted. Only such names are shown, because a zone can cause any other.
+    is_trusted: bool,
+    seen: Instant,
+    until: Instant,
+}
+
+pub(super) struct Knowledge {
+    active: Option<Rules>,
+    /// The rules of a policy that is being installed.
+    next: Option<Rules>,
+    pub(super) resolvers: Resolvers,
+    pub(super) table: Table,
+    /// The trusted names come first, and among those the newest.
+    seen: Recent<(Audience, IpAddr), Vec<Seen>, REMEMBERED>,
+    warned: Option<Instant>,
+    metrics: HostMetrics,
+}
+
+impl Knowledge {
+    pub(super) fn new(own_node: u32, metrics: HostMetrics) -> Self {
+        Self {
+            active: None,
+            next: None,
+            resolvers: Resolvers::new(own_node),
+            table: Table::default(),
+            seen: Recent::default(),
+            warned: None,
+            metrics,
+        }
+    }
+
+    fn rules(&self) -> impl Iterator<Item = &Rules> {
+        self.active.iter().chain(&self.next)
+    }
+
+    /// Whether answers are of interest.
+    pub(super) fn watches(&self) -> bool {
+        self.rules().any(|it| it.watches)
+    }
+
+    /// Applies a policy beside the active one, also to the answers that are remembered. Returns the exact names that it
+    /// adds to an earlier policy, if the manager's own lookups count.
+    pub(super) fn prepare(&mut self, policy: &Policy<'_>, now: Instant) -> Vec<String> {
+        let rules = Rules::of(policy);
+        let Some(active) = &self.active else {
+            self.next = Some(rules);
+            return Vec::new();
+        };
+        let new = rules.minus(active);
+        if rules.resolvers != active.resolvers {
+            self.replay(&rules, now, None);
+        }
+        // A connection may be open long after its answer has expired.
+        self.replay(&new, now, Some(now + GRACE));
+        let looks_up = self.resolvers.trusts(&rules.resolvers, OWN_LOOKUP, now);
+        self.next = Some(rules);
+        let exact = new.patterns().filter(|it| looks_up && !it.starts_with('*'));
+        exact.take(4 * MAX_LOOKUPS).cloned().collect()
+    }
+
+    /// Adds the remembered answers that match. With `grace`, the expired ones last until then.
+    fn replay(&mut self, rules: &Rules, now: Instant, grace: Option<Instant>) {
+        if rules.patterns().next().is_none() {
+            return;
+        }
+        for ((audience, address), names) in self.seen.iter() {
+            for it in names {
+                let (seen, until) = (it.seen, it.until.max(grace.unwrap_or(it.until)));
+                let opened = rules.opened(&it.name, *audience, it.origin);
+                if until <= now
+                    || opened.is_empty()
+                    || !self.resolvers.trusts(&rules.resolvers, it.origin, now)
+                {
+                    continue;
+                }
+                for (zone, pattern) in opened {
+                    self.table.add(
+                        zone,
+                        Address::of(*address),
+                        Match {
+                            pattern,
+                            seen,
+                            until,
+                        },
+                    );
+                }
+            }
+        }
+    }
+
+    /// Makes that policy the active one, or drops it. The addresses of a resolver that no longer counts are removed.
+    pub(super) fn settle(&mut self, is_installed: bool, now: Instant) {
+        let Some(rules) = self.next.take().filter(|_| is_installed) else {
+            return;
+        };
+        if self
+            .active
+            .as_ref()
+            .is_some_and(|it| rules.trusts_less_than(it))
+        {
+            self.table.clear();
+            self.replay(&rules, now, None);
+        }
+        self.active = Some(rules);
+    }
+
+    /// Takes an answer. `receiver` is the zone whose socket has got it, if it came in a packet.
+    pub(super) fn take(
+        &mut self,
+        answer: &Answer,
+        origin: Origin,
+        receiver: Option<u32>,
+        now: Instant,
+    ) {
+        let until = now + answer.ttl.clamp(SHORTEST, LONGEST);
+        let addresses = answer.addresses.iter().copied();
+        let addresses = addresses.filter(|it| required_prefix(Address::of(*it)).is_some());
+        let (mut audience, mut result) = (receiver, "unmatched");
+        let mut is_trusted = false;
+        for rules in self.active.iter().chain(&self.next) {
+            is_trusted = self.resolvers.trusts(&rules.resolvers, origin, now);
+            // A cache such as nscd passes the machine's answers on to any zone, without a packet.
+            let is_for_all = |zone: &u32| {
+                is_trusted
+                    && matches!(
+                        origin,
+                        Origin::Server {
+                            contained: false,
+                            ..
+                        }
+                    )
+                    && (*zone == ScId::DEFAULT.0 || lists_zone(&rules.resolvers, *zone))
+            };
+            audience = receiver.filter(|zone| !is_for_all(zone));
+            for (zone, pattern) in rules.opened(&answer.name, audience, origin) {
+                result = if is_trusted { "matched" } else { "untrusted" };
+                for address in addresses.clone().filter(|_| is_trusted) {
+                    let new = Match {
+                        pattern,
+                        seen: now,
+                        until,
+                    };
+                    let evicted = self.table.add(zone, Address::of(address), new);
+                    self.metrics.evicted.inc_by(evicted);
+                }
+            }
+        }
+        self.metrics.count_answer(result);
+        if result == "untrusted" && self.warned.is_none_or(|at| at + WARNING_PAUSE <= now) {
+            self.warned = Some(now);
+            tracing::warn!(
+                name = answer.name, resolver = ?origin,
+                "an answer for an allowed name does not count; if this resolver is trusted, add it to `resolvers` in the policy"
+            );
+        }
+        let name: Arc<str> = answer.name.as_str().into();
+        for address in addresses {
+            let mut names = self.seen.remove(&(audience, address)).unwrap_or_default();
+            names.retain(|it| it.name != name || it.is_trusted && !is_trusted);
+            let at = names.partition_point(|it| it.is_trusted && !is_trusted);
+            let name = name.clone();
+            names.reserve_exact(1);
+            names.insert(
+                at,
+                Seen {
+                    name,
+                    origin,
+                    is_trusted,
+                    seen: now,
+                    until,
+                },
+            );
+            names.truncate(MAX_HOST_NAMES);
+            self.seen.insert((audience, address), names);
+        }
+    }
+
+    fn seen_by(&self, zone: u32, address: IpAddr) -> impl Iterator<Item = &Seen> {
+        let all = [Some(zone), None].map(|it| self.seen.get(&(it, address)));
+        all.into_iter().flatten().flatten()
+    }
+
+    /// The names for which a zone, or else the machine, has got an address from a trusted resolver. The newest comes first.
+    pub(super) fn names(&self, zone: u32, address: IpAddr) -> Vec<String> {
+        let of = |audience| {
+            let names = self.seen.get(&(audience, address)).into_iter().flatten();
+            Vec::from_iter(
+                names
+                    .filter(|it| it.is_trusted)
+                    .map(|it| it.name.to_string()),
+            )
+        };
+        Some(of(Some(zone)))
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| of(None))
+    }
+
+    /// The names whose lookup may show that a zone can reach an address: those that it once had, and the exact ones.
+    pub(super) fn candidates(&mut self, zone: u32, address: IpAddr, now: Instant) -> Vec<String> {
+        let newest = self.next.as_ref().or(self.active.as_ref());
+        let Some(rules) = newest.filter(|it| self.resolvers.trusts(&it.resolvers, OWN_LOOKUP, now))
+        else {
+            return Vec::new();
+        };
+        let mut former = BTreeSet::from_iter(self.seen_by(zone, address).map(|it| &*it.name));
+        former.retain(|name| !rules.matching(name, Some(zone)).is_empty());
+        let exact = rules.exact_names(zone).filter(|it| !former.contains(it));
+        let names = former.iter().copied().chain(exact);
+        names.take(MAX_LOOKUPS).map(str::to_owned).collect()
+    }
+}
