@@ -121,7 +121,8 @@ function details() {
 
 function flowRow(flow, namesZones) {
   const key = keyOf(flow);
-  const place = (scid, snid) => (scid === OUTSIDE ? flow.address || "outside" : view.names.node(snid || flow.node));
+  const remote = flow.hosts.length > 0 ? `${flow.hosts.join(", ")} (${flow.address})` : flow.address;
+  const place = (scid, snid) => (scid === OUTSIDE ? remote || "outside" : view.names.node(snid || flow.node));
   const what = service(flow.protocol, flow.port) + (flow.reply ? " reply" : "") + (flow.multicast ? " multicast" : "");
   const version = flow.policy_version === view.activeVersion ? "" : ` · policy ${flow.policy_version}`;
   const element = row(() => toggle(key), namesZones ? `${arrow(flow)} · ${what}` : what, flow,

@@ -21,6 +21,7 @@ use serde::Serialize;
 
 use self::containers::{Legend, Selection};
 use super::shared::flows::{self, Gaps, Loss, NamedFlow, parse_time, verdict_name};
+use super::shared::hosts::HostNames;
 use crate::{
     client::{names::NameCache, session::Session},
     failure::Failure,
@@ -159,7 +160,8 @@ fn row(flow: &NamedFlow) -> [String; 7] {
             true => &mut target,
             false => &mut source,
         };
-        *remote += &format!(" ({address})");
+        let names = flow.hosts.iter().map(|name| format!("{name}, "));
+        *remote += &format!(" ({}{address})", String::from_iter(names));
     }
     let mut port = match flow.port {
         0 => protocol_text(&flow.protocol),
@@ -254,9 +256,10 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
         };
         let response = flows::query(&session, request).await?;
         let gaps = Gaps::new(&response, arguments.since, &cache);
+        let hosts = HostNames::fetch(&session, &response.flows).await;
         let mut flows = Vec::new();
         for flow in response.flows.into_iter().filter(shows) {
-            flows.push(NamedFlow::new(flow, &mut cache).await);
+            flows.push(NamedFlow::new(flow, &mut cache, &hosts).await);
         }
         let legend = Legend::of(&flows, selection, &session, &cache).await;
         output.report(&History {
@@ -285,8 +288,10 @@ async fn follow(
         for loss in &response.losses {
             output.line(&Line::Loss(Loss::new(loss, cache)))?;
         }
+        let hosts = HostNames::fetch(session, &response.flows).await;
         for flow in response.flows.into_iter().filter(&shows) {
-            output.line(&Line::Flow(Box::new(NamedFlow::new(flow, cache).await)))?;
+            let flow = NamedFlow::new(flow, cache, &hosts).await;
+            output.line(&Line::Flow(Box::new(flow)))?;
         }
     }
     let closed = tonic::Status::unavailable("the server closed the stream");

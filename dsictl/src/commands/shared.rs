@@ -3,6 +3,7 @@
 
 pub mod containers;
 pub mod flows;
+pub mod hosts;
 pub mod inspection;
 pub mod join_token;
 pub mod network;

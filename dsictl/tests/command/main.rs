@@ -17,6 +17,7 @@ mod files;
 mod flows;
 mod foreign;
 mod hostile;
+mod hosts;
 mod identity;
 mod import;
 mod infer;

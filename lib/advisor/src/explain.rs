@@ -6,6 +6,7 @@
 
 mod container;
 mod file;
+mod host;
 mod program;
 mod protocol;
 mod report;
@@ -99,8 +100,9 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
             }
         }
         (Some(newest), Some(asked), _) => {
-            let said = evaluate(newest, &asked.question, &today);
-            match (!said.allowed).then(|| propose(newest, asked)) {
+            let said = evaluate(newest, &asked.question, &today, &refusal);
+            let by_name = || host::propose(newest, &asked.question, refusal.host()?);
+            match (!said.allowed).then(|| by_name().map_or_else(|| propose(newest, asked), Ok)) {
                 None => (Some(said), None, None),
                 Some(Ok(allow)) => (Some(said), Some(allow), None),
                 Some(Err(why)) => (Some(said), None, Some(why)),
@@ -114,6 +116,8 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         _ => (None, None, None),
     };
     let (who, whom) = ends(&refusal, names, node);
+    let mut hints = container::hints(&refusal, by, newest);
+    hints.extend(question.and_then(|it| host::hint(newest?, &it.question, &refusal)));
     Explanation {
         id: match refusal.id.as_str() {
             "" => "-".to_owned(),
@@ -143,7 +147,7 @@ pub fn explain_denial(refusal: Denial, policies: &Context) -> Explanation {
         allow,
         no_rule,
         fix: program::fix(&refusal, newest.or(by)),
-        hints: container::hints(&refusal, by, newest),
+        hints,
         event: refusal,
     }
 }
@@ -178,7 +182,7 @@ fn original_decision(
         let said = match (of_file, of_protocol) {
             (Some(question), _) => file::evaluate(by, &question, &then),
             (_, Some(question)) => protocol::evaluate(by, &question, &then),
-            _ => question.map(|asked| evaluate(by, &asked.question, &then)),
+            _ => question.map(|asked| evaluate(by, &asked.question, &then, refusal)),
         };
         let odd = |said: &Decision| odd(refusal, said).filter(|_| !refusal.is_staged());
         remark = remark.or_else(|| said.as_ref().and_then(odd));
@@ -287,10 +291,11 @@ fn ends(refusal: &Denial, names: Option<&Names>, node: impl Fn(u32) -> String) -
 }
 
 /// Evaluates a query under a policy at the given time and phase.
-fn evaluate(asked: &NamedPolicy, question: &Question, when: &When) -> Decision {
-    let alone = asked.policy.answer_at(question, when);
+fn evaluate(asked: &NamedPolicy, question: &Question, when: &When, refusal: &Denial) -> Decision {
+    let within = &refusal.within();
+    let alone = asked.policy.answer_within(question, when, within);
     let question = &asked.policy.in_its_terms(question);
-    let answer: Answer = asked.policy.answer_at(question, when);
+    let answer: Answer = asked.policy.answer_within(question, when, within);
     let allowed = answer.goes_ahead();
     let is_reply = allowed && !alone.goes_ahead();
     let decides = |case: &Case| {
@@ -328,6 +333,9 @@ fn odd(refusal: &Denial, said: &Decision) -> Option<String> {
     let why = match (refusal.hook.as_str(), refusal.rule) {
         _ if said.is_reply => {
             "the policy allows only replies, and this is not a reply to a recent datagram from that socket"
+        }
+        _ if refusal.host().is_some() => {
+            "the address had expired, or smd had not loaded it yet; see dns-lost and host-timeouts in `dsictl status --local`"
         }
         ("socket_sock_rcv_skb", _) => {
             "the socket and the process that owns it are in different zones, and the process's zone is not allowed \

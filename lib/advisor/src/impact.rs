@@ -100,7 +100,7 @@ pub struct ImpactCounter<'p> {
     recorded: Impact,
     seen: HashSet<u64>,
     hasher: RandomState,
-    known: HashMap<Question, Met>,
+    known: HashMap<(Question, Option<String>), Met>,
 }
 
 impl<'p> ImpactCounter<'p> {
@@ -148,7 +148,7 @@ impl<'p> ImpactCounter<'p> {
                         .verdict()
                 }),
             ),
-            None => self.met(&asked.question),
+            None => self.met(&asked.question, refusal),
         };
         self.recorded.now_allowed += u64::from(met.now_allowed);
         self.recorded.now_denied += u64::from(met.now_denied);
@@ -178,13 +178,16 @@ impl<'p> ImpactCounter<'p> {
         ))
     }
 
-    fn met(&mut self, question: &Question) -> Met {
-        if let Some(met) = self.known.get(question) {
+    fn met(&mut self, question: &Question, refusal: &Denial) -> Met {
+        let key = (*question, refusal.host().map(str::to_owned));
+        if let Some(met) = self.known.get(&key) {
             return met.clone();
         }
         let verdict = |policy: &Compiled| {
             let question = policy.in_its_terms(question);
-            policy.answer_at(&question, &self.now).verdict()
+            policy
+                .answer_within(&question, &self.now, &refusal.within())
+                .verdict()
         };
         let as_reply = [self.before, self.after].map(|policy| policy.in_its_terms(question));
         let concerns = |change: &Change| {
@@ -207,7 +210,7 @@ impl<'p> ImpactCounter<'p> {
         if self.known.len() >= MAX_KNOWN {
             self.known.clear();
         }
-        self.known.insert(*question, met.clone());
+        self.known.insert(key, met.clone());
         met
     }
 

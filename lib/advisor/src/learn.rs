@@ -17,6 +17,7 @@ mod file_rules;
 mod file_tests;
 mod files;
 mod flows;
+mod hosts;
 mod learner;
 mod occurrences;
 mod protocols;

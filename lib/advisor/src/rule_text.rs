@@ -129,12 +129,11 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
         if !only_grants_flows(rule) || policy.policy.protocols().contains_key(&rule.id) {
             return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
         }
-        let has_nodes = policy
-            .policy
-            .scopes()
-            .get(&rule.id)
-            .is_some_and(|it| it.is_limited());
-        if has_nodes
+        let scope = policy.policy.scopes().get(&rule.id);
+        if scope.is_some_and(|it| it.hosts.is_some()) {
+            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
+        }
+        if scope.is_some_and(|it| it.is_limited())
             || !rule.condition.covers(&Condition {
                 staged: true,
                 ..Condition::NONE

@@ -177,13 +177,15 @@ impl AnswerReport {
         }
     }
 
-    /// Answers a question that may name sets.
+    /// Answers a question that may name sets or a host.
     pub fn within(asked: &NamedPolicy, question: &Question, when: &When, within: &Within) -> Self {
-        let answer = asked.policy.answer_within(question, when, within);
+        let answer = asked.policy.answer_for_any_host(question, when, within);
         let mut report = Self::of(asked, question, when, &answer);
         // The proposed rule would allow all addresses or ports.
         if !within.is_any() {
-            (report.remedy, report.warning) = (None, None);
+            let named = within.only_host().filter(|_| report.remedy.is_some());
+            let grant = named.and_then(|name| asked.policy.grant_by_name(question, name));
+            (report.remedy, report.warning) = (grant.map(|it| it.xml("", None)), None);
         }
         report
     }

@@ -26,7 +26,7 @@ pub struct PolicyCan {
     pub subject: String,
     /// The permission: PERMISSION, CLASS:PERMISSION, or an IP protocol such as vrrp or protocol:47
     pub permission: String,
-    /// The object: ZONE, ZONE@NODE, outside[:ADDRESS], or for `read` and `write` a path
+    /// The object: ZONE, ZONE@NODE, outside[:ADDRESS], a host name, or for `read` and `write` a path
     pub object: Option<String>,
     /// Policy file to query. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]

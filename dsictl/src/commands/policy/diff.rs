@@ -3,6 +3,7 @@
 
 mod compare;
 mod files;
+mod hosts;
 mod protocols;
 mod report;
 mod sentences;

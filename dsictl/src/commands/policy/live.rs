@@ -25,7 +25,7 @@ use crate::{
         policies::fetch_from,
         session::{Client, Session},
     },
-    commands::shared::flows,
+    commands::shared::{flows, hosts::HostNames},
     failure::Failure,
     load_policy,
     output::Output,
@@ -54,6 +54,7 @@ pub fn start_ms(since: Option<i64>) -> i64 {
 /// The flow records of a period.
 pub struct Records {
     flows: Vec<v1::Flow>,
+    hosts: HostNames,
     /// What is missing from the flow records, such as flows that nodes have lost.
     pub gaps: Gaps,
 }
@@ -95,6 +96,7 @@ impl Records {
                 reduced_level: levels.is_ok_and(|levels| levels.iter().any(hides)),
                 ..Gaps::new(since_ms, answer.complete_since_unix_ms, &answer.losses)
             },
+            hosts: HostNames::fetch(session, &answer.flows).await,
             flows: answer.flows,
         })
     }
@@ -118,7 +120,21 @@ impl Records {
                     new.insert(Renumbering::between(recorded, policy.policy.names()))
                 }
             };
-            live.add(flow, zones);
+            // Without a name, it may have had any pattern of the rule that allowed it, so each must stay allowed.
+            let known = self.hosts.of(flow);
+            let patterns = match known {
+                [] if flow.rule != 0 && flow.outside_server().is_some() => names
+                    .policy(flow.policy_version)
+                    .await
+                    .hosts_of_rule(flow.rule),
+                _ => &[],
+            };
+            for hosts in patterns
+                .chunks(1)
+                .chain(patterns.is_empty().then_some(known))
+            {
+                live.add_named(flow, hosts, zones);
+            }
         }
         Ok(live)
     }

@@ -8,6 +8,7 @@ use dsi_api::v1::{self, FlowVerdict};
 use serde::Serialize;
 use tonic::{Code, Status};
 
+use super::hosts::HostNames;
 use crate::{
     client::{names::NameCache, session::Session},
     failure::Failure,
@@ -120,6 +121,9 @@ pub struct NamedFlow {
     pub policy_version: u64,
     /// The remote address, if it was recorded.
     pub address: Option<String>,
+    /// The names that the zone has looked up for that address, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
     /// The client's port, if it was recorded.
     pub client_port: Option<u32>,
     /// Whether the flow's packets are replies, from its server side to its client.
@@ -130,7 +134,7 @@ pub struct NamedFlow {
 
 impl NamedFlow {
     /// Looks up the names of a flow's zones and nodes.
-    pub async fn new(flow: v1::Flow, cache: &mut NameCache) -> Self {
+    pub async fn new(flow: v1::Flow, cache: &mut NameCache, hosts: &HostNames) -> Self {
         let [source_node, target_node] =
             [flow.ssnid, flow.tsnid].map(|snid| cache.node(snid).map(str::to_owned));
         let names = cache.policy(flow.policy_version).await;
@@ -144,6 +148,7 @@ impl NamedFlow {
         // As a flow's target, ScID 0 means that no socket was reached, and not the kernel.
         target.zone.take_if(|_| flow.tscid == 0);
         Self {
+            hosts: hosts.of(&flow).to_vec(),
             first: moment_ms(flow.first_unix_ms),
             last: moment_ms(flow.last_unix_ms),
             source: end(flow.sscid, flow.ssnid, source_node),

@@ -11,7 +11,7 @@ use dsi_advisor::{
     rule_text,
 };
 use dsi_engine::ScId;
-use dsp_schema::analysis::{ProtocolAnalysis, When};
+use dsp_schema::analysis::{ProtocolAnalysis, When, Within};
 use serde_json::{Value, json};
 
 use super::flows::{Row, Verdict};
@@ -79,6 +79,7 @@ fn as_event(flow: &Row) -> Denial {
         rule: flow.rule,
         policy_version: flow.policy_version,
         hook: hook.to_owned(),
+        path: flow.hosts.first().cloned().unwrap_or_default(),
         ..Denial::default()
     }
 }
@@ -99,7 +100,14 @@ fn is_allowed_now(flow: &Row, event: &Denial, context: &Context) -> Option<bool>
         );
     }
     let question = policy.in_its_terms(&asked_of_packet(event, flow.reply)?.question);
-    Some(policy.answer_at(&question, &now).goes_ahead())
+    let decided_by = context.versions.get(&flow.policy_version);
+    let patterns = match decided_by.and_then(|found| found.as_ref().ok()) {
+        Some(it) if flow.hosts.is_empty() => it.policy.names().hosts_of_rule(flow.rule),
+        _ => &[],
+    };
+    let known = patterns.is_empty().then_some(&flow.hosts[..]);
+    let mut each = patterns.chunks(1).chain(known).map(Within::of_hosts);
+    Some(each.all(|it| policy.answer_within(&question, &now, &it).goes_ahead()))
 }
 
 /// A rule's XML and its location.

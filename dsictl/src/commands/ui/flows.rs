@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     client::session::{Client, Session},
+    commands::shared::hosts::HostNames,
     failure::Failure,
 };
 
@@ -83,6 +84,9 @@ pub struct Row {
     pub protocol: String,
     pub port: u32,
     pub address: String,
+    /// The names that the zone has looked up for the address.
+    #[serde(default)]
+    pub hosts: Vec<String>,
     pub reply: bool,
     pub multicast: bool,
     pub reason: String,
@@ -95,10 +99,11 @@ pub struct Row {
 
 impl Row {
     /// Leaves out allowed replies, which would mirror every UDP edge of the flow map.
-    fn of(flow: v1::Flow) -> Option<Self> {
+    fn of(flow: v1::Flow, hosts: &HostNames) -> Option<Self> {
         let (verdict, _) = Verdict::ALL.into_iter().find(|it| it.1 == flow.verdict())?;
         (verdict != Verdict::Allowed || !flow.reply).then(|| Self {
             verdict,
+            hosts: hosts.of(&flow).to_vec(),
             source: flow.sscid,
             source_node: flow.ssnid,
             target: verdict.reached_a_socket().then_some(flow.tscid),
@@ -165,9 +170,12 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
         let answer = answer
             .map_err(Failure::server("querying the flows"))?
             .into_inner();
-        found
+        let hosts = HostNames::fetch(session, &answer.flows).await;
+        let rows = answer
             .flows
-            .extend(answer.flows.into_iter().filter_map(Row::of));
+            .into_iter()
+            .filter_map(|it| Row::of(it, &hosts));
+        found.flows.extend(rows);
         found.omitted += answer.omitted;
         found.losses = answer.losses.iter().map(|it| (it.snid, it.flows)).collect();
         found.complete_since = answer.complete_since_unix_ms;

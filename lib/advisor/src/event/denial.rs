@@ -4,6 +4,7 @@
 
 use dsi_api::v1;
 use dsi_engine::{Phase, Reason, ScId, SnId};
+use dsp_schema::analysis::Within;
 use serde::{Deserialize, Serialize};
 
 use super::process::Process;
@@ -62,7 +63,7 @@ pub struct Denial {
     pub hook: String,
     /// The node's phase at the time of the decision; empty if unknown.
     pub phase: String,
-    /// Name of the AF_UNIX socket, or path of the program or file, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
+    /// Name of the AF_UNIX socket or of the host outside, or path of the program or file, with `\` and bytes outside of `!` to `~` as `\xNN`; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
     /// The process that acts or sends, if it is known.
@@ -139,9 +140,21 @@ impl Denial {
     pub fn path_kind(&self) -> &'static str {
         match self.class.as_str() {
             "transition" => "program",
+            "network" => "host",
             _ if self.is_file() => "file",
             _ => "socket",
         }
+    }
+
+    /// The name that the zone has looked up for the address outside, if its node knows one.
+    pub fn host(&self) -> Option<&str> {
+        let is_host = self.class == "network" && dsi_engine::host::is_name(self.path.as_bytes());
+        is_host.then_some(&self.path)
+    }
+
+    /// What narrows the question about this event.
+    pub fn within(&self) -> Within {
+        Within::of_hosts(self.host())
     }
 
     /// The name of the AF_UNIX socket without its escapes; `None` if it is not UTF-8, or the event is about a file.

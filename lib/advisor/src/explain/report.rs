@@ -29,7 +29,7 @@ pub(super) struct End {
     /// The process's program, unit, container and user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) process: Option<Process>,
-    /// The name of the AF_UNIX socket or the path of the program or file, with `\xNN` escapes.
+    /// The name of the AF_UNIX socket or of the host, or the path of the program or file, with `\xNN` escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
     /// How to find the process, if its node has not reported it.
@@ -168,7 +168,7 @@ pub struct Explanation {
     /// How to allow a program that is neither signed nor pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fix: Option<String>,
-    /// Advice about the containers involved. It is not escaped.
+    /// Advice about the containers or host names involved. It is not escaped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hints: Vec<String>,
     pub(super) event: Denial,

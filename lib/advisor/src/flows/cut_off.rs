@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_engine::ScId;
-use dsp_schema::analysis::{Describer, Operation, ProtocolAnalysis, Verdict, When};
+use dsp_schema::analysis::{Describer, Operation, ProtocolAnalysis, SetSummary, Verdict, When};
 use serde::Serialize;
 
 use super::{
@@ -58,6 +58,8 @@ struct Places {
     source_nodes: BTreeSet<String>,
     target_nodes: BTreeSet<String>,
     addresses: BTreeSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    hosts: BTreeSet<String>,
 }
 
 /// The flows to one service that a policy change would cut off.
@@ -316,6 +318,7 @@ impl Places {
             (flow.source, &mut self.source_nodes),
             (flow.target, &mut self.target_nodes),
         ];
+        self.hosts.extend(flow.hosts.iter().cloned());
         for (end, nodes) in ends {
             nodes.extend((!end.node.is_none()).then(|| live.node_name(end.node)));
             self.addresses
@@ -343,6 +346,10 @@ impl CutFlow {
         let (service, places, cause) = (&self.service, &self.places, &self.cause);
         let source = places.end(&service.source, service.sscid, &places.source_nodes);
         let target = places.end(&service.target, service.tscid, &places.target_nodes);
+        let hosts = match Vec::from_iter(places.hosts.iter().cloned()) {
+            hosts if hosts.is_empty() => String::new(),
+            hosts => format!(" ({})", SetSummary::Only(hosts)),
+        };
         let kind = match (service.reply, service.multicast) {
             (true, _) => "replies from ",
             (_, true) => "multicast ",
@@ -358,7 +365,7 @@ impl CutFlow {
             count => format!("{count} flows"),
         };
         let mut text = format!(
-            "\n  {source} -> {target} {kind}{}{port}: {count}, last seen {}\n    {}",
+            "\n  {source} -> {target}{hosts} {kind}{}{port}: {count}, last seen {}\n    {}",
             service.protocol, self.last_seen, cause.why
         );
         if cause.uncertain {

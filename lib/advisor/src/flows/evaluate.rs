@@ -73,7 +73,7 @@ impl Evaluation {
     ) -> Self {
         let questions = flow.questions(policy).into_iter();
         let answers: Vec<_> = questions
-            .map(|it| (it, policy.answer_at(&it, when)))
+            .map(|it| (it, policy.answer_within(&it, when, &flow.within())))
             .collect();
         let whole = Region::of(&answers[0].1.asked);
         let (mut allowed, mut denied) = (vec![whole.clone()], Vec::new());

@@ -7,7 +7,7 @@ use dsi_api::v1;
 use dsi_engine::{Phase, Reason, ScId, SnId};
 use dsp_schema::{
     Names,
-    analysis::{Compiled, End, Operation, ProtocolQuestion, Question, When},
+    analysis::{Compiled, End, Operation, ProtocolQuestion, Question, When, Within},
 };
 
 use crate::{
@@ -53,6 +53,8 @@ pub struct LiveFlow {
     pub(crate) deed: Operation,
     /// Why the flow was logged, if no rule can change that.
     pub(crate) fault: Option<String>,
+    /// The names of the server outside, or the patterns of the rule that allowed the flow.
+    pub(crate) hosts: Vec<String>,
 }
 
 /// How often a flow was seen, and when last.
@@ -72,7 +74,7 @@ impl Seen {
 
 impl LiveFlow {
     /// Converts a flow record; `None` if no policy applies to it.
-    fn of(flow: &v1::Flow) -> Option<Self> {
+    fn of(flow: &v1::Flow, hosts: &[String]) -> Option<Self> {
         let (protocol, port) = (flow.protocol.try_into().ok()?, flow.port.try_into().ok()?);
         let client = match u16::try_from(flow.client_port).ok()? {
             _ if protocol == TCP => None,
@@ -126,7 +128,13 @@ impl LiveFlow {
             port,
             deed,
             fault: is_fault.then(|| replace_unprintable(&flow.reason)),
+            hosts: hosts.to_vec(),
         })
+    }
+
+    /// What narrows its questions.
+    pub(crate) fn within(&self) -> Within {
+        Within::of_hosts(&self.hosts)
     }
 
     /// The same flow with the ScIDs of another policy.
@@ -200,7 +208,12 @@ impl LiveFlows {
 
     /// Adds a record. `zones` maps the ScIDs of the policy that it was recorded under to those of this collection's policy.
     pub fn add(&mut self, record: &v1::Flow, zones: &Renumbering) {
-        if let Some(flow) = LiveFlow::of(record) {
+        self.add_named(record, &[], zones);
+    }
+
+    /// The same, for a record whose server outside has these names, or matches one of these wildcards.
+    pub fn add_named(&mut self, record: &v1::Flow, hosts: &[String], zones: &Renumbering) {
+        if let Some(flow) = LiveFlow::of(record, hosts) {
             let seen = self.flows.entry(flow.renumbered(zones)).or_default();
             seen.add(Seen {
                 count: record.count,

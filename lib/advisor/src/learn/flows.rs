@@ -36,7 +36,7 @@ impl Learner<'_> {
                 continue;
             }
             questions.retain(|question| {
-                let answer = self.policy.answer_at(question, &when);
+                let answer = self.policy.answer_within(question, &when, &flow.within());
                 !answer.goes_ahead() || answer.rests_on_a_staged_grant()
             });
             let now = Evaluation::of(recorded, &active.policy, &when);
@@ -79,6 +79,7 @@ fn event_of(flow: &LiveFlow) -> Denial {
         permission: flow.deed.permission().to_owned(),
         sscid: flow.source.scid.0,
         tscid: flow.target.scid.0,
+        path: flow.hosts.first().cloned().unwrap_or_default(),
         ..Denial::default()
     }
 }

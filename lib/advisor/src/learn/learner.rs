@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_engine::{ScId, files::CLASS};
 use dsp_schema::analysis::{
-    Addition, Compiled, Describer, End, Obstacle, Operation, ProposalError, Question,
+    Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError, Question, When,
+    Within,
 };
 
 use super::{
     direction::{Exchanges, MAX_FLOWS},
     file_rules::FileLearner,
+    hosts::HostAccesses,
     occurrences::Occurrences,
     protocols::ProtocolAccesses,
     report::{EventCounts, LearnedRules, LeftOut},
@@ -61,8 +63,8 @@ pub struct Learner<'p> {
     outside_accesses: usize,
     /// Flows whose server is not known before all events are read.
     exchanges: Exchanges,
-    /// Replies that get no rule of their own, each with a description and a count.
-    replies: BTreeMap<Question, (String, u64)>,
+    /// Replies that get no rule of their own, each with a description, its server's name and a count.
+    replies: BTreeMap<Question, (String, Within, u64)>,
     /// The ports that the proposed rules name, for each pair of source and target.
     ports: BTreeMap<[End; 2], BTreeSet<Question>>,
     /// The number of events that get no rule, by description and reason.
@@ -71,6 +73,7 @@ pub struct Learner<'p> {
     known: BTreeMap<Question, bool>,
     files: FileLearner,
     pub(super) protocols: ProtocolAccesses,
+    pub(super) hosts: HostAccesses,
 }
 
 impl<'p> Learner<'p> {
@@ -92,6 +95,7 @@ impl<'p> Learner<'p> {
             known: BTreeMap::new(),
             files: FileLearner::default(),
             protocols: ProtocolAccesses::default(),
+            hosts: HostAccesses::default(),
         }
     }
 
@@ -127,6 +131,9 @@ impl<'p> Learner<'p> {
         if refusal.reason == "not-hosted" {
             let why = "`<hosting>` explicitly excludes the node from this zone".to_owned();
             return self.leave_out(self.what(refusal), why, 1);
+        }
+        if self.sorts_addresses(refusal) {
+            return self.account.allowed += 1;
         }
         if self.take_protocol(refusal) {
             return;
@@ -171,11 +178,17 @@ impl<'p> Learner<'p> {
         let is_from_outside = refusal.source().0 == ScId::OUTSIDE;
         // An outside sender chooses the ports, so by faking a reply it could choose which outbound access the zone gets.
         let is_reply_from_outside = asked.taken.is_some() && is_from_outside;
-        if !is_reply_from_outside && let Some(all) = self.wanted.get_mut(&question) {
+        let host = refusal.host();
+        if !is_reply_from_outside
+            && host.is_none()
+            && let Some(all) = self.wanted.get_mut(&question)
+        {
             all.add(seen);
             return Ok(());
         }
-        if self.is_allowed(question) {
+        if self.is_allowed(question)
+            || host.is_some_and(|it| self.is_allowed_by_name(&question, it))
+        {
             self.account.allowed += seen.count;
             return Ok(());
         }
@@ -209,15 +222,22 @@ impl<'p> Learner<'p> {
             if self.replies.len() >= MAX_WANTED && !self.replies.contains_key(&question) {
                 return Err(UNASKED.to_owned());
             }
-            let what = self.what(refusal);
-            self.replies.entry(question).or_insert((what, 0)).1 += seen.count;
+            let new = (self.what(refusal), refusal.within(), 0);
+            self.replies.entry(question).or_insert(new).2 += seen.count;
             return Ok(());
         }
         if is_reply_from_outside {
             return Err(UNASKED.to_owned());
         }
-        let has_lost_its_path = !refusal.path.is_empty() && question.path().is_none();
-        if has_lost_its_path && self.policy.document().uses_short_form() {
+        let is_short = self.policy.document().uses_short_form();
+        if let Some(name) = host.filter(|_| is_short)
+            && self.want_host(&question, name, seen)?
+        {
+            return Ok(());
+        }
+        let has_lost_its_path =
+            !refusal.path.is_empty() && refusal.class != "network" && question.path().is_none();
+        if has_lost_its_path && is_short {
             return Err("no rule can match only this socket".to_owned());
         }
         self.want(question, is_from_outside, seen)
@@ -291,6 +311,7 @@ impl<'p> Learner<'p> {
             "system" => format!("{source} {permission}"),
             "file" if !path.is_empty() => format!("{source} file:{permission} {path}"),
             class if path.is_empty() => format!("{source} {class}:{permission} {target}"),
+            "network" => format!("{source} network:{permission} {target}:{path}"),
             class => format!("{source} {class}:{permission} {target} path {path}"),
         })
     }
@@ -346,14 +367,25 @@ impl<'p> Learner<'p> {
             let asked = asked_of_packet(&flow.event, flow.is_reply);
             self.learn(&flow.event, asked, &flow.seen);
         }
-        let protocols = self.protocol_rules().into_iter();
-        let protocols = protocols.map(|(addition, seen)| (addition, seen, None));
+        let others = self.protocol_rules().into_iter().chain(self.host_rules());
+        let others = others.map(|(grant, seen)| {
+            let (comment, about) = (None, Vec::new());
+            (
+                Addition {
+                    grant,
+                    comment,
+                    about,
+                },
+                seen,
+                None,
+            )
+        });
         let varying = match self.wider.any_port {
             true => Vec::new(),
             false => super::varying::take_out(&mut self.wanted, self.policy),
         };
         let (mut additions, mut seen) = (Vec::new(), Vec::new());
-        for (mut addition, events, warning) in self.additions()?.into_iter().chain(protocols) {
+        for (mut addition, events, warning) in self.additions()?.into_iter().chain(others) {
             addition.comment = Some(events.comment_with(warning));
             additions.push(addition);
             seen.push((events, warning));
@@ -361,8 +393,11 @@ impl<'p> Learner<'p> {
         let questions: Vec<Question> = self.wanted.keys().copied().collect();
         let mut proposal = self.policy.try_out(source, &additions, &questions)?;
         let (files, by_hand) = std::mem::take(&mut self.files).add_to(&mut proposal)?;
-        for (reply, (what, times)) in std::mem::take(&mut self.replies) {
-            match proposal.policy.answer(&reply).goes_ahead() {
+        for (reply, (what, within, times)) in std::mem::take(&mut self.replies) {
+            let answer = proposal
+                .policy
+                .answer_within(&reply, &When::default(), &within);
+            match answer.goes_ahead() {
                 true => self.account.replies += times,
                 false => self.leave_out(what, UNASKED.to_owned(), times),
             }
@@ -383,6 +418,18 @@ impl<'p> Learner<'p> {
             account: self.account,
         })
     }
+}
+
+/// Merges the neighbours that can be merged.
+pub(super) fn united(mut rules: Vec<(Grant, Occurrences)>) -> Vec<(Grant, Occurrences)> {
+    rules.dedup_by(|(grant, seen), (last, all)| {
+        let is_merged = last.unite(grant);
+        if is_merged {
+            all.add(seen);
+        }
+        is_merged
+    });
+    rules
 }
 
 /// Replaces the client's port in a datagram query with all ephemeral ports, because that port differs each time.

@@ -8,10 +8,13 @@ use dsi_engine::{
     protocols::{SCTP, VRRP},
 };
 use dsp_schema::analysis::{
-    Addition, End, Grant, Obstacle, ProtocolAnalysis, ProtocolQuestion, Verdict, When,
+    End, Grant, Obstacle, ProtocolAnalysis, ProtocolQuestion, Verdict, When,
 };
 
-use super::{learner::Learner, occurrences::Occurrences};
+use super::{
+    learner::{Learner, united},
+    occurrences::Occurrences,
+};
 use crate::{
     event::{
         denial::Denial,
@@ -136,7 +139,7 @@ impl Learner<'_> {
     }
 
     /// The rules for protocols, each with its events. The sockets that these do not cover are then learned as usual.
-    pub(super) fn protocol_rules(&mut self) -> Vec<(Addition, Occurrences)> {
+    pub(super) fn protocol_rules(&mut self) -> Vec<(Grant, Occurrences)> {
         let ProtocolAccesses {
             wanted,
             other_sockets,
@@ -163,25 +166,8 @@ impl Learner<'_> {
             }
         }
         needed.sort_by(|a, b| a.1.cmp(&b.1));
-        let mut rules: Vec<(Addition, Occurrences)> = Vec::new();
-        for (_, grant, seen) in needed {
-            if let Some((last, all)) = rules.last_mut()
-                && last.grant.unite(&grant)
-            {
-                all.add(&seen);
-            } else {
-                let (comment, about) = (None, Vec::new());
-                rules.push((
-                    Addition {
-                        grant,
-                        comment,
-                        about,
-                    },
-                    seen,
-                ));
-            }
-        }
-        rules
+        let rules = needed.into_iter().map(|(_, grant, seen)| (grant, seen));
+        united(rules.collect())
     }
 }
 

@@ -554,3 +554,38 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn addresses_that_were_looked_up_become_rules_with_names() {
+    let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
+  <allow from="shop" to="outside" names="*.known.test" tcp="443"/></DSP>"#;
+    let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
+    let policy = Compiled::new(document).unwrap();
+    let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+    for (name, address, port) in [
+        ("a.test", "192.0.2.1", 443),
+        ("a.test", "2001:db8::1", 443),
+        ("b.test", "192.0.2.2", 443),
+        ("db.test", "10.9.9.9", 5432),
+        ("new.known.test", "192.0.2.3", 443),
+        ("metadata.test", "169.254.169.254", 80),
+        ("\"/><allow", "192.0.2.4", 22),
+    ] {
+        learner.take(&Denial {
+            path: name.into(),
+            ..fetch(address, port)
+        });
+    }
+    let rules = learner.make(source.as_bytes()).unwrap().proposal.rules;
+    let mut rules = Vec::from_iter(rules.iter().filter_map(|it| it.split(" comment=").next()));
+    rules.sort_unstable();
+    assert_eq!(
+        rules,
+        [
+            r#"<allow from="shop" to="10.0.0.0/8" names="db.test" tcp="5432""#,
+            r#"<allow from="shop" to="169.254.169.254" tcp="80""#,
+            r#"<allow from="shop" to="192.0.2.4" tcp="22""#,
+            r#"<allow from="shop" to="outside" names="a.test b.test" tcp="443""#,
+        ]
+    );
+}

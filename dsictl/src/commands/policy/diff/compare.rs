@@ -11,7 +11,7 @@ use dsp_schema::analysis::{
 };
 
 use super::{
-    files, protocols,
+    files, hosts, protocols,
     report::{About, ChangeReport, DiffReport, End, Group, Line, Summary, Zones},
     sentences::{Sentence, other, paths, protocol_name, verb, verdict},
 };
@@ -319,6 +319,7 @@ pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
         live_flows: None,
     };
     add_zone_modes(pair, &words, &mut report);
+    hosts::add(pair, &words, &mut report);
     protocols::add(pair, &words, &mut report);
     files::add(pair, &words, &mut report);
     report

@@ -137,6 +137,20 @@ pub enum About {
         was: &'static str,
         now: &'static str,
     },
+    Names {
+        zones: Zones,
+        permission: &'static str,
+        names: Vec<String>,
+        #[serde(flatten)]
+        place: Box<Where>,
+        was: &'static str,
+        now: &'static str,
+    },
+    Resolvers {
+        /// Empty for a policy without `resolvers`.
+        was: Vec<String>,
+        now: Vec<String>,
+    },
     Container {
         selector: dsp_schema::model::ContainerSelector,
         /// Absent if the change applies on all nodes.
