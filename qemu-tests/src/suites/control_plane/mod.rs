@@ -8,6 +8,7 @@ pub mod identity;
 pub mod large_map;
 pub mod leaving;
 pub mod mesh;
+pub mod names;
 pub mod perimeter;
 pub mod policy_load;
 pub mod rotation;

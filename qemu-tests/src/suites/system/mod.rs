@@ -12,6 +12,7 @@ pub mod module;
 mod nginx_token;
 pub mod programs;
 pub mod replacement;
+pub mod resolvers;
 pub mod selftests;
 pub mod services;
 pub mod soak;

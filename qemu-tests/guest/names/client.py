@@ -1,0 +1,65 @@
+"""Runs steps, and prints each with its result: ok, denied, or another error.
+
+usage: client.py STEP...
+
+  tcp/HOST/PORT, udp/HOST/PORT    exchanges a message over IPv4; tcp6 and udp6 use IPv6, and any the first address
+  ask/NAME/SERVER                 sends a query to a server, and waits for its reply without reading it
+  find/NAME/PORT                  only looks a name up
+  burst/PATTERN/PORT/COUNT        looks up and connects to COUNT names; {} in PATTERN stands for C-D of an address
+  hold/HOST/PORT                  prints `echo N` for each message on one connection, until that ends
+"""
+
+import itertools
+import socket
+import struct
+import sys
+import time
+
+socket.setdefaulttimeout(120)
+
+
+def connect(kind: str, host: str, port: str) -> socket.socket:
+    family = socket.AF_UNSPEC if kind == "any" else socket.AF_INET6 if kind.endswith("6") else socket.AF_INET
+    style = socket.SOCK_DGRAM if kind.startswith("udp") else socket.SOCK_STREAM
+    family, _, _, _, address = socket.getaddrinfo(host, int(port), family, style)[0]
+    peer = socket.socket(family, style)
+    peer.connect(address)
+    return peer
+
+
+def echo(peer: socket.socket) -> None:
+    peer.send(b"x")
+    if peer.recv(1) != b"x":
+        raise ConnectionResetError
+
+
+def run(kind: str, host: str, place: str, count: str = "1") -> None:
+    if kind == "ask":
+        labels = b"".join(bytes([len(label)]) + label.encode() for label in host.split("."))
+        with connect("udp", place, "53") as server:
+            server.send(struct.pack("!6H", 7, 0x100, 1, 0, 0, 0) + labels + b"\0\0\1\0\1")
+            server.recv(2048)
+    elif kind == "find":
+        socket.getaddrinfo(host, int(place), socket.AF_INET, socket.SOCK_STREAM)
+    elif kind == "burst":
+        for n in range(int(count)):
+            connect("tcp", host.format(f"{n // 250 + 20}-{n % 250 + 1}"), place).close()
+    elif kind == "hold":
+        peer = connect("tcp", host, place)
+        for n in itertools.count():
+            echo(peer)
+            print("echo", n, flush=True)
+            time.sleep(0.3)
+    else:
+        with connect(kind, host, place) as peer:
+            echo(peer)
+
+
+for step in sys.argv[1:]:
+    try:
+        run(*step.split("/"))
+        print(step, "ok", flush=True)
+    except PermissionError:
+        print(step, "denied", flush=True)
+    except OSError as error:
+        print(step, repr(error), flush=True)
