@@ -7,6 +7,7 @@
 //
 // usage: workload measure            every operation; one line "op NAME INSTRUCTIONS LOWEST HIGHEST TIMES" each
 //        workload udp_outside        only a UDP round trip between the namespaces OUTSIDE; nat_udp_outside is the same
+//        workload host               flows to a server between the same namespaces; beside_host: the same on loopback
 //        workload reach PORT FROM USER   exit 0 if a datagram to 127.0.0.1:PORT, sent by this user from this local
 //                                    address, comes back; 3 if nothing arrives, or it may not be sent
 //        workload echo PORT          answers datagrams at 127.0.0.1:PORT until it is killed
@@ -525,6 +526,33 @@ static void measure_outside(const char *name)
 	measure(name, 400, 1, udp_query);
 }
 
+static void udp_to_host(void)
+{
+	exactly(sendto(a, buffer, PAYLOAD, 0, (struct sockaddr *)&addr_b, sizeof(addr_b)), PAYLOAD);
+	exactly(recv(b, buffer, PAYLOAD, 0), PAYLOAD);
+}
+
+static void udp_from_new_socket(void)
+{
+	a = must(socket(AF_INET, SOCK_DGRAM, 0));
+	must(connect(a, (struct sockaddr *)&addr_b, sizeof(addr_b)));
+	udp_query();
+	close(a);
+}
+
+// Flows to a server outside, which a rule allows by its address or by its name.
+static void measure_host(void)
+{
+	way.far = inet_network("192.0.2.2");
+	way.near_net = must(open(OUTSIDE "1", O_RDONLY));
+	way.far_net = must(open(OUTSIDE "2", O_RDONLY));
+	measure_path("host_", "192.0.2.2");
+	b = far_socket(SOCK_DGRAM, PORT_B);
+	measure("udp_stub", 200, 1, udp_from_new_socket);
+	a = must(socket(AF_INET, SOCK_DGRAM, 0));
+	measure("udp_unconn", 200, 1, udp_to_host);
+}
+
 static void measure_network(void)
 {
 	int first;
@@ -643,6 +671,14 @@ int main(int argc, char **argv)
 		measure_outside(argv[1]);
 		return 0;
 	}
+	if (argc == 2 && strcmp(argv[1], "host") == 0) {
+		measure_host();
+		return 0;
+	}
+	if (argc == 2 && strcmp(argv[1], "beside_host") == 0) {
+		measure_path("beside_", "127.0.0.1");
+		return 0;
+	}
 	if (argc == 2 && strcmp(argv[1], "turns") == 0) {
 		on_each_cpu(work_in_turns);
 		return 0;
@@ -666,6 +702,6 @@ int main(int argc, char **argv)
 		hold_unused(atoi(argv[2]));
 	if (argc == 3 && strcmp(argv[1], "hold_processes") == 0)
 		hold_processes(atoi(argv[2]));
-	fprintf(stderr, "usage: workload measure | udp_outside | turns | stress NAME | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_unused N | hold_processes N | reach PORT FROM USER\n");
+	fprintf(stderr, "usage: workload measure | udp_outside | host | beside_host | turns | stress NAME | files | open FILE ACCESS | echo PORT | serve KIND | hold N | hold_udp N | hold_unused N | hold_processes N | reach PORT FROM USER\n");
 	return 2;
 }

@@ -44,6 +44,10 @@ pub enum Config {
     Encrypted,
     /// The same without the module.
     BareWireGuard,
+    /// As [`Config::Ports`], with a server outside that a rule allows by its address.
+    Address,
+    /// The same by its name, which has so many addresses.
+    Names(u32),
     /// Operations on files without the module. This configuration and the following ones have ext4 as their root.
     BareFiles,
     /// The same in `default`, while other zones are confined.
@@ -95,6 +99,21 @@ pub const WIREGUARD: Group = Group {
     ],
 };
 
+/// Under a rule by host name.
+pub const NAMES: Group = Group {
+    configs: &[Config::Address, Config::Names(1), Config::Names(5_000)],
+    operations: &[
+        ("host_tcp_crc", "to the host: TCP open and close"),
+        ("host_tcp_pp", "to the host: TCP round trip"),
+        ("host_udp_conn", "to the host: UDP round trip"),
+        ("host_udp_stub", "to the host: query from a new socket"),
+        ("host_udp_unconn", "to the host: unconnected datagram"),
+        ("beside_tcp_crc", "in the cluster: TCP open and close"),
+        ("beside_tcp_pp", "in the cluster: TCP round trip"),
+        ("beside_udp_conn", "in the cluster: UDP round trip"),
+    ],
+};
+
 /// Opening and closing files.
 pub const FILES: Group = Group {
     configs: &[
@@ -123,7 +142,7 @@ pub const NGINX: Group = Group {
 };
 
 /// All groups, in the order of the tables.
-pub const GROUPS: [Group; 4] = [NAT, WIREGUARD, FILES, NGINX];
+pub const GROUPS: [Group; 5] = [NAT, WIREGUARD, NAMES, FILES, NGINX];
 
 /// The operations of all groups.
 pub fn group_operations() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -235,6 +254,8 @@ impl Config {
             Self::WireGuard => "dsm_wg".into(),
             Self::Encrypted => "encrypted".into(),
             Self::BareWireGuard => "bare_wg".into(),
+            Self::Address => "address".into(),
+            Self::Names(n) => format!("names_{n}"),
             Self::BareFiles => "bare_fs".into(),
             Self::DefaultFiles => "default".into(),
             Self::OpenFiles => "open".into(),
@@ -260,6 +281,8 @@ impl Config {
             Self::WireGuard => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_path=wireguard".into(),
             Self::Encrypted => Self::WireGuard.order() + " dsi_bench_encryption=1",
             Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
+            Self::Address => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_mode=host".into(),
+            Self::Names(n) => format!("{} dsi_bench_names={n}", Self::Address.order()),
             Self::BareFiles => "dsi_bench=bare dsi_bench_mode=files".into(),
             Self::DefaultFiles => Self::Confined(10).order() + " dsi_bench_default=1",
             Self::OpenFiles => "dsi_bench=dsm dsi_bench_mode=files".into(),
@@ -288,7 +311,7 @@ impl Config {
 }
 
 /// The configurations of a name: one, with `scale` all of [`SCALES`], with `memory` also the one without the module,
-/// with `nat`, `wireguard`, `files` or `nginx` that group.
+/// with `nat`, `wireguard`, `names`, `files` or `nginx` that group.
 pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
     let scales = || SCALES.into_iter().flatten().copied();
     match text {
@@ -296,6 +319,7 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         "memory" => return Ok(vec![Config::BareMemory, Config::Memory]),
         "nat" => return Ok(NAT.configs.to_vec()),
         "wireguard" => return Ok(WIREGUARD.configs.to_vec()),
+        "names" => return Ok(NAMES.configs.to_vec()),
         "files" => return Ok(FILES.configs.to_vec()),
         "nginx" => return Ok(NGINX.configs.to_vec()),
         _ => {}
@@ -307,7 +331,7 @@ pub fn configs(text: &str) -> Result<Vec<Config>, Fault> {
         let names: Vec<_> = all().map(Config::name).collect();
         let names = names.join(", ");
         Fault::Usage(format!(
-            "configuration '{text}' is none of {names}, nat, wireguard, files, nginx, scale, memory"
+            "configuration '{text}' is none of {names}, nat, wireguard, names, files, nginx, scale, memory"
         ))
     })
 }

@@ -21,6 +21,7 @@ mod clients;
 mod counters;
 mod files;
 mod full;
+mod host;
 mod memory;
 mod path;
 mod peers;
@@ -133,6 +134,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
             run_workload(answer, "measure")?;
         }
         (Some("shared-writes"), Some(full)) => return shared_writes::run(answer, full),
+        (Some("host"), Some(full)) => host::run(answer, full)?,
         (Some("programs"), full) => return programs::run(answer, full.as_mut(), &programs::LOADS),
         (Some("nginx"), full) => {
             files::prove(answer, full::SERVER, &config)?;
@@ -144,8 +146,6 @@ fn run(answer: &mut File) -> Result<(), Failure> {
                 Some(_) => run_program(answer, files::UNCONFINED, &["files"])?,
                 None => run_workload(answer, "files")?,
             }
-            // The proof of the network's traffic does not apply.
-            full = None;
         }
         (Some(mode), _) => return Err(format!("{config} does not support {mode}").into()),
     }
@@ -155,7 +155,7 @@ fn run(answer: &mut File) -> Result<(), Failure> {
     if let Some(path) = path.filter(|_| !is_set("dsi_bench_only")) {
         path.prove(answer)?;
     }
-    if let Some(full) = &mut full {
+    if let Some(full) = full.as_mut().filter(|_| mode.is_none()) {
         full.prove(answer, path)?;
     } else if let Some(peer) = &peer {
         peer.prove(answer)?;

@@ -6,7 +6,7 @@ use dsp_schema::{CompileInput, Document, Nodes, Zones};
 
 use crate::full::{CLUSTER, OURS, PORT, SERVERS, THEIRS};
 use crate::twin::Failure;
-use crate::{files, is_set};
+use crate::{files, host, is_set};
 
 /// Rules that have nothing to do with the workload, so that a look-up is one among many: as many as there are where
 /// no number is asked for.
@@ -136,11 +136,15 @@ fn short_form(bystanders: u32) -> String {
     if is_permissive() {
         return text;
     }
+    let (servers, ports) = match std::env::var("dsi_bench_mode").as_deref() {
+        Ok("host") => (host::servers(), r#"udp="4002" tcp="4003""#),
+        _ => (r#"to="outside""#.to_owned(), r#"udp="4002""#),
+    };
     text + &format!(
         r#"<allow from="{OURS}" to="{OURS} {SERVERS}" tcp="4001-{PORT}" udp="4001-{PORT}"/>
            <allow from="{OURS}" to="{SERVERS}" unix="@bench-0-4008"/>
-           <allow from="{OURS}" to="outside" udp="4002"/>
-           <allow from="outside" to="{OURS}" udp="4002"/>"#
+           <allow from="{OURS}" {servers} {ports}/>
+           <allow from="outside" to="{OURS}" {ports}/>"#
     )
 }
 
