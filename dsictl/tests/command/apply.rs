@@ -453,3 +453,33 @@ fn history_is_dropped_only_after_a_security_officer_sets_a_retention() {
     world.dsictl(&["policy", "confirm"]).ends(0);
     assert_eq!(versions(&[]).len(), 11);
 }
+
+#[test]
+fn if_changed_applies_a_policy_once_and_needs_no_key_to_find_that_out() {
+    let world = World::start();
+    let file = world.cluster.file("policy.xml");
+    let apply = |label: &str| {
+        let text =
+            format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive" version_label="{label}"/>"#);
+        std::fs::write(&file, text).unwrap();
+        world.dsictl(&[
+            "--json",
+            "policy",
+            "apply",
+            "--if-changed",
+            file.to_str().unwrap(),
+        ])
+    };
+    for (label, step, version) in [
+        ("a", "stored", 1),
+        ("a", "unchanged", 1),
+        ("b", "stored", 2),
+    ] {
+        let first = format!(r#"{{"step":"{step}","version":{version}"#);
+        let run = apply(label).ends(0);
+        assert!(run.stdout.starts_with(&first), "{run:?}");
+    }
+    std::fs::remove_file(world.cluster.file("signer.key")).unwrap();
+    apply("b").ends(0);
+    apply("c").ends(1);
+}

@@ -8,12 +8,15 @@ use dsi_advisor::policy::NamedPolicy;
 use dsi_bundle::policy::MAX_CONFIRM;
 
 use super::{
-    delivery::{ConfirmOption, Confirmation, Content, Delivery, Waiting, next_version},
+    delivery::{ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version},
     live, lockout,
     validate::warn,
 };
 use crate::{
-    client::{policies::status, session::Session},
+    client::{
+        policies::{fetch_from, status},
+        session::Session,
+    },
     commands::shared::flows::parse_time,
     failure::Failure,
     input::{
@@ -34,6 +37,9 @@ pub struct PolicyApply {
     /// version above theirs
     #[arg(long)]
     pub force: bool,
+    /// Do nothing if the active policy has the same files, byte for byte. That check needs no signing key
+    #[arg(long)]
+    pub if_changed: bool,
     /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
@@ -73,9 +79,20 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         document,
     };
     let session = Session::open(profile)?;
-    let signer = session.signer()?;
+    let signer = (!arguments.if_changed)
+        .then(|| session.signer())
+        .transpose()?;
     session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
+        // A policy that awaits confirmation may still be rolled back.
+        if arguments.if_changed && status.policy_version > 0 && status.pending.is_none() {
+            let (_, active) = fetch_from(&session, &mut client, None).await?;
+            if active.bundle().source == content.source {
+                let version = active.version();
+                return output.line(&Step::Unchanged { version });
+            }
+        }
+        let signer = signer.map_or_else(|| session.signer(), Ok)?;
         // A canary policy without `--confirm-within` gets the longest confirmation period, so that it is rolled back
         // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);

@@ -13,5 +13,5 @@ pub use self::{
     options::{ConfirmOption, Waiting},
     send::{Delivery, Sending, take_back},
     signing::{Confirmation, Content, next_version},
-    step::applied_in_words,
+    step::{Step, applied_in_words},
 };

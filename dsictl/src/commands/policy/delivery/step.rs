@@ -25,6 +25,8 @@ pub enum Step {
         #[serde(skip_serializing_if = "Option::is_none")]
         warnings: Option<Box<Diagnostics>>,
     },
+    /// The active policy has the same files, so nothing was applied.
+    Unchanged { version: u64 },
     /// The policy needs more signatures before it can be applied.
     NeedsSignatures {
         version: u64,
@@ -148,6 +150,9 @@ impl Report for Step {
             Self::Node { node, .. } => writeln!(out, "{node}: not yet active"),
             Self::NodeError { node, error, .. } => {
                 writeln!(out, "{node}: ERROR: {}", replace_unprintable(error))
+            }
+            Self::Unchanged { version } => {
+                writeln!(out, "policy {version} is active, and has the same files")
             }
             Self::Unconfined(found) => found.text(out),
             Self::Done {
