@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "dsi/v1/network.proto",
     "dsi/v1/types.proto",
     "dsi/v1/flows.proto",
@@ -12,11 +12,12 @@ const FILES: [&str; 11] = [
     "dsi/v1/manager.proto",
     "dsi/v1/admin.proto",
     "dsi/v1/zones.proto",
+    "dsi/v1/pools.proto",
     "dsi/peers/v1/peers.proto",
     "spiffe/workload.proto",
 ];
 
-/// The types of zones.proto, which later releases may extend.
+/// The types of zones.proto, which later releases may extend, as they may all of pools.proto.
 const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts ReportHostsResponse RestartOrder RestartResult \
     RestartUnitsRequest RestartUnitsResponse ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
 
@@ -34,7 +35,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .open_files(FILES)?;
     let encoded = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
-    let extensible = ZONE_TYPES.split(' ').map(|name| format!(".dsi.v1.{name}"));
+    let files = compiler.file_descriptor_set().file;
+    let pools = files.iter().filter(|it| it.name() == "dsi/v1/pools.proto");
+    let pool_types = pools.flat_map(|it| &it.message_type).map(|it| it.name());
+    let extensible = ZONE_TYPES
+        .split(' ')
+        .chain(pool_types)
+        .map(|name| format!(".dsi.v1.{name}"));
     extensible
         .fold(tonic_prost_build::configure(), |builder, name| {
             builder.type_attribute(name, "#[non_exhaustive]")

@@ -50,6 +50,11 @@ impl Clock {
         i64::try_from(since_1970(self.now()).as_millis()).unwrap_or(i64::MAX)
     }
 
+    /// The time since the machine booted.
+    pub(crate) fn elapsed(&self) -> Duration {
+        (self.elapsed)()
+    }
+
     /// The deadline that is `within` from now.
     pub fn deadline(&self, within: Duration) -> Deadline {
         let at = (self.elapsed)().saturating_add(within);

@@ -12,6 +12,7 @@ use crate::distribution::introductions::Introductions;
 use crate::distribution::limits::ConcurrencyLimits;
 use crate::distribution::network_reports::NetworkReports;
 use crate::distribution::node_map::NodeMapHistory;
+use crate::distribution::presence::Presence;
 use crate::distribution::registry::ManagerRegistry;
 use crate::distribution::trust_domains::Publisher;
 use crate::distribution::zone_reports::ZoneReports;
@@ -33,6 +34,8 @@ pub struct Context {
     pub deliveries: Deliveries,
     /// The registry of connected managers.
     pub managers: ManagerRegistry,
+    /// Whether the connected managers are alive.
+    pub presence: Arc<Presence>,
     /// The managers' reports of their addresses and paths.
     pub reports: Arc<NetworkReports>,
     /// The inspection requests that managers are answering.

@@ -152,12 +152,24 @@ const ZONE_METHODS: [(&str, Role); 3] = [
     ("RestartUnits", Role::Policy),
 ];
 
+/// The required roles for the administrators' service of pools.proto.
+const POOL_METHODS: [(&str, Role); 7] = [
+    ("CreatePool", Role::Operate),
+    ("CreatePoolToken", Role::Operate),
+    ("ListPools", Role::Read),
+    ("PrunePool", Role::Operate),
+    ("RemovePool", Role::Operate),
+    ("RevokePoolToken", Role::Operate),
+    ("SetPool", Role::Operate),
+];
+
 /// The role that a method requires.
 pub fn needed(method: &str) -> Option<Role> {
     let mut all = METHODS
         .iter()
         .chain(&AUDIT_METHODS)
         .chain(&ZONE_METHODS)
+        .chain(&POOL_METHODS)
         .chain(&IDENTITY_METHODS);
     let found = all.find(|(name, _)| *name == method);
     found.map(|(_, role)| *role)
@@ -189,6 +201,9 @@ mod tests {
         let mut zones = methods(include_str!("../../../proto/dsi/v1/zones.proto"));
         zones.retain(|method| !method.starts_with("Report"));
         assert_eq!(ZONE_METHODS.map(|(name, _)| name), *zones);
+        let mut pools = methods(include_str!("../../../proto/dsi/v1/pools.proto"));
+        pools.retain(|method| method.contains("Pool"));
+        assert_eq!(POOL_METHODS.map(|(name, _)| name), *pools);
     }
 
     #[test]

@@ -182,6 +182,16 @@ struct Wire {
 }
 
 impl JoinToken {
+    /// The [name](Self::name) in a token for many machines, which choose their own. No member can have it.
+    pub fn name_for_pool(pool: &str) -> String {
+        format!("{pool}/*")
+    }
+
+    /// The pool that the token is for, if the machine has yet to choose its name.
+    pub fn pool(&self) -> Option<&str> {
+        self.name.strip_suffix("/*")
+    }
+
     /// Encodes the token as one line of text.
     pub fn to_text(&self) -> Zeroizing<String> {
         let wire = Wire {

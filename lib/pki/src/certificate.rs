@@ -36,6 +36,16 @@ pub fn key_sha256(der: &[u8]) -> Result<[u8; 32], PkiError> {
     Ok(Sha256::digest(parse(der)?.public_key().raw).into())
 }
 
+/// The common name of a certificate's subject; empty if it has none.
+pub fn common_name(der: &[u8]) -> Result<String, PkiError> {
+    let certificate = parse(der)?;
+    let name = certificate.subject().iter_common_name().next();
+    Ok(name
+        .and_then(|it| it.as_str().ok())
+        .unwrap_or_default()
+        .to_owned())
+}
+
 /// Whether a certificate is valid for TLS clients, and not only for servers.
 pub fn may_call(der: &[u8]) -> Result<bool, PkiError> {
     let certificate = parse(der)?;

@@ -22,7 +22,7 @@ mod zone_name;
 mod zone_token;
 
 pub use authority::Authority;
-pub use certificate::{hosts, key_sha256, may_call, split};
+pub use certificate::{common_name, hosts, key_sha256, may_call, split};
 pub use digest_key::{CertificateNames, DigestKey, PublicPoint, SubjectKey};
 pub use error::PkiError;
 pub use identity::{ARBITER_HOST, Identity, Role};

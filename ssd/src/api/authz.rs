@@ -25,6 +25,7 @@ use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
 use crate::state::journal::Act;
+use crate::state::pools::{PoolCommand, PoolRequest};
 use crate::state::roles::{self, Role};
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
@@ -105,6 +106,21 @@ impl AdminAction {
             },
             None => command,
         }
+    }
+
+    /// The same for a command about a pool. Repeating one is harmless, so it needs no receipt.
+    pub(crate) fn for_pools(&self, command: PoolCommand) -> PoolRequest {
+        let (act, takes) = (self.act.clone(), Some(self.takes));
+        PoolRequest {
+            act,
+            takes,
+            command,
+        }
+    }
+
+    /// The administrator's name and key.
+    pub(crate) fn author(&self) -> (String, String) {
+        (self.act.by.clone(), self.act.key.clone())
     }
 
     /// Whether an earlier attempt of this request was carried out. Handlers need this if their checks would fail on a

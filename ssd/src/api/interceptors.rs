@@ -34,10 +34,11 @@ pub(crate) fn only_managers(
     move |mut request: Request<()>| {
         leadership::require(&standing)?;
         let (snid, der) = tls::require_manager(&request, cluster)?;
-        let certificate = Certificate::of(&der);
+        let unreadable = |error: dsi_pki::PkiError| Status::unauthenticated(error.to_string());
         let caller = CallingNode {
             snid,
-            certificate: certificate.map_err(|error| Status::unauthenticated(error.to_string()))?,
+            name: dsi_pki::common_name(&der).map_err(unreadable)?,
+            certificate: Certificate::of(&der).map_err(unreadable)?,
             from: authz::from(&request),
         };
         request.extensions_mut().insert(caller);

@@ -35,6 +35,23 @@ pub(super) fn addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
     texts.iter().map(read).collect()
 }
 
+/// Checks the CA certificates that vouch for machines, and returns their keys' hashes for the journal.
+pub(super) fn machine_ca(der: &[u8]) -> Result<String, Status> {
+    if der.len() > MAX_CA {
+        return Err(invalid(format!(
+            "the machine's CA certificates must be at most {MAX_CA} bytes"
+        )));
+    }
+    let cas = dsi_pki::split(der).map_err(invalid)?;
+    let keys = cas
+        .iter()
+        .map(|ca| dsi_pki::key_sha256(ca).map(hex::encode));
+    Ok(keys
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(invalid)?
+        .join(", "))
+}
+
 /// Parses the requirements for a join token, and adds them to the journal entry.
 pub(super) fn read(
     asked: v1::Demands,
@@ -48,18 +65,13 @@ pub(super) fn read(
             Some(Machine::Tpm(tpm))
         }
         Some(v1::demands::Machine::Certified(v1::Certified { ca_der, name })) => {
-            if ca_der.len() > MAX_CA || !(1..=MAX_HOST).contains(&name.len()) {
+            if !(1..=MAX_HOST).contains(&name.len()) {
                 return Err(invalid(format!(
-                    "the machine's CA certificates must be at most {MAX_CA} bytes, and its name 1 to {MAX_HOST} bytes"
+                    "the machine's name must be 1 to {MAX_HOST} bytes"
                 )));
             }
-            let cas = dsi_pki::split(&ca_der).map_err(invalid)?;
-            let keys = cas
-                .iter()
-                .map(|ca| dsi_pki::key_sha256(ca).map(hex::encode));
-            let keys: Vec<_> = keys.collect::<Result<_, _>>().map_err(invalid)?;
             act = act
-                .with_argument("machine_ca", keys.join(", "))
+                .with_argument("machine_ca", machine_ca(&ca_der)?)
                 .with_argument("machine_name", &name);
             Some(Machine::Certified(Certified { ca_der, name }))
         }

@@ -30,7 +30,7 @@ pub struct ManagerService {
     /// The messages, such as the list of revoked nodes, that are the same for all managers.
     pub notices: Notices,
     /// Checks and renews the managers' certificates.
-    pub certificates: NodeCertificates,
+    pub certificates: Arc<NodeCertificates>,
     /// Issues the nodes' zone CAs.
     pub zone_cas: ZoneCas,
 }
@@ -49,6 +49,7 @@ impl Manager for ManagerService {
     ) -> Result<Response<Self::SyncStream>, Status> {
         let caller: CallingNode = extension(&request)?;
         self.certificates.admit(&caller).await?;
+        self.certificates.refuse_copy(&caller).await?;
         let peer = request.remote_addr();
         self.context.zones.connect(caller.snid, peer);
         let incoming = request.into_inner();

@@ -21,7 +21,7 @@ use crate::session;
 use crate::state::certificates::{Certificate, Shown};
 use crate::state::journal::Act;
 use crate::state::quarantine::Quarantine;
-use crate::state::{Command, Node, Rejection, SnId};
+use crate::state::{Command, Node, Rejection, SnId, State};
 use crate::store::ProposeError;
 
 /// How often to look for expired certificates. This polls the wall clock, because timers stop while the machine sleeps.
@@ -50,10 +50,19 @@ const MAX_CLOCK_LAG: Duration = dsi_pki::BACKDATE.saturating_sub(Duration::from_
 pub struct CallingNode {
     /// The SnID of the manager's node.
     pub snid: SnId,
+    /// The name in its certificate.
+    pub name: String,
     /// The certificate that the manager presented.
     pub certificate: Certificate,
     /// The source IP address of the call.
     pub from: String,
+}
+
+impl CallingNode {
+    /// Whether its SnID has been given to another machine.
+    pub fn is_former(&self, state: &State) -> bool {
+        (state.pools()).is_former(self.snid, &self.name, self.certificate.made)
+    }
 }
 
 /// Checks and renews the certificates of the nodes' managers.
@@ -69,6 +78,8 @@ pub struct NodeCertificates {
 /// A node's recent certificate requests and quarantine attempts. Kept only for members, which bounds the memory.
 #[derive(Default)]
 struct Recent {
+    /// When the member joined, which tells it from an earlier one with the same SnID.
+    joined_unix_ms: i64,
     renewals: Quota,
     /// Separate from `renewals`, so that a node that requests too many secondary CA certificates can still renew.
     secondaries: Quota,
@@ -124,6 +135,14 @@ impl NodeCertificates {
         let CallingNode {
             snid, certificate, ..
         } = *caller;
+        // This raises no alarm, and cannot quarantine the node that has the SnID now.
+        if caller.is_former(&self.context.store.state()) {
+            let message = format!(
+                "node `{}` is not a member of this cluster any more",
+                caller.name
+            );
+            return Err(Status::permission_denied(message));
+        }
         let name = session::member(&self.context, snid)?;
         self.check_source(&name, caller)?;
         // A connection can outlive the certificate with which it was opened.
@@ -163,6 +182,26 @@ impl NodeCertificates {
                 Err(status_of(&error))
             }
         }
+    }
+
+    /// Refuses a second stream of a node whose first one is alive.
+    ///
+    /// # Errors
+    /// `ALREADY_EXISTS`, after which a manager pauses for long.
+    pub async fn refuse_copy(&self, caller: &CallingNode) -> Result<(), Status> {
+        if !self.context.presence.answers(caller.snid).await {
+            return Ok(());
+        }
+        self.count("copied");
+        (self.alarms).raise(
+            "copied-certificate",
+            (&caller.name, caller.snid),
+            &caller.from,
+        );
+        Err(Status::already_exists(format!(
+            "node `{}` is connected, so this machine is a copy of it; run `smd reset --force` here, and join as a new node",
+            caller.name
+        )))
     }
 
     /// Issues a certificate for a manager's new key. The state records the certificate only when it is first used.
@@ -271,8 +310,24 @@ impl NodeCertificates {
     /// Counts a request against one of a node's quotas, or refuses it if the quota is used up.
     fn spend(&self, snid: SnId, of: fn(&mut Recent) -> &mut Quota) -> Result<(), Status> {
         let window = WINDOW.min(self.valid_for);
+        let joined = self
+            .context
+            .store
+            .state()
+            .nodes()
+            .get(&snid)
+            .map(|it| it.joined_unix_ms);
         let mut all = self.recent.lock();
-        let quota = of(all.entry(snid).or_default());
+        let recent = all.entry(snid).or_default();
+        if let Some(joined_unix_ms) = joined.filter(|it| *it != recent.joined_unix_ms) {
+            let zone_turn = recent.zone_turn.clone();
+            *recent = Recent {
+                joined_unix_ms,
+                zone_turn,
+                ..Recent::default()
+            };
+        }
+        let quota = of(recent);
         if quota.since.is_none_or(|since| since.elapsed() >= window) {
             quota.since = Some(Instant::now());
             quota.made = 0;

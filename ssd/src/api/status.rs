@@ -5,10 +5,10 @@ use tonic::Status;
 
 use crate::distribution::policy_check::PolicyError;
 use crate::error::StoreError;
-use crate::state::Rejection;
 use crate::state::administrators::AdministratorsRejection;
 use crate::state::network::NetworkRejection;
 use crate::state::servers::ServersRejection;
+use crate::state::{PoolRejection, Rejection};
 use crate::store::ProposeError;
 
 pub(super) fn status_of(error: &ProposeError) -> Status {
@@ -118,6 +118,26 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
         | Rejection::WayBackElsewhere { .. }
         | Rejection::NoWayBack
         | Rejection::ForeignCluster { .. } => Status::failed_precondition(message),
+    }
+}
+
+pub(super) fn status_of_pools(rejection: &PoolRejection) -> Status {
+    let message = rejection.to_string();
+    match rejection {
+        PoolRejection::Other(other) => status_of_rejection(other),
+        PoolRejection::NoSuchPool(_) | PoolRejection::NoSuchToken(_) => Status::not_found(message),
+        PoolRejection::Exists(_)
+        | PoolRejection::Overlaps(_)
+        | PoolRejection::Assigned(_)
+        | PoolRejection::NameTaken(_) => Status::already_exists(message),
+        PoolRejection::BadRange | PoolRejection::Shrinks(_) => Status::invalid_argument(message),
+        PoolRejection::HasMembers(_) | PoolRejection::MustStay(_) => {
+            Status::failed_precondition(message)
+        }
+        PoolRejection::TooMany | PoolRejection::Exhausted(_) => Status::resource_exhausted(message),
+        PoolRejection::TokenRevoked(_)
+        | PoolRejection::TokenExpired(_)
+        | PoolRejection::TokenUsedUp(_) => Status::unauthenticated(message),
     }
 }
 

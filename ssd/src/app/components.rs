@@ -14,6 +14,8 @@ use dsi_api::v1::flows_server::FlowsServer;
 use dsi_api::v1::identities_server::IdentitiesServer;
 use dsi_api::v1::inspection_server::InspectionServer;
 use dsi_api::v1::manager_server::ManagerServer;
+use dsi_api::v1::membership_server::MembershipServer;
+use dsi_api::v1::pools_server::PoolsServer;
 use dsi_api::v1::zone_reports_server::ZoneReportsServer;
 use dsi_api::v1::zones_server::ZonesServer;
 use dsi_transport::tls::{self, AcceptObserver, ServerConfig};
@@ -40,7 +42,9 @@ use crate::api::identities::IdentityService;
 use crate::api::inspection::InspectionService;
 use crate::api::interceptors::{only_administrators, only_managers, only_servers};
 use crate::api::manager::{ManagerService, PreEncoded};
+use crate::api::membership::MembershipService;
 use crate::api::node_certificates::NodeCertificates;
+use crate::api::pools::PoolService;
 use crate::api::zone_cas::ZoneCas;
 use crate::api::zones::ZoneService;
 use crate::api::{MAX_FROM_MANAGER, MAX_JOIN, reflection};
@@ -92,6 +96,15 @@ impl Components {
         let enrolment = self.enrolment_service(&shutdown);
         let admin = self.admin_service(&shutdown);
         let manager = self.manager_service(notices);
+        let membership = MembershipServer::new(MembershipService {
+            context: context.clone(),
+            certificates: manager.certificates.clone(),
+        })
+        .max_decoding_message_size(MAX_JOIN);
+        let pools = PoolsServer::new(PoolService {
+            context: context.clone(),
+            ca: ca.subscribe(),
+        });
         let inspection = InspectionServer::new(InspectionService {
             context: context.clone(),
             shutdown: shutdown.clone(),
@@ -154,6 +167,8 @@ impl Components {
             .add_service(self.for_administrators(identities))
             .add_service(self.for_administrators(inspection))
             .add_service(self.for_administrators(ZonesServer::new(zones)))
+            .add_service(self.for_administrators(pools))
+            .add_service(InterceptedService::new(membership, only_managers.clone()))
             .add_service(InterceptedService::new(reports, only_managers.clone()))
             .add_service(InterceptedService::new(manager, only_managers))
             .add_service(InterceptedService::new(peers, only_servers(self.cluster)))
@@ -174,12 +189,12 @@ impl Components {
 
     fn enrolment_service(&self, shutdown: &CancellationToken) -> EnrolmentService {
         EnrolmentService {
-            store: self.context.store.clone(),
+            context: self.context.clone(),
             ca: self.ca.subscribe(),
             metrics: self.metrics.clone(),
             alarms: Alarms::new(&self.context),
-            managers: self.context.managers.clone(),
-            clock: self.context.clock.clone(),
+            alarm_store: self.alarms.clone(),
+            reserved: Default::default(),
             node_certificates: self.node_certificates,
             shutdown: shutdown.clone(),
         }
@@ -200,12 +215,12 @@ impl Components {
     fn manager_service(&self, notices: Notices) -> ManagerService {
         ManagerService {
             notices,
-            certificates: NodeCertificates::new(
+            certificates: Arc::new(NodeCertificates::new(
                 self.context.clone(),
                 self.metrics.clone(),
                 self.ca.subscribe(),
                 self.node_certificates,
-            ),
+            )),
             zone_cas: ZoneCas {
                 context: self.context.clone(),
                 metrics: self.metrics.clone(),

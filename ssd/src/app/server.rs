@@ -107,6 +107,7 @@ impl Server {
             inspections: Arc::default(),
             zones: Arc::default(),
             hosts: Arc::default(),
+            presence: Arc::default(),
             trust_domains: watch::Sender::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),
             store: shared,

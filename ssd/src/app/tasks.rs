@@ -14,7 +14,8 @@ use super::monitor::show_expiry;
 use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
 use crate::controllers::{
-    history_copies, identities, key_rotation, leadership, network, rollback, server_certificate,
+    history_copies, identities, key_rotation, leadership, network, pools, rollback,
+    server_certificate,
 };
 use crate::detection;
 use crate::distribution::notices;
@@ -74,6 +75,11 @@ impl Components {
         });
         let (shown, showing) = (context.clone(), metrics.clone());
         tasks.spawn(async move { network::show(&shown, &showing).await });
+        let (driven, raising) = (context.clone(), alarms.clone());
+        tasks.spawn(async move {
+            let keep = || pools::drive(&driven, &raising);
+            leadership::while_leading(driven.store.standing(), keep).await;
+        });
         let (driven, counted) = (context.clone(), metrics.clone());
         tasks.spawn(async move {
             let detect = || detection::run(&driven, &alarms, &settings, &counted);

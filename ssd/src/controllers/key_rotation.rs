@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::key_reports;
 use crate::context::Context;
+use crate::distribution::label_keys;
 use crate::distribution::registry::ManagerReport;
 use crate::state::{Command, SnId, State};
 use crate::store::Revision;
@@ -24,6 +25,16 @@ use crate::store::Revision;
 /// How long a server that finds a rotation in progress at startup waits for the managers to reconnect. It equals their
 /// longest reconnect delay.
 const RECONNECT_WAIT: Duration = Duration::from_secs(30);
+
+/// The command that starts a rotation, with a new secret for each node.
+pub fn command(context: &Context, force: bool) -> Result<Command, getrandom::Error> {
+    let nodes = Vec::from_iter(context.store.state().nodes().keys().copied());
+    let drawn = nodes
+        .into_iter()
+        .map(|snid| Ok((snid, label_keys::draw()?)));
+    let secrets = drawn.collect::<Result<_, getrandom::Error>>()?;
+    Ok(Command::RotateKeys { secrets, force })
+}
 
 /// The progress of the key rotation to `epoch`.
 pub fn progress(

@@ -6,5 +6,6 @@ mod key_reports;
 pub mod key_rotation;
 pub mod leadership;
 pub mod network;
+pub mod pools;
 pub mod rollback;
 pub mod server_certificate;

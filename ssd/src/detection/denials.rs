@@ -147,7 +147,7 @@ fn copied_identity(event: &AuditEvent) -> Finding {
     Finding {
         kind: DUPLICATE_IDENTITY,
         severity: match event.reason.as_str() {
-            "replaced-certificate" => Severity::Critical,
+            "replaced-certificate" | "copied-certificate" => Severity::Critical,
             _ => Severity::High,
         },
         subject: Subject::Node(event.node_snid),

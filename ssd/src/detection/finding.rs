@@ -76,6 +76,9 @@ impl Finding {
                 "outside senders with unrecorded addresses".to_owned()
             }
         };
+        if let Some(holder) = state.pools().holders.get(&alarm.snid) {
+            alarm.first_unix_ms = holder.certified.saturating_mul(1000);
+        }
         alarm.summary = format!("{subject} {}", self.predicate);
         if let Some(reporter) = self.reporter.filter(|snid| *snid != alarm.snid) {
             alarm.summary += &format!(" (reported by {})", node(reporter));

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dsi_api::v1::{Alarm, HistoryRecord, history_record::Body};
+use dsi_api::v1::{Alarm, HistoryRecord, Severity, history_record::Body};
 use parking_lot::Mutex;
 
 use super::table::{AlarmTable, MAX_SUBMITTED};
@@ -91,6 +91,24 @@ impl AlarmStore {
     pub(super) fn raise(&self, alarm: Alarm) {
         // Raising cannot fail here, because only the alarms of external detectors can be refused.
         let _ = self.0.raise(alarm);
+    }
+
+    /// Records an alarm that is about no node or zone. `address` may be empty.
+    pub(crate) fn raise_about(
+        &self,
+        kind: &str,
+        severity: Severity,
+        address: &str,
+        summary: String,
+    ) {
+        self.raise(Alarm {
+            kind: kind.to_owned(),
+            severity: severity.into(),
+            authenticated: true,
+            address: address.to_owned(),
+            summary,
+            ..Alarm::default()
+        });
     }
 
     /// Stores the alarms whose state is due to be written to the history.

@@ -53,16 +53,27 @@ pub struct AlarmTable {
 impl AlarmTable {
     /// Records one occurrence of an alarm, and returns the alarm, which is new if its count is 1. Returns `None` if the
     /// alarm would exceed [`MAX_SUBMITTED`].
+    ///
+    /// It continues no alarm that began before its `first_unix_ms`, such as one about the former holder of a pool's SnID.
     pub fn raise(&mut self, mut new: Alarm, now_ms: i64) -> Option<&Alarm> {
         let (group, mut subject) = key(&new);
         let known = self.index.get(&group);
         if known.is_some_and(|it| it.len() >= MAX_SUBJECTS && !it.contains_key(&subject)) {
             subject = Subject::default();
             (new.snid, new.scid, new.address) = subject.clone();
+            new.first_unix_ms = 0;
             let latest = new.summary;
             new.summary = format!("more than {MAX_SUBJECTS} subjects; the latest: {latest}");
         }
-        if let Some(id) = known.and_then(|it| it.get(&subject)).cloned() {
+        let since_ms = Some(new.first_unix_ms)
+            .filter(|it| *it <= now_ms)
+            .unwrap_or(i64::MIN);
+        let is_recent = |id: &&String| self.get(id).is_some_and(|it| it.first_unix_ms >= since_ms);
+        if let Some(id) = known
+            .and_then(|it| it.get(&subject))
+            .filter(is_recent)
+            .cloned()
+        {
             let entry = self.entries.get_mut(&id)?;
             let alarm = &mut entry.alarm;
             if new.severity > alarm.severity {
@@ -131,7 +142,9 @@ impl AlarmTable {
         }
         self.drop_oldest_acknowledged();
         self.index.clear();
-        for Entry { alarm, .. } in self.entries.values().filter(|it| is_open(&it.alarm)) {
+        let mut open = Vec::from_iter(self.entries.values().filter(|it| is_open(&it.alarm)));
+        open.sort_by_key(|it| it.alarm.first_unix_ms);
+        for Entry { alarm, .. } in open {
             let (group, subject) = key(alarm);
             let subjects = self.index.entry(group).or_default();
             subjects.insert(subject, alarm.id.clone());

@@ -14,6 +14,7 @@ pub(crate) mod network_reports;
 pub(crate) mod node_map;
 pub(crate) mod notices;
 pub mod policy_check;
+pub(crate) mod presence;
 pub mod registry;
 pub(crate) mod trust_domains;
 pub(crate) mod zone_reports;

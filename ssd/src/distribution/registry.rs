@@ -1,7 +1,7 @@
 //! The connected managers, and the status that each reported last.
 //!
-//! The registry is kept in memory only, because managers report again when they reconnect. If a node has two streams,
-//! the newer one counts and the older one is closed.
+//! The registry is kept in memory only, because managers report again when they reconnect. If a node gets a second stream,
+//! that one counts and the older one is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -235,6 +235,19 @@ impl ManagerRegistry {
         let live = shared.nodes.get(&snid);
         if let Some((_, session)) = live.and_then(|live| live.session.as_ref()) {
             session.cancel();
+        }
+    }
+
+    /// Drops what the former holder of an SnID has reported.
+    pub(crate) fn forget(&self, snid: SnId) {
+        let mut shared = self.shared.lock();
+        shared.key_epochs.remove(&snid);
+        if shared
+            .nodes
+            .get(&snid)
+            .is_some_and(|it| it.session.is_none())
+        {
+            shared.nodes.remove(&snid);
         }
     }
 

@@ -11,6 +11,7 @@ use crate::distribution::contacts::Contacts;
 use crate::distribution::encode::Encoded;
 use crate::distribution::inspection::Replies;
 use crate::distribution::network_reports::Reporter;
+use crate::distribution::presence::Stream;
 use crate::distribution::registry::Session;
 use crate::state::SnId;
 
@@ -19,14 +20,18 @@ use crate::state::SnId;
 pub(super) async fn receive(
     context: &Context,
     (session, reporter, replies, contacts): (&Session, &Reporter, &Replies, Option<&Contacts>),
-    snid: SnId,
+    (snid, presence): (SnId, Option<&Stream>),
     name: &str,
     incoming: &mut Streaming<FromManager>,
     audit: mpsc::Sender<Box<Received>>,
     missed: watch::Sender<u64>,
 ) -> Result<(), (&'static str, Status)> {
     loop {
-        match incoming.message().await {
+        let message = incoming.message().await;
+        if let (Ok(Some(_)), Some(presence)) = (&message, presence) {
+            presence.note_answer();
+        }
+        match message {
             Ok(Some(FromManager { body: Some(body) })) => match body {
                 from_manager::Body::Inspection(reply) => {
                     if !replies.take(reply) {

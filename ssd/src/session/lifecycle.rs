@@ -85,6 +85,7 @@ pub async fn start(
     if inspects {
         context.audit.expect_owners(snid);
     }
+    let presence = answers_heartbeats.then(|| context.presence.connect(snid, &outgoing));
     let (missed, misses) = watch::channel(0);
     let (reporter, checks) = context.reports.connect(snid, from);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
@@ -98,7 +99,7 @@ pub async fn start(
                 // Send the manager the reason why its session ends, if its queue has room.
                 let _ = outgoing.try_send(Err(closing_status(&context, snid)));
             }
-            received = receive(&context, (&session, &reporter, &replies, contacts), snid, &name, &mut incoming, audit, missed) => {
+            received = receive(&context, (&session, &reporter, &replies, contacts), (snid, presence.as_deref()), &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.managers.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
@@ -112,7 +113,7 @@ pub async fn start(
             () = notices::send(notices, &outgoing) => {}
             () = heartbeats::send(context.limits.began, snid, &outgoing), if answers_heartbeats => {}
         }
-        drop(session);
+        drop((session, presence));
         tracing::info!(node = name, snid, "manager disconnected");
     });
     Ok(to_manager)

@@ -225,6 +225,7 @@ impl PendingDelivery {
             inspections: Arc::default(),
             zones: Arc::default(),
             hosts: Arc::default(),
+            presence: Arc::default(),
             trust_domains: watch::Sender::default(),
             store: store.clone(),
             deliveries: Deliveries::new(store.clone(), metrics.clone(), Duration::MAX),

@@ -26,7 +26,7 @@ pub enum Change {
         /// The name of the node that the token was for.
         name: String,
     },
-    /// Frees an SnID that no node ever had.
+    /// Frees an SnID that no node ever had, or that a pool can reuse.
     ReleaseSnId {
         /// The SnID to free.
         snid: SnId,

@@ -26,8 +26,11 @@ pub const RECEIPTS: u32 = 6;
 /// The store format that adds one command to record the key epochs of many nodes.
 pub const KEY_REPORTS: u32 = 7;
 
+/// The store format that adds pools.
+pub const POOLS: u32 = 8;
+
 /// The newest store format that this release supports.
-pub const NEWEST: u32 = KEY_REPORTS;
+pub const NEWEST: u32 = POOLS;
 
 /// The newest store format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a
 /// number.

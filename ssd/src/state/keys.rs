@@ -105,14 +105,14 @@ impl State {
 
     /// The names of the nodes for which `is` holds, without quarantined ones. Key rotations do not wait for quarantined
     /// nodes, which get their keys when restored.
-    fn names_of(&self, is: impl Fn(&Node) -> bool) -> Vec<String> {
+    pub(super) fn names_of(&self, is: impl Fn(&Node) -> bool) -> Vec<String> {
         let nodes = self.admitted().filter(|node| is(node));
         nodes.map(|node| node.name.clone()).collect()
     }
 
     /// The nodes that keep keys of an earlier epoch in use: those that do not verify the active epoch's labels yet or,
     /// if all do, those that still send with older keys.
-    fn lagging(&self) -> Vec<String> {
+    pub(super) fn lagging(&self) -> Vec<String> {
         let epoch = self.epochs.active;
         let lags = |node: &Node, at: u32| node.has_older_than(epoch) && at < epoch;
         let not_verifying = self.names_of(|node| lags(node, node.verifies_epoch));

@@ -20,6 +20,7 @@ mod keys;
 pub mod network;
 mod nodes;
 mod policies;
+pub(crate) mod pools;
 pub mod quarantine;
 pub mod receipts;
 mod rejection;
@@ -38,6 +39,7 @@ pub use dsi_api::roles;
 pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret};
 pub use nodes::{MAX_ADDRESSES, Node};
 pub use policies::{Canary, Deadline, Pending, PolicyRecord, Standing, Trial};
+pub use pools::{PoolRejection, PoolRequest};
 pub use rejection::Rejection;
 pub use snids::{MAX_SNID, SnId};
 pub use tokens::Token;
@@ -95,6 +97,7 @@ pub struct State {
     identities: identities::Identities,
     receipts: BTreeMap<u64, receipts::Receipt>,
     retention: Option<u32>,
+    pools: pools::Pools,
     touched: touched::Touched,
 }
 
@@ -123,6 +126,7 @@ impl State {
             identities: identities::Identities::default(),
             receipts: BTreeMap::new(),
             retention: None,
+            pools: pools::Pools::default(),
             touched: touched::Touched::default(),
         }
     }

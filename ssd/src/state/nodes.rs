@@ -151,6 +151,23 @@ impl State {
             let changes = vec![Change::PutToken { name, token }, Change::PutNode(node)];
             return Ok((Outcome::Joined { snid }, changes));
         }
+        let admitted = (certificate, &token.demands);
+        let secrets = [secret, next_secret];
+        let mut changes = self.add_node((name, snid), admitted, addresses, secrets, now_unix_ms)?;
+        let name = name.to_owned();
+        changes.insert(0, Change::PutToken { name, token });
+        Ok((Outcome::Joined { snid }, changes))
+    }
+
+    /// The changes that make a machine a new member.
+    pub(super) fn add_node(
+        &self,
+        (name, snid): (&str, SnId),
+        (certificate, demands): (Option<Certificate>, &Demands),
+        addresses: &[IpAddr],
+        [secret, next_secret]: [&NodeSecret; 2],
+        now_unix_ms: i64,
+    ) -> Result<Vec<Change>, Rejection> {
         let addresses = self.usable_addresses(addresses)?;
         let mut secrets = BTreeMap::from([(self.epochs.active, secret.clone())]);
         if let Some(next) = self.epochs.next {
@@ -167,17 +184,10 @@ impl State {
             phase: Phase::Execution,
             quarantine: None,
             certificate,
-            demands: token.demands.clone(),
+            demands: demands.clone(),
         };
-        let changes = vec![
-            Change::PutToken {
-                name: name.to_owned(),
-                token,
-            },
-            Change::PutNode(node),
-            Change::NodeMapVersion(self.node_map_version + 1),
-        ];
-        Ok((Outcome::Joined { snid }, changes))
+        let version = Change::NodeMapVersion(self.node_map_version + 1);
+        Ok(vec![Change::PutNode(node), version])
     }
 
     pub(super) fn remove_node(&self, name: &str) -> Result<(Outcome, Vec<Change>), Rejection> {

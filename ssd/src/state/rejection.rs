@@ -28,7 +28,7 @@ pub enum Rejection {
     },
     /// The SnID is assigned, or was assigned before.
     #[error(
-        "SnID {snid} was assigned before and cannot be reused; omit it to let the server choose one"
+        "SnID {snid} was assigned before and cannot be reused, or belongs to a pool; omit it to let the server choose one"
     )]
     SnIdUsed {
         /// The requested SnID.

@@ -1,4 +1,4 @@
-//! Allocation of node ids (SnIDs). The id of a node is never reused.
+//! Allocation of node ids (SnIDs). Only [pools](super::pools) reuse the id of a node.
 
 use super::{Change, Command, Rejection, State};
 
@@ -16,7 +16,7 @@ impl State {
         if !(1..=MAX_SNID).contains(&snid) {
             return Err(Rejection::SnIdRange { snid });
         }
-        if self.used_snids.contains(&snid) {
+        if !self.is_assignable(snid) {
             return Err(Rejection::SnIdUsed { snid });
         }
         Ok(snid)
@@ -25,8 +25,7 @@ impl State {
     /// The SnID that a restore marks as used, so that automatic assignment continues above it. Lower ones may belong to
     /// nodes that joined after the backup was made.
     pub fn skip_snids(&self) -> Option<SnId> {
-        let far = self.used_snids.last().copied().unwrap_or(0) + SNID_GAP;
-        (far <= MAX_SNID).then_some(far)
+        (self.last_assigned() + SNID_GAP..=MAX_SNID).find(|snid| self.is_assignable(*snid))
     }
 
     /// Whether [`Command::ReleasingSnIds`] would make a difference to a command.
@@ -52,12 +51,22 @@ impl State {
     }
 
     pub(super) fn next_snid(&self) -> Result<SnId, Rejection> {
-        let above = self.used_snids.last().copied().unwrap_or(0) + 1;
-        if above <= MAX_SNID {
-            return Ok(above);
-        }
-        (1..=MAX_SNID)
-            .find(|snid| !self.used_snids.contains(snid))
+        let last = self.last_assigned();
+        (last + 1..=MAX_SNID)
+            .chain(1..last)
+            .find(|snid| self.is_assignable(*snid))
             .ok_or(Rejection::SnIdsExhausted)
+    }
+
+    /// Whether a token for one node can get this SnID.
+    fn is_assignable(&self, snid: SnId) -> bool {
+        !self.used_snids.contains(&snid) && self.pools.of(snid).is_none()
+    }
+
+    /// The highest SnID that was assigned outside the pools, or 0.
+    fn last_assigned(&self) -> SnId {
+        let mut used = self.used_snids.iter().copied();
+        used.rfind(|snid| self.pools.of(*snid).is_none())
+            .unwrap_or(0)
     }
 }

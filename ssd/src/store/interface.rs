@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Command, Outcome, Rejection, State, format};
+use crate::state::{Command, Outcome, PoolRejection, PoolRequest, Rejection, State, format};
 
 /// Files of a policy as they were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +132,13 @@ pub trait Store: Send + Sync + 'static {
         command: Command,
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError>;
+
+    /// The same for a request about a pool. The inner result is the state machine's.
+    async fn propose_pools(&self, _: PoolRequest) -> Result<Result<(), PoolRejection>, StoreError> {
+        Err(StoreError::OldServers {
+            format: format::POOLS,
+        })
+    }
 
     /// The current state. Hold the guard only briefly, because it blocks proposals.
     fn state(&self) -> RwLockReadGuard<'_, State>;

@@ -9,9 +9,8 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::context::Context;
-use crate::controllers::key_rotation::{Watch, progress};
-use crate::distribution::label_keys;
-use crate::state::{Command, Outcome, Rejection, SnId};
+use crate::controllers::key_rotation::{self, Watch, progress};
+use crate::state::{Outcome, Rejection};
 use crate::store::ProposeError;
 
 /// The number of attempts to start a key rotation. A retry generates new secrets, because a node has joined meanwhile.
@@ -63,12 +62,7 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
     let mut attempts = 0..ATTEMPTS;
     loop {
         attempts.next();
-        let nodes: Vec<SnId> = context.store.state().nodes().keys().copied().collect();
-        let drawn = nodes
-            .into_iter()
-            .map(|snid| Ok((snid, label_keys::draw()?)));
-        let secrets = drawn.collect::<Result<_, getrandom::Error>>()?;
-        let command = act.command(Command::RotateKeys { secrets, force });
+        let command = act.command(key_rotation::command(context, force)?);
         return match context.store.propose(command, None).await {
             Err(ProposeError::Rejected(Rejection::NodesChanged)) if !attempts.is_empty() => {
                 continue;

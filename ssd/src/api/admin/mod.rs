@@ -17,3 +17,5 @@ mod servers;
 pub mod service;
 mod signers;
 mod tokens;
+
+pub(super) use tokens::life_of_token;

@@ -102,7 +102,7 @@ impl AdminService {
 }
 
 /// The lifetime of a token: the default if `seconds` is 0, and an error if it is negative or exceeds `most`.
-pub(super) fn life_of_token(seconds: i64, most: Duration) -> Result<Duration, Status> {
+pub(in crate::api) fn life_of_token(seconds: i64, most: Duration) -> Result<Duration, Status> {
     if seconds == 0 {
         return Ok(DEFAULT_TTL);
     }

@@ -25,20 +25,20 @@ impl EnrolmentService {
         from: String,
         request: JoinAdministratorRequest,
     ) -> Result<JoinAdministratorResponse, Status> {
-        leadership::require(&self.store.standing())?;
+        leadership::require(&self.context.store.standing())?;
         let JoinAdministratorRequest {
             token,
             name,
             csr_der,
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
-        let now_unix_ms = self.clock.unix_ms();
+        let now_unix_ms = self.context.clock.unix_ms();
         let token = Zeroizing::new(token);
         let secret: Result<TokenSecret, _> = token.parse();
         let unknown = |_| refused(AdministratorsRejection::TokenUnknown { name: name.clone() });
         let hash: [u8; 32] = Sha256::digest(secret.map_err(unknown)?.as_bytes()).into();
         let (cluster, roles) = {
-            let state = self.store.state();
+            let state = self.context.store.state();
             let roles = state
                 .administrators()
                 .check_token(&name, &hash, now_unix_ms);
@@ -52,7 +52,7 @@ impl EnrolmentService {
             &identity,
             &name,
             &csr_der,
-            self.clock.now(),
+            self.context.clock.now(),
             dsi_pki::LEAF_VALIDITY,
         );
         let certificate_der = issued.map_err(|error| match error {
@@ -72,7 +72,7 @@ impl EnrolmentService {
             }),
         );
         // Return the administrator's certificate only after their token has been spent.
-        let joined = self.store.propose(command, None).await;
+        let joined = self.context.store.propose(command, None).await;
         joined.map_err(|error| status_of(&error))?;
         tracing::info!(administrator = name, "administrator joined");
         Ok(JoinAdministratorResponse {

@@ -5,6 +5,7 @@
 
 mod administrators;
 mod nodes;
+mod pools;
 mod rpc;
 mod servers;
 pub mod service;

@@ -19,7 +19,7 @@ use crate::distribution::label_keys;
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
-use crate::state::{Command, Rejection, SnId};
+use crate::state::{Command, NodeSecret, Rejection, SnId};
 use crate::store::ProposeError;
 
 /// A failed join, and the cause by which the metrics count it.
@@ -75,17 +75,22 @@ impl EnrolmentService {
         mut request: JoinRequest,
         from: String,
     ) -> Result<JoinResponse, Refused> {
-        leadership::require(&self.store.standing()).map_err(|status| Refused(status, "other"))?;
+        leadership::require(&self.context.store.standing())
+            .map_err(|status| Refused(status, "other"))?;
         let name = request.name.clone();
         dsi_pki::check_name(&name).map_err(invalid)?;
-        let now_unix_ms = self.clock.unix_ms();
+        let now_unix_ms = self.context.clock.unix_ms();
         let text = Zeroizing::new(std::mem::take(&mut request.token));
         let secret: TokenSecret = text
             .parse()
             .map_err(|_| Rejection::TokenUnknown { name: name.clone() })?;
         let hash: [u8; 32] = Sha256::digest(secret.as_bytes()).into();
+        let for_pool = self.context.store.state().pools().token(&hash).cloned();
+        if let Some(token) = for_pool {
+            return self.admit_to_pool(&request, (&secret, &token), &from).await;
+        }
         let (snid, cluster, member, demands) = {
-            let state = self.store.state();
+            let state = self.context.store.state();
             let snid = state.check_token(&name, &hash, now_unix_ms)?;
             let member = state.nodes().get(&snid).cloned();
             let demands = state.token(&name).map(|token| token.demands.clone());
@@ -118,7 +123,7 @@ impl EnrolmentService {
         let former = member.as_ref().and_then(|node| node.certificate.as_ref());
         let (mut certificate_der, mut certificate) = self.issue(&request, &identity, former)?;
         let key = certificate.key;
-        if !self.store.state().lets_in(&name, Some(key)) {
+        if !self.context.store.state().lets_in(&name, Some(key)) {
             let newcomer = Newcomer {
                 key,
                 from: from.clone(),
@@ -135,11 +140,7 @@ impl EnrolmentService {
             // Issue the node's certificate again, because the first one has aged during the wait for approval.
             (certificate_der, certificate) = self.issue(&request, &identity, former)?;
         }
-        let now_unix_ms = self.clock.unix_ms();
-        let draw = || {
-            label_keys::draw()
-                .map_err(|error| Refused(Status::internal(error.to_string()), "other"))
-        };
+        let now_unix_ms = self.context.clock.unix_ms();
         let act = self.joining("Join", &name, from, &certificate_der);
         let act = act
             .with_argument("snid", snid)
@@ -151,23 +152,27 @@ impl EnrolmentService {
                 hash,
                 snid,
                 addresses,
-                secret: draw()?,
-                next_secret: draw()?,
+                secret: draw_secret()?,
+                next_secret: draw_secret()?,
                 certificate: Some(certificate),
                 now_unix_ms,
             },
         );
         // Return the certificate only after the token has been spent, for the SnID that the certificate names.
-        self.store.propose(command, None).await.map_err(refused)?;
+        self.context
+            .store
+            .propose(command, None)
+            .await
+            .map_err(refused)?;
         // Any open session of this node uses a certificate that is now superseded.
-        self.managers.disconnect(snid);
+        self.context.managers.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
         Ok(self.welcome(snid, certificate_der))
     }
 
     /// Verifies the evidence of a joining machine's identity, if its join token demands any. Returns the evidence to
     /// ask for if none was sent.
-    fn attest(
+    pub(super) fn attest(
         &self,
         request: &JoinRequest,
         demands: &Demands,
@@ -186,7 +191,7 @@ impl EnrolmentService {
             return Ok(Some(machine.wanted()));
         };
         let challenge = Challenge::new(secret, &request.csr_der);
-        let verified = machine.verify(&challenge, evidence, self.clock.now());
+        let verified = machine.verify(&challenge, evidence, self.context.clock.now());
         verified.map_err(|error| {
             Refused(Status::permission_denied(error.to_string()), "not-attested")
         })?;
@@ -194,13 +199,13 @@ impl EnrolmentService {
     }
 
     /// Issues the node's certificate, dated after its `former` certificate.
-    fn issue(
+    pub(super) fn issue(
         &self,
         request: &JoinRequest,
         identity: &Identity,
         former: Option<&Certificate>,
     ) -> Result<(Vec<u8>, Certificate), Refused> {
-        let made = node_certificates::moment(&self.clock, former);
+        let made = node_certificates::moment(&self.context.clock, former);
         let made = made.map_err(|status| Refused(status, "other"))?;
         let issued = self.ca.borrow().issuer().issue_client_by_request(
             identity,
@@ -218,9 +223,9 @@ impl EnrolmentService {
         Ok((certificate_der, certificate))
     }
 
-    fn welcome(&self, snid: SnId, certificate_der: Vec<u8>) -> JoinResponse {
+    pub(super) fn welcome(&self, snid: SnId, certificate_der: Vec<u8>) -> JoinResponse {
         let ca_der = self.ca.borrow().credentials.roots_der.clone();
-        let state = self.store.state();
+        let state = self.context.store.state();
         let addresses = state
             .nodes()
             .get(&snid)
@@ -242,8 +247,8 @@ impl EnrolmentService {
     /// certificate has the same contents as the first one, and the state does not change.
     pub(super) fn repeat(&self, name: &str, csr_der: &[u8], from: &str) -> Option<JoinResponse> {
         let (cluster, snid, known) = {
-            let state = self.store.state();
-            let node = state.nodes().get(&state.token(name)?.snid)?;
+            let state = self.context.store.state();
+            let node = state.node_named(name)?;
             let known = node.certificate.filter(|_| node.demands.allow_from(from))?;
             (state.cluster().uuid, node.snid, known)
         };
@@ -271,7 +276,7 @@ impl EnrolmentService {
         hash: [u8; 32],
         newcomer: Newcomer,
     ) -> Result<(), Refused> {
-        if self.store.state().waits(name, newcomer.key) {
+        if self.context.store.state().waits(name, newcomer.key) {
             return Ok(());
         }
         tracing::info!(
@@ -285,18 +290,21 @@ impl EnrolmentService {
             hash,
             newcomer,
         };
-        let noted = self.store.propose(command, None).await;
+        let noted = self.context.store.propose(command, None).await;
         noted.map(drop).map_err(refused)
     }
 
     /// Waits until an administrator approves the node with this key.
     async fn approved(&self, name: &str, hash: &[u8; 32], key: [u8; 32]) -> Result<(), Refused> {
-        let (mut revisions, mut standing) = (self.store.revisions(), self.store.standing());
+        let (mut revisions, mut standing) = (
+            self.context.store.revisions(),
+            self.context.store.standing(),
+        );
         loop {
             revisions.mark_unchanged();
             leadership::require(&standing).map_err(|status| Refused(status, "other"))?;
             let left = {
-                let (state, now) = (self.store.state(), self.clock.unix_ms());
+                let (state, now) = (self.context.store.state(), self.context.clock.unix_ms());
                 state.check_token(name, hash, now)?;
                 if state.lets_in(name, Some(key)) {
                     return Ok(());
@@ -320,6 +328,10 @@ impl EnrolmentService {
             }
         }
     }
+}
+
+pub(super) fn draw_secret() -> Result<NodeSecret, Refused> {
+    label_keys::draw().map_err(|error| Refused(Status::internal(error.to_string()), "other"))
 }
 
 fn refused(error: ProposeError) -> Refused {

@@ -34,9 +34,9 @@ impl Enrolment for EnrolmentService {
         &self,
         _: Request<v1::GetRootsRequest>,
     ) -> Result<Response<v1::Roots>, Status> {
-        leadership::require(&self.store.standing())?;
+        leadership::require(&self.context.store.standing())?;
         let ca = self.ca.borrow().clone();
-        Ok(Response::new(ca.roots(self.store.state().roots())))
+        Ok(Response::new(ca.roots(self.context.store.state().roots())))
     }
 
     async fn join_server(
@@ -104,7 +104,12 @@ impl Enrolment for EnrolmentService {
                     message = status.message(),
                     "node join rejected"
                 );
-                let snid = self.store.state().token(&name).map(|token| token.snid);
+                let snid = self
+                    .context
+                    .store
+                    .state()
+                    .token(&name)
+                    .map(|token| token.snid);
                 if let Some(snid) = snid.filter(|_| ALARMING.contains(&cause)) {
                     self.alarms.raise(cause, (&name, snid), &address);
                 }

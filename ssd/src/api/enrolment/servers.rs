@@ -22,19 +22,19 @@ fn refused(rejection: ServersRejection) -> Status {
 impl EnrolmentService {
     /// Whether this server is the leader, and the addresses of the leader and of all servers.
     pub(super) async fn leader(&self) -> FindLeaderResponse {
-        let leads = self.store.confirm().await;
-        let standing = self.store.standing().borrow().clone();
+        let leads = self.context.store.confirm().await;
+        let standing = self.context.store.standing().borrow().clone();
         let leader = match standing {
             Standing::Follows(leader) => leader,
             _ => {
-                let mut servers = self.store.servers().into_iter();
+                let mut servers = self.context.store.servers().into_iter();
                 let own = servers.find(|it| leads && it.leads);
                 own.map(|it| it.server.address)
             }
         };
         let leader = leader.map(|it| it.to_string()).unwrap_or_default();
-        let takes_request_ids = leads && self.store.usable_format() >= format::RECEIPTS;
-        let state = self.store.state();
+        let takes_request_ids = leads && self.context.store.usable_format() >= format::RECEIPTS;
+        let state = self.context.store.state();
         let servers = state.servers().addresses();
         FindLeaderResponse {
             leads,
@@ -50,7 +50,7 @@ impl EnrolmentService {
         from: String,
         request: JoinServerRequest,
     ) -> Result<JoinServerResponse, Status> {
-        leadership::require(&self.store.standing())?;
+        leadership::require(&self.context.store.standing())?;
         let JoinServerRequest {
             token,
             name,
@@ -62,19 +62,19 @@ impl EnrolmentService {
         } = request;
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
-        let now_unix_ms = self.clock.unix_ms();
+        let now_unix_ms = self.context.clock.unix_ms();
         let token = Zeroizing::new(token);
         let secret: Result<TokenSecret, _> = token.parse();
         let secret =
             secret.map_err(|_| refused(ServersRejection::TokenUnknown { name: name.clone() }))?;
         let hash: [u8; 32] = Sha256::digest(secret.as_bytes()).into();
         let (arbiter, cluster) = {
-            let state = self.store.state();
+            let state = self.context.store.state();
             let arbiter = state.servers().check_token(&name, &hash, now_unix_ms);
             (arbiter.map_err(refused)?, state.cluster().clone())
         };
         let supported = format::announced(format, true, takes_network, takes_identities);
-        let in_use = self.store.format_in_use();
+        let in_use = self.context.store.format_in_use();
         if !arbiter && supported < in_use {
             return Err(Status::failed_precondition(format!(
                 "the cluster uses store format {in_use}, but this server's release supports formats up to \
@@ -90,7 +90,7 @@ impl EnrolmentService {
             },
         };
         let hosts = [address.host().to_owned()];
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         let issued = self
             .ca
             .borrow()
@@ -112,7 +112,7 @@ impl EnrolmentService {
             }),
         );
         // Return no certificate or key before the joining server's token has been spent.
-        let outcome = self.store.propose(command, None).await;
+        let outcome = self.context.store.propose(command, None).await;
         let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
             return Err(Status::internal("unexpected result from the store"));
         };

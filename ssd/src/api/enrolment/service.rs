@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::pools::Reserved;
 use crate::api::alarms::Alarms;
-use crate::clock::Clock;
-use crate::distribution::registry::ManagerRegistry;
+use crate::context::Context;
+use crate::detection::AlarmStore;
 use crate::identity::ca;
 use crate::metrics::Metrics;
 use crate::state::journal::Act;
-use crate::store::Store;
 
 /// The `Enrolment` gRPC service.
 pub struct EnrolmentService {
-    /// The replicated store.
-    pub store: Arc<dyn Store>,
+    /// The server's shared handles.
+    pub context: Context,
     /// The CA that issues certificates.
     pub ca: ca::Current,
     /// The server's Prometheus metrics.
     pub metrics: Arc<Metrics>,
     /// Raises an alarm when a token may have been copied.
     pub alarms: Alarms,
-    /// The registry of connected managers.
-    pub managers: ManagerRegistry,
-    /// The server's clock.
-    pub clock: Clock,
+    /// Raises an alarm when a machine cannot join its pool.
+    pub alarm_store: AlarmStore,
+    /// The SnIDs of the pools' joins in progress.
+    pub reserved: Reserved,
     /// The lifetime of node certificates.
     pub node_certificates: Duration,
     /// Ends joins that wait for approval when the server stops.
@@ -38,7 +38,7 @@ impl EnrolmentService {
     /// The journal entry for a client that joins and was issued `certificate`.
     pub(super) fn joining(&self, how: &str, name: &str, from: String, certificate: &[u8]) -> Act {
         Act {
-            unix_ms: self.clock.unix_ms(),
+            unix_ms: self.context.clock.unix_ms(),
             by: name.to_owned(),
             key: dsi_pki::key_sha256(certificate).map_or_else(|_| String::new(), hex::encode),
             from,

@@ -6,6 +6,7 @@ mod keys;
 mod network;
 mod nodes;
 mod policies;
+mod pools;
 
 use uuid::Uuid;
 

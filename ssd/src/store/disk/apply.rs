@@ -56,6 +56,9 @@ impl Disk {
                 parts,
                 files,
             }) => (command, parts, files),
+            EntryPayload::Normal(Proposal::Pools(request)) => {
+                return self.apply_to_pools(&request, &at, durability);
+            }
             EntryPayload::Blank => {
                 self.write(durability, |transaction| applied(transaction, &at))?;
                 return Ok(Answer::None);

@@ -95,6 +95,7 @@ impl Disk {
                     for change in [Change::Servers(servers), entry].into_iter().chain(gap) {
                         persist(&transaction, &change, &PolicyPayload::default())?;
                     }
+                    super::pools::persist_all(&transaction, &state.restored_pools())?;
                     lead_alone(&transaction, 1, id, server, 0)?;
                 }
             }

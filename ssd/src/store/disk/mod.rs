@@ -10,6 +10,7 @@ pub mod create;
 mod log;
 mod open;
 pub mod policies;
+mod pools;
 mod reader;
 mod snapshots;
 

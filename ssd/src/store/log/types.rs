@@ -8,8 +8,8 @@ use std::fmt;
 use openraft::entry::{FromAppData, RaftEntry, RaftPayload};
 use openraft::{EntryPayload, MessageSummary as _, RaftLogId};
 
-use crate::state::Command;
 use crate::state::servers::{Server, ServerId};
+use crate::state::{Command, PoolRejection, PoolRequest};
 use crate::store::snapshot::format::StateSnapshot;
 
 #[cfg(test)]
@@ -59,6 +59,8 @@ pub enum Proposal {
         /// [`Proposal::Part`] entries.
         files: Vec<u8>,
     },
+    /// A request about a pool.
+    Pools(Box<PoolRequest>),
     /// A piece of a command's files, if they are too long for one Raft log entry.
     Part {
         /// The part's index. Part 0 discards all earlier parts.
@@ -75,6 +77,8 @@ pub enum Answer {
     None,
     /// The command's outcome, or why it was rejected.
     Command(Result<crate::state::Outcome, crate::state::Rejection>),
+    /// Whether a request about a pool was accepted.
+    Pools(Result<(), PoolRejection>),
     /// Parts of the command's files are missing.
     Incomplete,
 }

@@ -151,6 +151,12 @@ pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
     })
 }
 
+/// What is encoded like a further variant of [`Command`](crate::state::Command), which an earlier release then refuses.
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Other {
+    Pools(Box<crate::state::PoolRequest>),
+}
+
 /// Converts a Raft log entry to its protobuf message.
 pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     let payload = match &entry.payload {
@@ -173,6 +179,12 @@ pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
             parts: *parts,
             files: files.clone(),
         })),
+        EntryPayload::Normal(Proposal::Pools(request)) => {
+            Some(entry::Payload::Proposal(peers::Proposal {
+                command: crate::store::schema::tables::json(&Other::Pools(request.clone())),
+                ..peers::Proposal::default()
+            }))
+        }
         EntryPayload::Membership(membership) => {
             Some(entry::Payload::Membership(members(membership)))
         }
@@ -190,6 +202,12 @@ pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
         None => EntryPayload::Blank,
         Some(entry::Payload::Part(peers::Part { number, bytes })) => {
             EntryPayload::Normal(Proposal::Part { number, bytes })
+        }
+        Some(entry::Payload::Proposal(proposal))
+            if proposal.command.starts_with(br#"{"Pools":"#) =>
+        {
+            let Other::Pools(request) = decode(&proposal.command)?;
+            EntryPayload::Normal(Proposal::Pools(request))
         }
         Some(entry::Payload::Proposal(proposal)) => EntryPayload::Normal(Proposal::Command {
             command: match proposal.command.as_slice() {

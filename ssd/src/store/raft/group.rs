@@ -28,7 +28,7 @@ use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::network;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Cluster, Command, Outcome, State, format};
+use crate::state::{Cluster, Command, Outcome, PoolRejection, PoolRequest, State, format};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::disk::policies::PolicyPayload;
@@ -294,16 +294,20 @@ impl Drop for GroupStore {
 }
 
 impl GroupStore {
+    fn require_format(&self, format: u32) -> Result<(), StoreError> {
+        match format > self.format_in_use() && format > self.usable_format() {
+            true => Err(StoreError::OldServers { format }),
+            false => Ok(()),
+        }
+    }
+
     /// Commits a command and its files, split into as many log entries as needed.
     async fn commit(
         &self,
         command: Command,
         files: &PolicyPayload,
     ) -> Result<Outcome, ProposeError> {
-        let format = command.format();
-        if format > self.format_in_use() && format > self.usable_format() {
-            return Err(StoreError::OldServers { format }.into());
-        }
+        self.require_format(command.format())?;
         let mut files = files.to_wire();
         let text = tables::json(&command);
         let mut command = Some(Box::new(command));
@@ -343,7 +347,7 @@ impl GroupStore {
         match answer {
             Answer::Command(outcome) => Ok(outcome?),
             // Parts of the command's files are missing, because the leader changed while they were written.
-            Answer::Incomplete | Answer::None => {
+            Answer::Incomplete | Answer::None | Answer::Pools(_) => {
                 Err(StoreError::NotLeading { leader: None }.into())
             }
         }
@@ -352,6 +356,21 @@ impl GroupStore {
 
 #[tonic::async_trait]
 impl Store for GroupStore {
+    async fn propose_pools(
+        &self,
+        request: PoolRequest,
+    ) -> Result<Result<(), PoolRejection>, StoreError> {
+        self.require_format(format::POOLS)?;
+        match self
+            .write(Proposal::Pools(Box::new(request)))
+            .await?
+            .await?
+        {
+            Answer::Pools(decided) => Ok(decided),
+            _ => Err(StoreError::NotLeading { leader: None }),
+        }
+    }
+
     async fn propose(
         &self,
         command: Command,

@@ -3,5 +3,6 @@
 pub mod deltas;
 pub(crate) mod identities;
 pub mod network;
+pub(crate) mod pools;
 pub mod records;
 pub mod tables;

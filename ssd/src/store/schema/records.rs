@@ -7,8 +7,8 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use serde::de::{DeserializeOwned, Error as _};
 
-use super::identities;
 use super::network::CLUSTER_ROW;
+use super::{identities, pools};
 use crate::state::administrators::Administrators;
 use crate::state::journal::Line;
 use crate::state::servers::Servers;
@@ -155,6 +155,11 @@ impl Records {
         }
         changes.extend(self.journal.clone().map(Change::Journal));
         changes.into_iter().for_each(|change| state.absorb(change));
+        for (key, bytes) in &self.meta {
+            if let Some(row) = pools::read(key, bytes)? {
+                state.absorb_row(row);
+            }
+        }
         Ok(state)
     }
 

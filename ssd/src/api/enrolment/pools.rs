@@ -1,0 +1,196 @@
+//! Enrols a machine that has a pool's token.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use dsi_api::v1::{JoinRequest, JoinResponse, Severity};
+use dsi_enrolment::attestation::Certified;
+use dsi_enrolment::token::TokenSecret;
+use dsi_pki::{Identity, Role};
+use parking_lot::Mutex;
+use tonic::Status;
+
+use super::nodes::{Refused, draw_secret};
+use super::service::EnrolmentService;
+use crate::api::join_requirements;
+use crate::api::status::{status_of, status_of_pools};
+use crate::controllers::pools;
+use crate::state::SnId;
+use crate::state::certificates::Certificate;
+use crate::state::demands::{Demands, Machine};
+use crate::state::pools::{Joiner, PoolCommand, PoolRejection, PoolRequest, PoolToken, token_id};
+use crate::store::StoreError;
+
+/// The SnIDs of the joins in progress. A certificate names its SnID, and is issued before the join is stored.
+#[derive(Default)]
+pub struct Reserved(Mutex<BTreeSet<SnId>>);
+
+struct Reservation<'a>(&'a Reserved, SnId);
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().remove(&self.1);
+    }
+}
+
+impl From<PoolRejection> for Refused {
+    fn from(rejection: PoolRejection) -> Self {
+        let cause = match &rejection {
+            PoolRejection::Other(other) => return other.clone().into(),
+            PoolRejection::TokenRevoked(_) => "revoked-token",
+            PoolRejection::TokenExpired(_) => "expired-token",
+            PoolRejection::TokenUsedUp(_) => "spent-token",
+            PoolRejection::NameTaken(_) => "name-taken",
+            PoolRejection::Exhausted(_) => "pool-exhausted",
+            _ => "other",
+        };
+        Self(status_of_pools(&rejection), cause)
+    }
+}
+
+impl From<StoreError> for Refused {
+    fn from(error: StoreError) -> Self {
+        Self(status_of(&error.into()), "other")
+    }
+}
+
+impl EnrolmentService {
+    /// Admits a machine, or raises an alarm. Only a client that has the token can cause one.
+    pub(super) async fn admit_to_pool(
+        &self,
+        request: &JoinRequest,
+        (secret, token): (&TokenSecret, &PoolToken),
+        from: &str,
+    ) -> Result<JoinResponse, Refused> {
+        let resumed = Some(request).filter(|it| it.resumes);
+        if let Some(answer) = resumed.and_then(|it| self.repeat(&it.name, &it.csr_der, from)) {
+            return Ok(answer);
+        }
+        let admitted = self.try_pool(request, (secret, token), from).await;
+        if let Err(Refused(status, cause)) = &admitted
+            && *cause != "other"
+        {
+            let (id, pool, why) = (token_id(&token.hash), &token.pool, status.message());
+            let summary =
+                format!("a machine at {from} could not join pool {pool} with token {id}: {why}");
+            (self.alarm_store).raise_about("join-refused", Severity::High, from, summary);
+        }
+        admitted
+    }
+
+    async fn try_pool(
+        &self,
+        request: &JoinRequest,
+        (secret, token): (&TokenSecret, &PoolToken),
+        from: &str,
+    ) -> Result<JoinResponse, Refused> {
+        let (store, name) = (&self.context.store, &request.name);
+        let now_unix_ms = self.context.clock.unix_ms();
+        store.state().check_pool_token(token, now_unix_ms)?;
+        let addresses = addresses_of(token, &request.addresses, from)?;
+        let ca_der = Some(token.machine_ca_der.clone()).filter(|it| !it.is_empty());
+        let demands = Demands {
+            machine: ca_der.map(|ca_der| {
+                Machine::Certified(Certified {
+                    ca_der,
+                    name: name.clone(),
+                })
+            }),
+            ..Demands::default()
+        };
+        if let Some(wanted) = self.attest(request, &demands, secret, from)? {
+            return Ok(JoinResponse {
+                wanted: Some(wanted),
+                ..JoinResponse::default()
+            });
+        }
+        let address = addresses.iter().find(|it| it.to_string() == from);
+        let former = address.and_then(|it| self.member_at(&token.pool, *it));
+        if former.as_ref().is_none_or(|(_, former)| former != name) {
+            store.state().check_free_name(name, now_unix_ms)?;
+        }
+        let (reservation, certified_until) = self.reserve(&token.pool)?;
+        // The machine has connected from that member's address, so the network has given it away.
+        if let Some((snid, _)) = former
+            && self.context.presence.is_gone(snid).await
+        {
+            // If the member stays, the join fails for its address.
+            let reason = "a new machine has its address";
+            let _ = pools::remove_for(&self.context, (&token.pool, snid), reason).await?;
+        }
+        let (snid, cluster) = (reservation.1, store.state().cluster().uuid);
+        let identity = Identity {
+            cluster,
+            role: Role::Manager { snid },
+        };
+        let former = Certificate {
+            key: [0; 32],
+            made: certified_until,
+            ends: 0,
+            root: None,
+        };
+        let (certificate_der, certificate) = self.issue(request, &identity, Some(&former))?;
+        let act = self.joining("Join", name, from.to_owned(), &certificate_der);
+        let act = act
+            .with_argument("snid", snid)
+            .with_argument("addresses", request.addresses.join(", "))
+            .with_argument("token", token_id(&token.hash));
+        let command = PoolCommand::Join(Box::new(Joiner {
+            name: name.clone(),
+            hash: token.hash,
+            snid,
+            addresses,
+            secrets: [draw_secret()?, draw_secret()?],
+            certificate,
+            demands,
+        }));
+        self.context.managers.forget(snid);
+        let _permit = self.context.limits.store.acquire().await;
+        store
+            .propose_pools(PoolRequest {
+                act,
+                takes: None,
+                command,
+            })
+            .await??;
+        tracing::info!(node = name, snid, pool = token.pool, "node joined");
+        Ok(self.welcome(snid, certificate_der))
+    }
+
+    /// The SnID and name of the pool's member that has this address.
+    fn member_at(&self, pool: &str, address: IpAddr) -> Option<(SnId, String)> {
+        let state = self.context.store.state();
+        let mut members = state.members_of(state.pools().by_name.get(pool)?);
+        let member = members.find(|it| it.addresses.contains(&address))?;
+        Some((member.snid, member.name.clone()))
+    }
+
+    /// Reserves a free SnID. Also returns the second after which its certificate must be dated.
+    fn reserve(&self, name: &str) -> Result<(Reservation<'_>, i64), PoolRejection> {
+        let state = self.context.store.state();
+        let (pool, mut reserved) = (state.pools().named(name)?, self.reserved.0.lock());
+        let snid = state.free_snids(pool).find(|snid| reserved.insert(*snid));
+        let snid = snid.ok_or_else(|| PoolRejection::Exhausted(name.to_owned()))?;
+        Ok((Reservation(&self.reserved, snid), pool.certified_until))
+    }
+}
+
+/// Parses a machine's addresses, and checks them and its source address against the token's networks.
+fn addresses_of(token: &PoolToken, named: &[String], from: &str) -> Result<Vec<IpAddr>, Refused> {
+    let addresses =
+        join_requirements::addresses(named).map_err(|status| Refused(status, "invalid"))?;
+    let is_allowed = |text: &&str| {
+        let address = text.parse().map(|it: IpAddr| it.to_canonical());
+        token.from.is_empty()
+            || address.is_ok_and(|it| token.from.iter().any(|net| net.contains(&it)))
+    };
+    let mut all = [from].into_iter().chain(named.iter().map(String::as_str));
+    let Some(other) = all.find(|it| !is_allowed(it)) else {
+        return Ok(addresses);
+    };
+    let message = format!(
+        "the token does not allow the address {other}; if it should, create one with `dsictl pool token {} --from NETWORK`",
+        token.pool
+    );
+    Err(Refused(Status::permission_denied(message), "other-source"))
+}

@@ -1,0 +1,202 @@
+//! Removes the pools' members that stay offline, and frees the SnIDs of former members.
+
+mod offline;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::time::Duration;
+
+use dsi_api::v1::Severity;
+use tokio::time::{Instant, sleep};
+
+use self::offline::Offline;
+use super::key_rotation;
+use crate::context::Context;
+use crate::detection::AlarmStore;
+use crate::state::SnId;
+use crate::state::journal::Act;
+use crate::state::pools::{Pool, PoolCommand, PoolRejection, PoolRequest};
+use crate::store::StoreError;
+
+const TICK: Duration = Duration::from_secs(1);
+/// A wait of SnIDs that lasts longer raises an alarm.
+const LONG_WAIT_SECONDS: i64 = 10 * 60;
+/// The pause between two occurrences of an alarm.
+const ALARM_PAUSE: Duration = Duration::from_secs(10 * 60);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+struct Controller<'a> {
+    context: &'a Context,
+    alarms: &'a AlarmStore,
+    offline: HashMap<String, Offline>,
+    raised: HashMap<(String, &'static str), Instant>,
+}
+
+/// Runs on the leader.
+pub async fn drive(context: &Context, alarms: &AlarmStore) {
+    let mut controller = Controller {
+        context,
+        alarms,
+        offline: HashMap::new(),
+        raised: HashMap::new(),
+    };
+    context.presence.begin_term();
+    loop {
+        let pools = context.store.state().pools().by_name.clone();
+        controller
+            .offline
+            .retain(|name, _| pools.contains_key(name));
+        controller.raised.retain(|_, at| at.elapsed() < ALARM_PAUSE);
+        for (name, pool) in &pools {
+            let removed = controller.remove_offline(name, pool).await;
+            if let Err(error) = removed.and(controller.free_snids(name, pool).await) {
+                tracing::warn!(pool = name, %error, "failed to update the pool; retrying");
+            }
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// A journal entry for what a pool does by itself.
+pub fn act(context: &Context, pool: &str, does: &str) -> Act {
+    Act {
+        unix_ms: context.clock.unix_ms(),
+        by: format!("pool {pool}"),
+        does: does.to_owned(),
+        ..Act::default()
+    }
+}
+
+/// Removes a pool's member, unless it is quarantined. `request` makes the request from the command and the member's name.
+pub async fn remove(
+    context: &Context,
+    snid: SnId,
+    request: impl FnOnce(PoolCommand, &str) -> PoolRequest,
+) -> Result<Result<(), PoolRejection>, StoreError> {
+    let Some(holder) = context.store.state().pools().holders.get(&snid).cloned() else {
+        return Ok(Err(PoolRejection::MustStay(snid)));
+    };
+    let request = request(PoolCommand::Depart(snid, holder.certified), &holder.name);
+    let removed = context.store.propose_pools(request).await?;
+    if removed.is_ok() {
+        context.managers.disconnect(snid);
+        tracing::info!(node = holder.name, snid, "node has left its pool");
+    }
+    Ok(removed)
+}
+
+/// The same, by a pool and for this reason.
+pub async fn remove_for(
+    context: &Context,
+    (pool, snid): (&str, SnId),
+    reason: &str,
+) -> Result<Result<(), PoolRejection>, StoreError> {
+    let act = act(context, pool, "RemoveNode").with_argument("reason", reason);
+    let request = |command, name: &str| PoolRequest {
+        act: act.with_argument("name", name),
+        takes: None,
+        command,
+    };
+    remove(context, snid, request).await
+}
+
+impl Controller<'_> {
+    fn raise(&mut self, pool: &str, kind: &'static str, predicate: String) {
+        let key = (pool.to_owned(), kind);
+        if let Entry::Vacant(entry) = self.raised.entry(key) {
+            entry.insert(Instant::now());
+            let summary = format!("pool {pool} {predicate}");
+            self.alarms.raise_about(kind, Severity::High, "", summary);
+        }
+    }
+
+    async fn remove_offline(&mut self, name: &str, pool: &Pool) -> Result<(), Failure> {
+        let Context {
+            store,
+            managers,
+            clock,
+            ..
+        } = self.context;
+        let Some(limit) = pool.settings.remove_after_seconds else {
+            self.offline.remove(name);
+            return Ok(());
+        };
+        let members = {
+            let state = store.state();
+            let admitted = state.members_of(pool).filter(|it| it.quarantine.is_none());
+            let holders = admitted.filter_map(|it| state.pools().holders.get_key_value(&it.snid));
+            Vec::from_iter(holders.map(|(snid, it)| (*snid, it.certified)))
+        };
+        let members = members
+            .into_iter()
+            .map(|it| (it, managers.is_connected(it.0)));
+        let offline = self.offline.entry(name.to_owned()).or_default();
+        match offline.due(members, clock.elapsed(), Duration::from_secs(limit)) {
+            Ok(due) => {
+                for snid in due {
+                    // A rejection means that it has been removed or quarantined meanwhile.
+                    let _ = remove_for(self.context, (name, snid), "offline").await?;
+                }
+            }
+            Err(count) => {
+                let predicate = format!(
+                    "has {count} members offline, which is more than half, so none is removed: check the network, or \
+                     run `dsictl pool prune {name}`"
+                );
+                self.raise(name, "pool-offline", predicate);
+            }
+        }
+        Ok(())
+    }
+
+    async fn free_snids(&mut self, name: &str, pool: &Pool) -> Result<(), Failure> {
+        let (context, store) = (self.context, &self.context.store);
+        let propose = async |does, command| -> Result<(), Failure> {
+            let (act, takes) = (act(context, name, does), None);
+            Ok(store
+                .propose_pools(PoolRequest {
+                    act,
+                    takes,
+                    command,
+                })
+                .await??)
+        };
+        // A request that was cancelled after it had removed a member may have left that one's stream open.
+        let waiting = Vec::from_iter(store.state().waiting_snids(pool));
+        waiting
+            .into_iter()
+            .for_each(|snid| context.managers.disconnect(snid));
+        let Some(retired) = &pool.retired else {
+            if store.state().should_retire(pool) {
+                propose("RetireSnIds", PoolCommand::Retire(name.to_owned())).await?;
+            }
+            return Ok(());
+        };
+        let now = context.clock.unix_ms();
+        let (can_release, needs_rotation, delaying) = {
+            let state = store.state();
+            let delaying = state.delaying(retired);
+            (
+                state.can_release(retired, now),
+                state.needs_rotation(retired),
+                delaying,
+            )
+        };
+        if can_release {
+            propose("ReleaseSnIds", PoolCommand::Release(name.to_owned())).await?;
+        } else if needs_rotation && delaying.is_empty() {
+            let command = key_rotation::command(context, false)?;
+            let command = act(context, name, "RotateKeys").command(None, command);
+            store.propose(command, None).await?;
+        } else if !delaying.is_empty() && now / 1000 > retired.since + LONG_WAIT_SECONDS {
+            let predicate = format!(
+                "cannot reuse its SnIDs until {} nodes have the new keys, such as {}: reconnect, quarantine or remove them",
+                delaying.len(),
+                delaying[..delaying.len().min(5)].join(", ")
+            );
+            self.raise(name, "pool-blocked", predicate);
+        }
+        Ok(())
+    }
+}

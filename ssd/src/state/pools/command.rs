@@ -1,0 +1,217 @@
+//! The requests that change pools, and their decisions. They are stored in the Raft log as JSON.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Holder, Pool, PoolRejection, PoolToken, Row, Settings, token_id};
+use crate::state::certificates::Certificate;
+use crate::state::demands::Demands;
+use crate::state::journal::Act;
+use crate::state::roles::Role;
+use crate::state::tokens::TOKEN_MEMORY_MS;
+use crate::state::{Change, Command, MAX_SNID, NodeSecret, Outcome, Rejection, SnId, State};
+
+pub(super) const MAX_POOLS: usize = 256;
+pub(super) const MAX_TOKENS: usize = 1024;
+
+/// A request to change a pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolRequest {
+    /// The journal entry.
+    pub(crate) act: Act,
+    /// The role that its author needs.
+    pub(crate) takes: Option<Role>,
+    pub(crate) command: PoolCommand,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PoolCommand {
+    Create(String, Settings),
+    Set(String, Settings),
+    Remove(String),
+    CreateToken(PoolToken),
+    /// Revokes the token with this id.
+    Revoke(String),
+    Join(Box<Joiner>),
+    /// Removes the holder of this SnID who has this [`Holder::certified`], unless it is quarantined.
+    Depart(SnId, i64),
+    /// Starts the wait of the SnIDs that this pool's members have left.
+    Retire(String),
+    /// Ends it.
+    Release(String),
+}
+
+/// A machine that has met its token's requirements.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Joiner {
+    pub(crate) name: String,
+    /// SHA-256 of the token's secret.
+    pub(crate) hash: [u8; 32],
+    pub(crate) snid: SnId,
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Its receive secrets for the active and the next epoch.
+    pub(crate) secrets: [NodeSecret; 2],
+    pub(crate) certificate: Certificate,
+    pub(crate) demands: Demands,
+}
+
+/// What an accepted request changes.
+pub(super) type Decided = Result<(Vec<Change>, Vec<Row>), PoolRejection>;
+
+impl State {
+    pub(crate) fn decide_pools(&self, request: &PoolRequest) -> Decided {
+        let PoolRequest {
+            act,
+            takes,
+            command,
+        } = request;
+        // This checks the role, and makes the journal entry.
+        let (_, entry) = self.decide(&act.clone().command(*takes, Command::Nothing))?;
+        let (mut changes, rows) = match command {
+            PoolCommand::Create(name, settings) => match self.pools.by_name.get(name) {
+                Some(pool) if pool.settings != *settings => {
+                    Err(PoolRejection::Exists(name.clone()))
+                }
+                _ => self.put_pool(name, settings),
+            },
+            PoolCommand::Set(name, settings) => {
+                self.pools.named(name)?;
+                self.put_pool(name, settings)
+            }
+            PoolCommand::Remove(name) => self.remove_pool(name),
+            PoolCommand::CreateToken(token) => self.create_pool_token(token, act.unix_ms),
+            PoolCommand::Revoke(id) => {
+                let token = self.pools.tokens.get(id).cloned();
+                let mut token = token.ok_or_else(|| PoolRejection::NoSuchToken(id.clone()))?;
+                token.is_revoked = true;
+                Ok((Vec::new(), vec![Row::Token(id.clone(), Some(token))]))
+            }
+            PoolCommand::Join(joiner) => self.join_pool(joiner, act),
+            PoolCommand::Depart(snid, certified) => self.depart(*snid, *certified),
+            PoolCommand::Retire(name) => self.retire(name, act.unix_ms),
+            PoolCommand::Release(name) => self.release(name, act.unix_ms),
+        }?;
+        changes.extend(entry);
+        Ok((changes, rows))
+    }
+
+    fn put_pool(&self, name: &str, settings: &Settings) -> Decided {
+        let (first, last) = settings.snids.clone().into_inner();
+        if first == 0 || first > last || last > MAX_SNID {
+            return Err(PoolRejection::BadRange);
+        }
+        for (other, pool) in &self.pools.by_name {
+            let (start, end) = pool.settings.snids.clone().into_inner();
+            if other == name && (start < first || end > last) {
+                return Err(PoolRejection::Shrinks(other.clone()));
+            } else if other != name && start <= last && end >= first {
+                return Err(PoolRejection::Overlaps(other.clone()));
+            }
+        }
+        let mut assigned = self.used_snids.range(first..=last);
+        if let Some(snid) = assigned.rfind(|snid| self.pools.of(**snid).is_none()) {
+            return Err(PoolRejection::Assigned(*snid));
+        }
+        let former = self.pools.by_name.get(name);
+        if former.is_none() && self.pools.by_name.len() >= MAX_POOLS {
+            return Err(PoolRejection::TooMany);
+        }
+        let pool = Pool {
+            settings: settings.clone(),
+            retired: former.and_then(|it| it.retired.clone()),
+            certified_until: former.map_or(0, |it| it.certified_until),
+        };
+        Ok((Vec::new(), vec![Row::Pool(name.to_owned(), Some(pool))]))
+    }
+
+    /// A former holder's certificate may still be valid, so a pool that had members leaves all its SnIDs assigned.
+    fn remove_pool(&self, name: &str) -> Decided {
+        let pool = self.pools.named(name)?;
+        if self.members_of(pool).next().is_some() {
+            return Err(PoolRejection::HasMembers(name.to_owned()));
+        }
+        let snids = &pool.settings.snids;
+        let tokens = self.pools.tokens.iter().filter(|(_, it)| it.pool == name);
+        let mut rows = Vec::from_iter(tokens.map(|(id, _)| Row::Token(id.clone(), None)));
+        let holders = self.pools.holders.range(snids.clone());
+        rows.extend(holders.map(|(snid, _)| Row::Holder(*snid, None)));
+        rows.push(Row::Pool(name.to_owned(), None));
+        let reused = self.free_snids(pool).filter(|_| pool.certified_until != 0);
+        Ok((reused.map(|snid| Change::UseSnId { snid }).collect(), rows))
+    }
+
+    fn create_pool_token(&self, token: &PoolToken, now_unix_ms: i64) -> Decided {
+        self.pools.named(&token.pool)?;
+        let is_forgotten = |(id, it): &(&String, &PoolToken)| {
+            it.expires_unix_ms.saturating_add(TOKEN_MEMORY_MS) < now_unix_ms
+                && self.pools.holders.values().all(|it| it.token != **id)
+        };
+        let forgotten = self.pools.tokens.iter().filter(is_forgotten);
+        let mut rows = Vec::from_iter(forgotten.map(|(id, _)| Row::Token(id.clone(), None)));
+        if self.pools.tokens.len() - rows.len() >= MAX_TOKENS {
+            return Err(PoolRejection::TooMany);
+        }
+        rows.push(Row::Token(token_id(&token.hash), Some(token.clone())));
+        Ok((Vec::new(), rows))
+    }
+
+    /// Checks that neither a node nor an unused join token has a name.
+    pub(crate) fn check_free_name(
+        &self,
+        name: &str,
+        now_unix_ms: i64,
+    ) -> Result<(), PoolRejection> {
+        let token = self.tokens.get(name);
+        let is_reserved = token.is_some_and(|it| !it.spent && it.expires_unix_ms > now_unix_ms);
+        match is_reserved || self.names.contains_key(name) {
+            true => Err(PoolRejection::NameTaken(name.to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn join_pool(&self, joiner: &Joiner, act: &Act) -> Decided {
+        let (name, snid) = (joiner.name.clone(), joiner.snid);
+        let unknown = || Rejection::TokenUnknown { name: name.clone() };
+        let mut token = self.pools.token(&joiner.hash).ok_or_else(unknown)?.clone();
+        self.check_pool_token(&token, act.unix_ms)?;
+        self.check_free_name(&name, act.unix_ms)?;
+        let pool = self.pools.named(&token.pool)?;
+        if !pool.settings.snids.contains(&snid)
+            || self.used_snids.contains(&snid)
+            || joiner.certificate.made <= pool.certified_until
+        {
+            return Err(Rejection::NodesChanged.into());
+        }
+        let mut changes = self.add_node(
+            (&name, snid),
+            (Some(joiner.certificate), &joiner.demands),
+            &joiner.addresses,
+            joiner.secrets.each_ref(),
+            act.unix_ms,
+        )?;
+        changes.insert(0, Change::UseSnId { snid });
+        // An expired token for this name must not pass for the new member's.
+        changes.push(Change::DropToken { name: name.clone() });
+        let (_, changes) = self.with_network_changes((Outcome::Joined { snid }, changes));
+        token.uses += 1;
+        let id = token_id(&joiner.hash);
+        let holder = Holder {
+            name,
+            token: id.clone(),
+            from: act.from.clone(),
+            certified: joiner.certificate.made,
+        };
+        let rows = vec![Row::Token(id, Some(token)), Row::Holder(snid, Some(holder))];
+        Ok((changes, rows))
+    }
+
+    fn depart(&self, snid: SnId, certified: i64) -> Decided {
+        let holder = self.pools.holders.get(&snid);
+        let is_meant = holder.is_some_and(|it| it.certified == certified);
+        let node = self.admitted_node(snid).filter(|_| is_meant);
+        let name = node.ok_or(PoolRejection::MustStay(snid))?.name.clone();
+        let (_, changes) = self.decide(&Command::RemoveNode { name })?;
+        Ok((changes, Vec::new()))
+    }
+}
