@@ -2,6 +2,8 @@
 
 pub mod addresses;
 pub mod join;
+pub mod membership;
 pub mod renewal;
 pub mod secondary;
+pub mod token_file;
 pub mod tpm;

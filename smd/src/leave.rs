@@ -6,6 +6,7 @@
 mod files;
 mod manager;
 mod module;
+mod reset;
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -17,6 +18,7 @@ use serde::Serialize;
 
 pub use self::manager::ManagerLock;
 use self::module::Module;
+pub use self::reset::reset;
 use crate::store::directory::{Directory, PersistError};
 use crate::{boot, mesh, perimeter};
 
@@ -30,6 +32,22 @@ pub enum LeaveError {
     /// The caller is not root, or is confined.
     #[error("only root can make a node leave, and not from a zone or a container")]
     NotRoot,
+    /// This path has a server's or an administrator's keys, which must not be in an image.
+    #[error(
+        "{0} exists, so every copy would have a server's or an administrator's keys; prepare the image on another machine"
+    )]
+    Secrets(&'static str),
+    /// This unit keeps the network from starting before ordinary services.
+    #[error(
+        "{0} is enabled, so the network would start too late for the join; use systemd-networkd or ifupdown, and nftables"
+    )]
+    LateNetwork(&'static str),
+    /// A node is reset only on request.
+    #[error(
+        "this machine is a node. With --force, it loses its identity and its stored policy; then remove its name with `dsictl \
+         node remove`, unless it is a copy"
+    )]
+    Member,
     /// No release was given.
     #[error(
         "leaving needs --release FILE. A signer writes it with `dsictl node remove NAME --release FILE`. If the node is \

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+pub mod autojoin;
 pub mod boot;
 pub mod boot_guard;
 pub mod cluster;
@@ -38,6 +39,7 @@ pub mod scan;
 pub mod service_link;
 pub mod store;
 pub mod supervisor;
+mod systemctl;
 pub mod time;
 mod units;
 pub mod workload;

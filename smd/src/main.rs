@@ -1,6 +1,6 @@
 //! `smd`: the security manager's process. Parses the command line, and runs the manager or another subcommand.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,25 +12,21 @@ use dsi_bundle::boot::BootPolicy;
 use dsi_daemon::logs::{self, LogFormat};
 use dsi_daemon::{label, service};
 use dsi_enrolment::attestation;
-use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_storage::{files, secrets};
 use dsi_transport::resolve;
+use smd::autojoin;
 use smd::boot::{self, TrustedBoot};
 use smd::boot_guard;
 use smd::config::{Config, DEFAULT_DIRECTORY};
 use smd::driver::Manager;
 use smd::identity::join::{JoinOptions, join};
-use smd::identity::{secondary, tpm};
+use smd::identity::{secondary, token_file, tpm};
 use smd::kernel::RunningKernel;
-use smd::leave::{ManagerLock, leave};
+use smd::leave::{ManagerLock, leave, reset};
 use smd::preflight;
 use smd::store::directory::Directory;
 use smd::time::Timing;
 use tokio::signal::unix::{SignalKind, signal};
-use zeroize::Zeroizing;
-
-/// The largest token file, in bytes.
-const MAX_TOKEN: u64 = 16 << 10;
 
 /// The DSI security manager. It runs on every node and connects the kernel module to the servers.
 #[derive(Debug, Parser)]
@@ -57,11 +53,33 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Enrol this node in a cluster, with a token from `dsictl node join-token`
+    /// Enrol this node in a cluster, with a token from `dsictl node join-token` or `dsictl pool token`
     ///
     /// First logs the obstacles and warnings of `smd preflight`. They do not stop the join.
     #[command(after_help = "Example:\n  smd join --token-file munster.token --address 192.0.2.11")]
     Join(Join),
+    /// Prepare this machine as an image: delete its identity, and have it join at its next boot
+    #[command(after_help = "Example:\n  smd reset && install -m 600 web.token /etc/dsi/join.token")]
+    Reset {
+        /// Do so even if the machine is a node
+        #[arg(long)]
+        force: bool,
+    },
+    /// Join with the token in /etc/dsi/join.token or the credential dsi.token, and wait for the policy; dsi-join.service
+    /// runs this at boot
+    ///
+    /// A node joins again only if it was removed or is a copy. The command erases the file afterwards.
+    Autojoin(Machine),
+    /// Have this node removed from its pool; it keeps enforcing its policy
+    #[command(after_help = "Example:\n  smd depart")]
+    Depart {
+        /// Do so only if the machine is powering off and its pool has --leave-at-shutdown; dsi-join.service runs this
+        #[arg(long)]
+        at_shutdown: bool,
+        /// The node's directory
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+        dir: PathBuf,
+    },
     /// Return this node to an ordinary machine, with a release from `dsictl node remove --release`
     ///
     /// The module verifies the release. The command then unloads it, stops the manager, removes the tunnel and the
@@ -153,6 +171,16 @@ struct Join {
     /// Directory for the node's credentials and state
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
+    /// The node's name, with a pool's token. Default: the host name, followed by some random digits unless --certificate is
+    /// given
+    #[arg(long)]
+    name: Option<String>,
+    #[command(flatten)]
+    machine: Machine,
+}
+
+#[derive(Debug, Args)]
+struct Machine {
     /// An IPv4 or IPv6 address of this node; can be repeated. The manager reports further addresses when it runs.
     /// Default: the address from which the node reaches the server, and those of the other family on the same interface
     #[arg(long, value_name = "ADDRESS")]
@@ -166,6 +194,16 @@ struct Join {
     /// Private key of the machine's certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "certificate")]
     key: Option<PathBuf>,
+}
+
+impl Machine {
+    fn options(&self) -> JoinOptions {
+        JoinOptions {
+            addresses: self.address.clone(),
+            tpm: Some(self.tpm_device.clone()),
+            certificate: self.certificate.clone().zip(self.key.clone()),
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -222,6 +260,15 @@ fn main() -> ExitCode {
             other => other.map(drop),
         },
         Command::Join(arguments) => run_join(arguments),
+        Command::Reset { force } => run_reset(*force),
+        Command::Autojoin(machine) => {
+            let directory = Directory::new(Path::new(DEFAULT_DIRECTORY));
+            block_on(autojoin::join(&directory, &machine.options()))
+        }
+        Command::Depart { at_shutdown, dir } => {
+            resolve::persist_in(dir);
+            block_on(autojoin::depart(&Directory::new(dir), *at_shutdown))
+        }
         Command::Leave(arguments) => run_leave(arguments),
         Command::Run(arguments) => run_manager(arguments),
         Command::Certify(arguments) => run_certify(arguments),
@@ -258,11 +305,8 @@ fn run_certify(arguments: &Certify) -> Result<(), Failure> {
     let servers = Config::load(&arguments.dir, None, None)?
         .servers
         .unwrap_or(node.servers);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
     let life = (SystemTime::now(), arguments.valid_for);
-    let own = runtime.block_on(secondary::certify(
+    let own = block_on(secondary::certify(
         &directory,
         &servers,
         arguments.scid,
@@ -308,19 +352,22 @@ fn run_tpm(arguments: &Tpm) -> Result<(), Failure> {
 }
 
 fn run_join(arguments: &Join) -> Result<(), Failure> {
-    let token = read_token(&arguments.token_file)?;
+    let mut token = token_file::read(&arguments.token_file)?;
+    if let Some(name) = arguments.name.as_ref().filter(|it| **it != token.name) {
+        if token.pool().is_none() {
+            return Err(format!(
+                "the token is for the node `{}`; omit --name",
+                token.name.escape_debug()
+            )
+            .into());
+        }
+        dsi_pki::check_name(name)?;
+        token.name.clone_from(name);
+    }
     // A machine may join before it has its kernel or module, so an obstacle does not stop it.
     preflight::check(Path::new("/")).log();
     let directory = Directory::new(&arguments.dir);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let options = JoinOptions {
-        addresses: arguments.address.clone(),
-        tpm: Some(arguments.tpm_device.clone()),
-        certificate: arguments.certificate.clone().zip(arguments.key.clone()),
-    };
-    let node = runtime.block_on(join(&directory, &token, &options))?;
+    let node = block_on(join(&directory, &token, &arguments.machine.options()))?;
     resolve::persist_in(&arguments.dir);
     tracing::info!(
         node = node.name,
@@ -333,6 +380,22 @@ fn run_join(arguments: &Join) -> Result<(), Failure> {
     Ok(())
 }
 
+fn run_reset(force: bool) -> Result<(), Failure> {
+    reset(&Directory::new(Path::new(DEFAULT_DIRECTORY)), force)?;
+    let file = autojoin::TOKEN_FILE;
+    let text = format!(
+        "at its next boot, this machine joins with the token in {file}, or in the credential dsi.token"
+    );
+    Ok(writeln!(std::io::stdout(), "{text}")?)
+}
+
+fn block_on<T, E: Into<Failure>>(work: impl Future<Output = Result<T, E>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(work).map_err(Into::into)
+}
+
 fn run_leave(arguments: &Leave) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let directory = Directory::new(&arguments.dir);
@@ -342,23 +405,6 @@ fn run_leave(arguments: &Leave) -> Result<(), Failure> {
         false => report.to_string(),
     };
     Ok(writeln!(std::io::stdout(), "{text}")?)
-}
-
-fn read_token(path: &Path) -> Result<JoinToken, Failure> {
-    let text = if path == Path::new("-") {
-        let mut text = Zeroizing::new(Vec::new());
-        std::io::stdin().take(MAX_TOKEN).read_to_end(&mut text)?;
-        text
-    } else {
-        match files::read_private(path, MAX_TOKEN) {
-            Err(error @ files::FileError::NotPrivate { .. }) => {
-                tracing::warn!(%error, "using the token anyway");
-                Zeroizing::new(files::read(path, MAX_TOKEN)?)
-            }
-            other => Zeroizing::new(other?),
-        }
-    };
-    Ok(JoinToken::read(std::str::from_utf8(&text)?, Joining::Node)?)
 }
 
 fn run_manager(arguments: &Run) -> Result<(), Failure> {

@@ -1,13 +1,17 @@
 //! One connection to a server. It runs in its own task and forwards what it receives to the driver.
 
+use std::time::Duration;
+
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_api::v1::{FromManager, Hello, ToManager, from_manager, to_manager};
 use dsi_bundle::policy::MAX_MESSAGE_WITH_ROLLBACK;
+use dsi_storage::files::FileError;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::servers;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
 
 use super::zone_reports;
 use crate::hosts::Reported;
@@ -86,6 +90,16 @@ impl Drop for Connection {
     }
 }
 
+/// Waits for an hour, or until the node has joined again. A copy that kept trying would take the original's place at its next
+/// restart.
+async fn pause_as_copy(directory: &Directory) -> Result<(), FileError> {
+    directory.set_copy(true)?;
+    for _ in (0..3600).take_while(|_| directory.is_copy()) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
 async fn run(
     directory: &Directory,
     servers: &[ServerAddress],
@@ -110,11 +124,18 @@ async fn run(
     let mut client = ManagerClient::new(leader.channel.clone())
         .max_decoding_message_size(MAX_MESSAGE_WITH_ROLLBACK);
     let described = |status: tonic::Status| format!("{}: {}", status.code(), status.message());
-    let mut incoming = client
-        .sync(ReceiverStream::new(to_server))
-        .await
-        .map_err(described)?
-        .into_inner();
+    let mut incoming = match client.sync(ReceiverStream::new(to_server)).await {
+        Err(status) if status.code() == Code::AlreadyExists => {
+            tracing::error!("{}", status.message());
+            drop((client, leader.channel));
+            let paused = pause_as_copy(directory).await;
+            return Err(paused.map_or_else(|error| error.to_string(), |()| described(status)));
+        }
+        other => other.map_err(described)?.into_inner(),
+    };
+    if let Err(error) = directory.set_copy(false) {
+        tracing::error!(%error, "this node cannot renew its certificate until that file is deleted");
+    }
     if to_driver.send(ConnectionEvent::Connected).await.is_err() {
         return Ok(());
     }

@@ -127,7 +127,7 @@ impl JoinOptions {
 }
 
 /// Enrols this node. A member without a valid certificate is enrolled again, and keeps its SnID, anchor and policy. If
-/// the token requires an administrator's approval, this waits for it.
+/// the token requires an administrator's approval, this waits for it. With a pool's token, the node chooses its name.
 ///
 /// # Errors
 /// See [`JoinError`]. Unless it says otherwise, the token is not spent.
@@ -145,6 +145,16 @@ pub async fn join(
     if member.as_ref().is_some_and(is_other) {
         return Err(JoinError::Joined(directory.path().to_owned()));
     }
+    enrol(directory, token, options, member).await
+}
+
+/// Enrols the machine, as a new node unless `member` is given. A former identity in the directory is replaced only on success.
+pub(crate) async fn enrol(
+    directory: &Directory,
+    token: &JoinToken,
+    options: &JoinOptions,
+    member: Option<Identity>,
+) -> Result<NodeDescription, JoinError> {
     // Store the key before the token is spent on it, so that the same command can resume an interrupted join.
     let which = format!("{:02x?}", Challenge::new(&token.secret, &[]).digest());
     let kept = directory.joining(&which);
@@ -153,6 +163,21 @@ pub async fn join(
     directory
         .save_joining(&which, &key)
         .map_err(JoinError::Directory)?;
+    let mut token = token.clone();
+    if token.pool().is_some() {
+        // A machine's certificate is for its host name.
+        let suffix = options
+            .certificate
+            .is_none()
+            .then(|| key.fingerprint())
+            .transpose()?;
+        let host = rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned();
+        token.name = own_name(&host, suffix.as_deref());
+    }
+    let token = &token;
     let csr_der = key.signing_request(&token.name)?;
     let anonymous = ClientCredentials {
         ca_der: token.ca_der.clone(),
@@ -207,6 +232,8 @@ pub async fn join(
         }
         // A node that joins again keeps its trust anchor for policies.
         anchor_der = member.anchor_der;
+    } else {
+        directory.forget_node().map_err(JoinError::Store)?;
     }
     node.servers = leader.servers;
     let identity = Identity { node, anchor_der };
@@ -214,6 +241,18 @@ pub async fn join(
         .save_identity(&identity, &credentials)
         .map_err(JoinError::Store)?;
     Ok(identity.node)
+}
+
+/// A node's name from its host name. Machines of one image may share that, so some digits of a fingerprint follow it.
+fn own_name(host: &str, fingerprint: Option<&str>) -> String {
+    let Some(fingerprint) = fingerprint else {
+        return host.to_owned();
+    };
+    let label = host
+        .split('.')
+        .next()
+        .filter(|it| dsi_pki::check_name(it).is_ok());
+    format!("{:.56}-{fingerprint:.6}", label.unwrap_or("node"))
 }
 
 /// Waits for an administrator's decision. `leader` follows the leadership meanwhile.

@@ -108,6 +108,10 @@ impl Renewal {
     }
 
     async fn renew_if_due(&self, unused: &mut bool) -> Result<(), RenewalError> {
+        // A copy's new certificate would supersede the original's.
+        if self.directory.is_copy() {
+            return Ok(());
+        }
         // The credentials are read each time, because `smd join` may have replaced them.
         let mut credentials = self.directory.credentials()?;
         let servers = self.servers.borrow().clone();

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -12,13 +11,12 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{FlockType, Signal, fcntl_getlk, kill_process};
 
 use super::{LeaveError, files};
+use crate::systemctl::systemctl;
 
 /// The file in the node's directory that a running manager locks.
 const LOCK: &str = "manager.lock";
 /// Exists if systemd runs, and holds the boot guard's drop-ins.
 const RUNTIME_UNITS: &str = "/run/systemd/system";
-/// The exit code of `systemctl` for a unit that is not installed.
-const NO_UNIT: i32 = 5;
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Lets `smd leave` find this process, for as long as the value lives.
@@ -83,22 +81,11 @@ pub(super) fn unblock_units() -> Result<Vec<String>, LeaveError> {
         let units = files::delete_drop_ins(Path::new(RUNTIME_UNITS))?;
         // Even without drop-ins, because an interrupted run may have deleted them.
         systemctl(&["daemon-reload"])?;
+        // Otherwise the next boot would wait for a join. It fails if no package has installed the unit.
+        let _ = systemctl(&["disable", "dsi-join.service"]);
         // This fails if the unit is not loaded, and then it has not failed either.
         let _ = systemctl(&["reset-failed", "dsi-guard.service", "smd.service"]);
         Ok(units)
     };
     unblock().map_err(LeaveError::step("unblock the zones' services"))
-}
-
-fn systemctl(arguments: &[&str]) -> io::Result<()> {
-    // On a busy machine, systemd can take longer than the default of 25 seconds.
-    let output = Command::new("systemctl")
-        .env("SYSTEMD_BUS_TIMEOUT", "90s")
-        .args(arguments)
-        .output()?;
-    if output.status.success() || output.status.code() == Some(NO_UNIT) {
-        return Ok(());
-    }
-    let message = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("systemctl: {}", message.trim())))
 }

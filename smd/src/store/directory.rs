@@ -38,6 +38,8 @@ const ZONE_CAS: &str = "zones.key";
 const TRUST_DOMAINS: &str = "trust-domains.bin";
 /// The key of a node that is about to join, after a line that identifies the join token.
 const JOINING: &str = "joining.key";
+/// Exists while the servers regard this machine as a copy of a connected node.
+const COPY: &str = "is-a-copy";
 const ANCHOR: &str = "anchor.der";
 const POLICY: &str = "policy.bin";
 /// The selectors of the stored policy, for the boot guard.
@@ -171,7 +173,7 @@ impl Directory {
         files::write_public(&self.0.join(ANCHOR), &identity.anchor_der)?;
         // Delete the CA and token keys of an earlier membership: the node may be joining again because they were
         // stolen.
-        for name in [SECONDARY, ZONE_CAS, TRUST_DOMAINS] {
+        for name in [SECONDARY, ZONE_CAS, TRUST_DOMAINS, COPY] {
             if self.0.join(name).exists() {
                 files::remove(&self.0.join(name))?;
             }
@@ -180,6 +182,26 @@ impl Directory {
         // A failure is ignored, because a leftover joining key does no harm.
         let _ = files::remove(&self.0.join(JOINING));
         Ok(())
+    }
+
+    /// Whether this machine was last refused as a copy. It must then do nothing in the original's name.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.0.join(COPY).exists()
+    }
+
+    pub(crate) fn set_copy(&self, is_copy: bool) -> Result<(), FileError> {
+        match (self.is_copy(), is_copy) {
+            (false, true) => files::write_public(&self.0.join(COPY), b""),
+            (true, false) => files::remove(&self.0.join(COPY)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes what belongs to a former node, before this machine becomes another. The policy stays.
+    pub(crate) fn forget_node(&self) -> Result<(), FileError> {
+        let paths = [NODE, PEERS, AUDIT, TUNNEL_KEY].map(|name| self.0.join(name));
+        let mut present = paths.iter().filter(|it| it.exists());
+        present.try_for_each(|it| files::remove(it))
     }
 
     /// Stores the key with which the node is about to join. `token` identifies the join token, and is not secret.

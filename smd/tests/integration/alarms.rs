@@ -95,9 +95,7 @@ async fn two_managers_with_one_certificate_raise_an_alarm_and_no_quarantine() {
     let copy = Directory::new(&node.directory).credentials().unwrap();
     let servers = cluster.profile().cluster.servers;
     let alarm = until("the copy is detected", async || {
-        // A client with a copy of the node's key displaces the real manager's connection, and the real manager then
-        // reconnects.
-        crate::support::greet(&servers, &copy).await.ok()?;
+        crate::support::greet(&servers, &copy).await.err()?;
         open_alarms(&cluster).await.pop()
     })
     .await;
@@ -145,6 +143,7 @@ fn rules_and_dashboard_name_only_metrics_that_exist() {
     let manager = [
         include_str!("../../src/metrics.rs"),
         include_str!("../../src/metrics/containers.rs"),
+        include_str!("../../src/metrics/hosts.rs"),
         include_str!("../../src/metrics/mesh.rs"),
         include_str!("../../src/metrics/identity.rs"),
     ];

@@ -19,6 +19,7 @@ mod keys;
 mod membership;
 mod monitoring;
 mod policy;
+mod pools;
 mod recovery;
 mod roles;
 mod rollback;

@@ -47,14 +47,15 @@ async fn removed_node_is_gone_from_every_kernel_and_cannot_return() {
     }
     assert_refused(remove("munster").await, Code::NotFound, "munster");
 
-    // The removed node's certificate is refused although the cluster's CA issued it. Another node's is accepted.
+    // The removed node's certificate is refused although the cluster's CA issued it. Another node's is accepted,
+    // and is recognised as a copy.
     let servers = cluster.profile().cluster.servers;
     let sync = async |name: &str| {
         let directory = Directory::new(&cluster.node_directory(name));
         greet(&servers, &directory.credentials().unwrap()).await
     };
     assert_refused(sync("munster").await, Code::PermissionDenied, "node 1");
-    assert!(sync("colby").await.is_ok());
+    assert_refused(sync("colby").await, Code::AlreadyExists, "is a copy");
 
     // A later policy does not reach the removed node.
     cluster

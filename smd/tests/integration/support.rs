@@ -4,7 +4,7 @@ mod inspection;
 pub mod kernel;
 pub mod workload;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,6 +57,8 @@ pub trait ClusterExt {
     ) -> Result<NodeDescription, JoinError>;
     /// Joins a node, starts its manager, and waits until it is connected.
     async fn node(&self, name: &str, address: &str) -> Node;
+    /// The same with this token, in a directory of this name.
+    async fn node_with(&self, token: &JoinToken, directory: &str, address: &str) -> Node;
     /// A small signed policy.
     fn policy(&self, version: u64) -> PolicyBundle;
     /// A long signed policy. One rule differs between versions.
@@ -92,8 +94,11 @@ impl ClusterExt for Cluster {
     }
 
     async fn node(&self, name: &str, address: &str) -> Node {
-        let token = self.token(name).await;
-        let description = self.join(&token, name, address).await.unwrap();
+        self.node_with(&self.token(name).await, name, address).await
+    }
+
+    async fn node_with(&self, token: &JoinToken, name: &str, address: &str) -> Node {
+        let description = self.join(token, name, address).await.unwrap();
         let kernel = FakeKernel::new();
         let mut node = Node {
             description,
@@ -116,8 +121,10 @@ impl ClusterExt for Cluster {
             manager: None,
         };
         node.start().await;
-        self.until_node(name, "the manager is connected", |node| node.connected)
-            .await;
+        self.until_node(&node.description.name, "the manager is connected", |node| {
+            node.connected
+        })
+        .await;
         node
     }
 
@@ -180,6 +187,27 @@ pub struct Node {
 }
 
 impl Node {
+    /// Another machine with a copy of this one's directory. Its manager does not run.
+    pub fn copied_to(&self, directory: &Path) -> Self {
+        std::fs::create_dir(directory).unwrap();
+        for name in ["node.json", "node.key", "ca.pem", "anchor.der"] {
+            std::fs::copy(self.directory.join(name), directory.join(name)).unwrap();
+        }
+        let mut config = self.config.borrow().clone();
+        directory.clone_into(&mut config.directory);
+        Self {
+            description: self.description.clone(),
+            directory: directory.to_owned(),
+            kernel: FakeKernel::new(),
+            clock: self.clock.clone(),
+            config: watch::Sender::new(config),
+            boot: None,
+            watchdog: Watchdog::default(),
+            suspended: Arc::default(),
+            manager: None,
+        }
+    }
+
     pub async fn start(&mut self) {
         let config = self.config.borrow().clone();
         let timing = Timing {
