@@ -25,6 +25,7 @@ use crate::{
         node::{self, NodeCommand},
         phase::{self, PhaseCommand},
         policy::{self, PolicyCommand},
+        pool::{self, PoolCommand},
         program::{self, ProgramCommand},
         ps::{self, Ps},
         run::{self, Run},
@@ -96,6 +97,9 @@ pub enum Command {
     /// Enrol, list, quarantine and remove nodes, and edit their addresses
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Manage pools, whose machines join and leave by themselves
+    #[command(subcommand)]
+    Pool(PoolCommand),
     /// Set and check the transport between nodes, and control which addresses nodes may take
     #[command(subcommand)]
     Net(NetCommand),
@@ -229,6 +233,7 @@ impl Cli {
             Command::Admin(command) => admin::run(command, profile, output)?,
             Command::Phase(command) => phase::run(command, profile, output)?,
             Command::Identity(command) => identity::run(command, profile, output)?,
+            Command::Pool(command) => pool::run(command, profile, output)?,
             Command::Key(command) => key::run(command, profile, output)?,
             Command::Signer(command) => signer::run(command, profile, output)?,
             Command::Audit(command) => audit::run(command, profile, output)?,

@@ -21,6 +21,7 @@ pub mod net;
 pub mod node;
 pub mod phase;
 pub mod policy;
+pub mod pool;
 pub mod program;
 pub mod ps;
 pub mod run;

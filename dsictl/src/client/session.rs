@@ -12,7 +12,7 @@ use dsi_api::v1::{
     self, admin_client::AdminClient, alarms_client::AlarmsClient,
     enrolment_client::EnrolmentClient, flows_client::FlowsClient,
     identities_client::IdentitiesClient, inspection_client::InspectionClient,
-    zones_client::ZonesClient,
+    pools_client::PoolsClient, zones_client::ZonesClient,
 };
 use dsi_bundle::{
     policy::{MAX_MESSAGE, MAX_MESSAGE_WITH_ROLLBACK},
@@ -169,6 +169,11 @@ impl Session {
     /// The client of the `Inspection` service. Call it only inside [`Self::with_leader`].
     pub fn inspection(&self) -> InspectionClient<Connection> {
         InspectionClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The client of the `Pools` service. Call it only inside [`Self::with_leader`].
+    pub fn pools(&self) -> PoolsClient<Connection> {
+        PoolsClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
     }
 
     /// The client of the `Zones` service. Call it only inside [`Self::with_leader`].

@@ -30,6 +30,7 @@ mod node_limits;
 mod nodes;
 mod paging;
 mod pkcs11;
+mod pools;
 mod program;
 mod protocols;
 mod queries;

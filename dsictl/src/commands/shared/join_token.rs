@@ -37,6 +37,9 @@ pub struct Joiner {
     /// The SnID that a new node will have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snid: Option<u32>,
+    /// The id of a pool's token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// The roles that a new administrator will have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,

@@ -1,0 +1,272 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl pool`: ranges of SnIDs for machines that join and leave by themselves.
+
+mod report;
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use dsi_api::v1;
+use dsi_enrolment::token::{JoinToken, Joining};
+
+use self::report::{Machines, Pool, Pools};
+use crate::{
+    client::session::Session,
+    commands::shared::{
+        inspection::failure,
+        join_token::{IssuedToken, Joiner, hand_over, ttl_seconds},
+        network::valid_prefix,
+    },
+    failure::Failure,
+    input,
+    output::Output,
+};
+
+/// `dsictl pool`
+#[derive(Debug, Subcommand)]
+pub enum PoolCommand {
+    /// Create a pool
+    #[command(
+        after_help = "Examples:\n  dsictl pool create web --snids 100-999 --leave-at-shutdown"
+    )]
+    Create(Create),
+    /// Change a pool's settings, or widen its range
+    #[command(after_help = "Examples:\n  dsictl pool set web --snids 100-1999 --remove-after 1h")]
+    Set(Set),
+    /// List the pools and their tokens
+    #[command(visible_alias = "ls", after_help = "Examples:\n  dsictl pool list")]
+    List,
+    /// Create a token with which many machines can join a pool
+    #[command(
+        after_help = "Examples:\n  dsictl pool token web --from 10.1.0.0/16 --ttl 90d --out web.token"
+    )]
+    Token(Token),
+    /// Revoke a token, and list the machines that joined with it; they stay members
+    #[command(after_help = "Examples:\n  dsictl pool revoke 3f9c1a7e02b4")]
+    Revoke {
+        /// The token's id, from `dsictl pool list`
+        id: String,
+    },
+    /// Remove the members of a pool that are offline now, except quarantined ones
+    #[command(after_help = "Examples:\n  dsictl pool prune web")]
+    Prune {
+        /// Name of the pool
+        name: String,
+    },
+    /// Remove a pool that has no members, and its tokens. The SnIDs that it has used cannot be assigned again
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:\n  dsictl pool remove web"
+    )]
+    Remove {
+        /// Name of the pool
+        name: String,
+    },
+}
+
+/// `dsictl pool create`
+#[derive(Debug, Args)]
+pub struct Create {
+    /// Name of the pool
+    name: String,
+    /// The SnIDs of its members. Allow at least twice as many as you expect members
+    #[arg(long, value_name = "FIRST-LAST", value_parser = range)]
+    snids: (u32, u32),
+    /// Remove a member when it powers off
+    #[arg(long)]
+    leave_at_shutdown: bool,
+    /// Remove a member after this time offline, or `never`
+    #[arg(long, value_name = "TIME", default_value = "1day", value_parser = seconds_offline)]
+    remove_after: u64,
+}
+
+/// `dsictl pool set`
+#[derive(Debug, Args)]
+pub struct Set {
+    /// Name of the pool
+    name: String,
+    /// A range that contains the present one
+    #[arg(long, value_name = "FIRST-LAST", value_parser = range)]
+    snids: Option<(u32, u32)>,
+    /// Whether to remove a member when it powers off
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    leave_at_shutdown: Option<bool>,
+    /// Remove a member after this time offline, or `never`
+    #[arg(long, value_name = "TIME", value_parser = seconds_offline)]
+    remove_after: Option<u64>,
+}
+
+/// `dsictl pool token`
+#[derive(Debug, Args)]
+pub struct Token {
+    /// Name of the pool
+    name: String,
+    /// Admit at most this many machines
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    uses: Option<u64>,
+    /// Lifetime of the token, at most a year
+    #[arg(long, default_value = "30days", value_parser = humantime::parse_duration)]
+    ttl: Duration,
+    /// Admit only machines whose source address and own addresses are in this network; can be repeated
+    #[arg(long, value_name = "NETWORK", value_parser = valid_prefix)]
+    from: Vec<String>,
+    /// Admit only machines that have a certificate from this CA (PEM) for their name
+    #[arg(long, value_name = "FILE")]
+    machine_ca: Option<PathBuf>,
+    /// Write the token to a file that only its owner can read, instead of printing it
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+fn range(text: &str) -> Result<(u32, u32), &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first @ 1..), Ok(last)) if first <= last => Ok((first.into(), last.into())),
+        _ => Err("expected a range of SnIDs from 1 to 65535, such as 100-999"),
+    }
+}
+
+/// 0 stands for `never`.
+fn seconds_offline(text: &str) -> Result<u64, &'static str> {
+    match humantime::parse_duration(text).map(|it| it.as_secs()) {
+        _ if text == "never" => Ok(0),
+        Ok(seconds @ 60..) => Ok(seconds),
+        _ => Err("expected `never`, or a time of at least one minute, such as 10m or 2h"),
+    }
+}
+
+/// Runs a `dsictl pool` command.
+pub fn run(command: PoolCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
+    let session = Session::open(profile)?;
+    let named = |name| {
+        let mut request = v1::PoolName::default();
+        request.name = name;
+        request
+    };
+    session.with_leader(async |_| match command {
+        PoolCommand::Create(arguments) => create(arguments, &session, output).await,
+        PoolCommand::Set(arguments) => set(arguments, &session, output).await,
+        PoolCommand::List => output.report(&Pools::of(list(&session).await?)),
+        PoolCommand::Token(arguments) => token(arguments, &session, profile, output).await,
+        PoolCommand::Revoke { id } => {
+            let mut request = v1::RevokePoolTokenRequest::default();
+            request.id = id;
+            let answer = session.pools().revoke_pool_token(request).await;
+            let joined = answer.map_err(failure("revoking the token"))?.into_inner();
+            output.report(&Machines::of(joined))?;
+            output.note(
+                "the token is revoked; remove any machine that should not have joined with `dsictl node remove`; `dsictl \
+                 journal` also lists earlier ones",
+            );
+            Ok(())
+        }
+        PoolCommand::Prune { name } => {
+            let answer = session.pools().prune_pool(named(name)).await;
+            output.report(&Machines::of(answer.map_err(failure("pruning the pool"))?.into_inner()))
+        }
+        PoolCommand::Remove { name } => {
+            let answer = session.pools().remove_pool(named(name)).await;
+            answer.map_err(failure("removing the pool"))?;
+            output.report(&Pools::of(list(&session).await?))
+        }
+    })
+}
+
+async fn list(session: &Session) -> Result<Vec<v1::Pool>, Failure> {
+    let answer = session
+        .pools()
+        .list_pools(v1::ListPoolsRequest::default())
+        .await;
+    Ok(answer
+        .map_err(failure("listing the pools"))?
+        .into_inner()
+        .pools)
+}
+
+async fn create(arguments: Create, session: &Session, output: &Output) -> Result<(), Failure> {
+    let (mut settings, name, (first, last)) =
+        (v1::PoolSettings::default(), arguments.name, arguments.snids);
+    (settings.name, settings.first_snid, settings.last_snid) = (name.clone(), first, last);
+    settings.leave_at_shutdown = arguments.leave_at_shutdown;
+    settings.remove_after_seconds = arguments.remove_after;
+    let answer = session.pools().create_pool(settings).await;
+    output.report(&Pool::of(
+        answer.map_err(failure("creating the pool"))?.into_inner(),
+    ))?;
+    output.note(&format!(
+        "the policy can name its members with <nodes><group name=\"{name}\">{first}-{last}</group></nodes>; create a \
+         token with `dsictl pool token {name}`"
+    ));
+    Ok(())
+}
+
+async fn set(arguments: Set, session: &Session, output: &Output) -> Result<(), Failure> {
+    let mut all = list(session)
+        .await?
+        .into_iter()
+        .filter_map(|it| it.settings);
+    // The server reports a pool that does not exist.
+    let mut settings = all.find(|it| it.name == arguments.name).unwrap_or_default();
+    settings.name = arguments.name;
+    (settings.first_snid, settings.last_snid) = arguments
+        .snids
+        .unwrap_or((settings.first_snid, settings.last_snid));
+    settings.leave_at_shutdown = arguments
+        .leave_at_shutdown
+        .unwrap_or(settings.leave_at_shutdown);
+    settings.remove_after_seconds = arguments
+        .remove_after
+        .unwrap_or(settings.remove_after_seconds);
+    let answer = session.pools().set_pool(settings).await;
+    output.report(&Pool::of(
+        answer.map_err(failure("changing the pool"))?.into_inner(),
+    ))
+}
+
+async fn token(
+    arguments: Token,
+    session: &Session,
+    profile: &Path,
+    output: &Output,
+) -> Result<(), Failure> {
+    let is_open = arguments.from.is_empty() && arguments.machine_ca.is_none();
+    let mut request = v1::CreatePoolTokenRequest::default();
+    (request.pool, request.from) = (arguments.name.clone(), arguments.from);
+    request.ttl_seconds = ttl_seconds(Some(arguments.ttl));
+    request.max_uses = arguments.uses.unwrap_or(0);
+    if let Some(path) = &arguments.machine_ca {
+        request.machine_ca_der = input::certificates(path)?;
+    }
+    let answer = session.pools().create_pool_token(request).await;
+    let answer = answer.map_err(failure("creating the token"))?.into_inner();
+    let made = IssuedToken {
+        secret: answer.token,
+        expires_unix_ms: answer.expires_unix_ms,
+        ca_der: answer.ca_der,
+    };
+    let machines = Joiner {
+        name: JoinToken::name_for_pool(&arguments.name),
+        id: Some(answer.id.clone()),
+        ..Joiner::default()
+    };
+    let out = arguments.out.as_deref();
+    let expires = hand_over(
+        session,
+        profile,
+        (Joining::Node, machines),
+        made,
+        out,
+        output,
+    )?;
+    output.note(&format!("token {} expires at {expires}", answer.id));
+    if is_open {
+        output.note(
+            "anyone who gets this token can add a node that may host every zone without `nodes`; limit it with --from or \
+             --machine-ca",
+        );
+    }
+    Ok(())
+}
