@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-kubernetes check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -67,6 +67,9 @@ check-containers: setup ## run Docker, podman and containerd on full machines, w
 
 check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
 	@$(LONG) FILTER=docker/ scripts/check qemu
+
+check-fleet: setup ## boot a full machine from an image, and have it join and leave a pool
+	@$(LONG) FILTER=fleet/ scripts/check qemu
 
 check-resolvers: setup ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
 	@$(LONG) FILTER=resolvers/ scripts/check qemu

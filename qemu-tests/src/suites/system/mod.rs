@@ -5,6 +5,7 @@ pub mod boot;
 pub mod containers;
 pub mod dkms;
 pub mod docker;
+pub mod fleet;
 pub mod harness;
 pub mod installed;
 pub mod kubernetes;

@@ -1,0 +1,187 @@
+//! Tests a machine that boots from an image and joins a pool, under a real systemd.
+//!
+//! munster is the server and an ordinary node. colby is the image, and runs a service that may reach munster only from its
+//! zone and only on a node of the pool.
+
+use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
+use dsi_harness::node::Node;
+use dsi_harness::suite::{Need, Suite, TestResult};
+use dsi_harness::{check, check_eq, tests};
+use serde_json::Value;
+
+use crate::support::deployment::{PORT, wait_connected};
+use crate::support::machines::{COLBY, MUNSTER, SETTLE, apply, in_parallel, provisioning};
+use crate::support::packages::{join, show};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "fleet",
+    proves: "a machine joins its pool at boot, before its services start, and leaves it at shutdown",
+    nodes: &[MUNSTER, COLBY],
+    needs: &[Need::Packages, Need::Machine],
+    setup,
+    tests: tests! {
+        "services-wait-under-a-revoked-token-and-start-confined-under-a-valid-one" => first_boot,
+        "reboot-keeps-the-node" => reboot,
+        "power-off-leaves-and-a-credential-joins-again" => power_off,
+        "new-machine-takes-the-address-of-a-dead-one" => same_address,
+        "copy-is-refused-without-a-token-and-joins-with-one" => copy,
+    },
+};
+
+const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open">
+  <nodes><group name="web">100-199</group></nodes>
+  <zone name="shop" ScID="10"><workload unit="shop.service" nodes="web"/></zone>
+  <zone name="db" ScID="20"><workload unit="db.service"/></zone>
+  <allow from="shop" to="db" tcp="8000"/>
+  <allow from="default" to="default outside"/>
+  <allow from="outside" to="default"/>
+</DSP>"#;
+
+/// It does not name DSI as a dependency, and fails if it starts without a policy.
+const SHOP: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+    ExecStart=test -e /run/dsi/policy-in-force\nExecStart=curl -fsS --retry 5 --max-time 30 -o /dev/null http://10.77.0.1:8000/\n\
+    [Install]\nWantedBy=multi-user.target\n";
+const TOKEN: &str = "/etc/dsi/join.token";
+const CREDENTIAL: &str = "/etc/credstore/dsi.token";
+
+fn setup(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    colby.write("/etc/systemd/system/shop.service", SHOP)?;
+    munster.write("/root/policy.xml", POLICY)?;
+    let install = provisioning("");
+    let server = format!(
+        "{install}\ndsictl cluster init shop --server {}:{PORT}; systemctl start ssd",
+        munster.ip
+    );
+    let image =
+        format!("{install}\nsystemctl enable shop; mkdir -p /etc/dsi /etc/credstore
+         smd reset 2>&1 | grep 'firewalld.service is enabled'; systemctl disable firewalld; smd reset");
+    in_parallel(&[(munster, &server), (colby, &image)])?;
+    join(munster, munster)?;
+    munster.run(&["systemctl", "restart", "smd"])?.ok()?;
+    wait_connected(munster, "munster")?;
+    apply(munster, "/root/policy.xml")?;
+    let serve = "systemd-run --unit db python3 -m http.server --directory /srv 8000
+        dsictl pool create web --snids 100-199 --leave-at-shutdown";
+    in_parallel(&[(munster, serve)])
+}
+
+fn json(munster: &Node, line: &str) -> Result<Value, Failure> {
+    let ran = munster.sh(&format!("dsictl --json {line}"))?.ok()?;
+    serde_json::from_str(&ran.stdout).map_err(|_| Failure::new(ran.describe()))
+}
+
+/// Puts a new token on colby, and returns its id.
+fn give_token(cluster: &Cluster, file: &str) -> Result<String, Failure> {
+    let made = json(
+        cluster.node("munster")?,
+        "pool token web --from 10.77.0.0/24",
+    )?;
+    let text = |key: &str| made[key].as_str().unwrap_or_default().to_owned();
+    cluster
+        .node("colby")?
+        .write_mode(file, text("token"), 0o600)?;
+    Ok(text("id"))
+}
+
+fn snids(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
+    let listed = json(cluster.node("munster")?, "node list")?;
+    let nodes = listed["nodes"].as_array().into_iter().flatten();
+    Ok(nodes.filter_map(|it| it["snid"].as_u64()).collect())
+}
+
+/// colby has finished its boot as the pool's only member, with this SnID, and its service has reached munster's.
+fn serves_as(cluster: &Cluster, snid: u64) -> TestResult {
+    let colby = cluster.node("colby")?;
+    in_parallel(&[(colby, SETTLE)])?;
+    for unit in ["dsi-join", "shop"] {
+        let log = colby.run(&[
+            "journalctl",
+            "-b",
+            "-u",
+            "dsi-join",
+            "-u",
+            "smd",
+            "-u",
+            "shop",
+        ])?;
+        check_eq!(
+            show(colby, unit, "ActiveState")?,
+            "active",
+            "{unit}: {}",
+            log.stdout
+        );
+    }
+    check_eq!(snids(cluster)?, [1, snid], "the nodes");
+    let unconfined = colby.sh("curl -fsS --max-time 5 http://10.77.0.1:8000/")?;
+    check!(unconfined.stdout.is_empty(), "{}", unconfined.describe());
+    Ok(())
+}
+
+fn first_boot(cluster: &mut Cluster) -> TestResult {
+    let id = give_token(cluster, TOKEN)?;
+    json(cluster.node("munster")?, &format!("pool revoke {id}"))?;
+    cluster.reboot("colby")?;
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    colby.poll(&["dmesg"], "was revoked")?;
+    munster.poll(&["dsictl", "alarms"], "join-refused")?;
+    check_eq!(
+        show(colby, "shop", "ActiveState")?,
+        "inactive",
+        "the service"
+    );
+    give_token(cluster, TOKEN)?;
+    serves_as(cluster, 100)?;
+    colby.run(&["test", "!", "-e", TOKEN])?.ok().map(drop)
+}
+
+fn reboot(cluster: &mut Cluster) -> TestResult {
+    give_token(cluster, CREDENTIAL)?;
+    cluster.reboot("colby")?;
+    serves_as(cluster, 100)
+}
+
+fn power_off(cluster: &mut Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    let mark = colby.kernel_mark();
+    colby
+        .run(&["systemctl", "start", "--no-block", "poweroff.target"])?
+        .ok()?;
+    colby.wait_kernel_line(mark, "reboot: ")?;
+    cluster.power_off("colby");
+    check_eq!(snids(cluster)?, [1], "the nodes");
+    cluster.power_on("colby")?;
+    serves_as(cluster, 101)
+}
+
+fn same_address(cluster: &mut Cluster) -> TestResult {
+    // The server sees no end of the manager's connection.
+    let die = "systemctl kill --signal STOP smd; rm -r /var/lib/dsi/node; sync";
+    cluster.node("colby")?.sh(die)?.ok()?;
+    cluster.power_off("colby");
+    cluster.power_on("colby")?;
+    serves_as(cluster, 102)
+}
+
+fn copy(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    munster
+        .sh("tar -C /var/lib/dsi -cf /root/node.tar node")?
+        .ok()?;
+    colby.write("/root/node.tar", munster.read("/root/node.tar")?)?;
+    let copy = format!(
+        "smd depart; smd reset --force; tar -C /var/lib/dsi -xf /root/node.tar; rm {CREDENTIAL}; systemctl start smd"
+    );
+    in_parallel(&[(colby, &copy)])?;
+    colby.poll(&["journalctl", "-u", "smd"], "is a copy of it")?;
+    munster.poll(&["dsictl", "alarms"], "duplicate-identity")?;
+    give_token(cluster, TOKEN)?;
+    cluster.reboot("colby")?;
+    serves_as(cluster, 103)?;
+    let log = cluster.node("munster")?.run(&["journalctl", "-u", "smd"])?;
+    log.says("connected to a server")?
+        .says_not("session was closed")
+        .map(drop)
+}
