@@ -7,6 +7,7 @@
 mod elections;
 mod group;
 mod network;
+mod pools;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -127,12 +128,18 @@ impl Net {
     }
 
     async fn commit(&self, command: Command, files: Vec<u8>) -> RequestOutcome<Answer> {
+        let (command, parts) = (Some(Box::new(command)), 0);
+        self.write_entry(Proposal::Command {
+            command,
+            parts,
+            files,
+        })
+        .await
+    }
+
+    async fn write_entry(&self, proposal: Proposal) -> RequestOutcome<Answer> {
         for Up { raft, .. } in self.serving() {
-            let proposal = Proposal::Command {
-                command: Some(Box::new(command.clone())),
-                parts: 0,
-                files: files.clone(),
-            };
+            let proposal = proposal.clone();
             let written = timeout(Duration::from_millis(500), raft.client_write(proposal)).await;
             match written {
                 Ok(Ok(response)) => return RequestOutcome::Done(response.data),
@@ -178,7 +185,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
 
     let clients = Clients::of(&group.net);
     let (mut acknowledged, mut newest_policy) = (BTreeMap::new(), None);
-    let mut copies = BTreeMap::new();
+    let (mut copies, mut fleet) = (BTreeMap::new(), pools::Fleet::default());
     for step in 0..STEPS {
         let one = random.u64(shape.ids());
         let other = random.u64(shape.ids());
@@ -202,6 +209,9 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
                 let name = format!("n{step}");
                 if let RequestOutcome::Done(snid) = group.net.propose(&name, 7).await {
                     acknowledged.insert(name, snid);
+                }
+                if !matches!(shape, Shape::OldUpTo(_)) {
+                    fleet.step(&group.net).await;
                 }
                 if with_arbiter && step % 4 == 0 {
                     group.net.hand_over().await;
@@ -239,6 +249,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
                 let kept = states[0].token(name).map(|token| token.snid);
                 assert_eq!(kept, Some(*snid), "{name} was acknowledged");
             }
+            fleet.check(&states[0]);
             assert!(states[0].policies().keys().last().copied() >= newest_policy);
             for &version in states[0].policies().keys() {
                 let expected = compiled(version, 0);
