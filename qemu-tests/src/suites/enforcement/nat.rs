@@ -164,8 +164,10 @@ fn with_rules(
     let node = cluster.node(name)?;
     node.sh(&format!("{NAT}\n{rules}"))?.ok()?;
     let result = check();
-    node.sh("nft flush ruleset && { test ! -e /proc/net/ip_vs || ipvsadm --clear; }")?
-        .ok()?;
+    // A later client that draws the same port must not get this translation.
+    let clear =
+        "nft flush ruleset && conntrack -F && { test ! -e /proc/net/ip_vs || ipvsadm --clear; }";
+    node.sh(clear)?.ok()?;
     result
 }
 
