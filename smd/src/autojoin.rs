@@ -85,7 +85,7 @@ async fn use_token(
     if let Err(error) = std::fs::remove_file(TOKEN_FILE)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "cannot erase {TOKEN_FILE}; whoever reads it can enrol a machine");
+        tracing::warn!(%error, "cannot erase {TOKEN_FILE}; anyone who reads it can join the pool");
     }
     Ok(())
 }
