@@ -31,7 +31,7 @@ impl Membership for MembershipService {
             ));
         }
         let mut response = v1::CheckMembershipResponse::default();
-        // A quarantined node is told nothing that would make it join again.
+        // The reply must not make a quarantined node join again.
         let (is_member, is_superseded, is_quarantined) = {
             let state = context.store.state();
             response.has_policy = state.newest_policy() > 0;
