@@ -55,6 +55,7 @@ impl Identities for IdentityService {
         _: Request<v1::ListIdentitiesRequest>,
     ) -> Result<Response<v1::ListIdentitiesResponse>, Status> {
         let ((cluster, current), now) = (self.current()?, self.context.clock.now());
+        let further = self.context.store.state().further_token_keys();
         let identities = compute(move || {
             let zones = current.zones.iter().map(|(scid, zone)| {
                 let rotation = match (&zone.other, zone.has_next_root()) {
@@ -63,7 +64,12 @@ impl Identities for IdentityService {
                     (_, false) => "issuing",
                 };
                 Ok(v1::ZoneIdentity {
-                    domain: Some(zone_roots::describe(&cluster, (*scid, zone), now)?),
+                    domain: Some(zone_roots::describe(
+                        &cluster,
+                        (*scid, zone),
+                        &further,
+                        now,
+                    )?),
                     zone: zone.name.clone(),
                     rotation: rotation.to_owned(),
                 })

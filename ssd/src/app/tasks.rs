@@ -77,7 +77,7 @@ impl Components {
         tasks.spawn(async move { network::show(&shown, &showing).await });
         let (driven, raising) = (context.clone(), alarms.clone());
         tasks.spawn(async move {
-            let keep = || pools::drive(&driven, &raising);
+            let keep = || pools::drive(&driven, &raising, &identity);
             leadership::while_leading(driven.store.standing(), keep).await;
         });
         let (driven, counted) = (context.clone(), metrics.clone());

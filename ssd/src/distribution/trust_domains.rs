@@ -14,7 +14,7 @@ use tonic::Status;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::encode::Encoded;
-use crate::identity::zone_roots;
+use crate::identity::zone_roots::{self, FurtherKeys};
 use crate::state::SnId;
 use crate::state::identities::{Holder, Identities, Zone};
 
@@ -33,6 +33,7 @@ pub struct Published {
 /// All trust domains, encoded as the content of `TrustDomains`.
 struct Domains {
     zones: BTreeMap<u32, Arc<Zone>>,
+    further: FurtherKeys,
     /// Each zone's trust domain message, kept so that an unchanged zone keeps its CRLs.
     described: BTreeMap<u32, v1::TrustDomain>,
     /// Two encodings of the trust domains: one without the keys that sign JWTs, and one with them for nodes that host
@@ -46,6 +47,7 @@ impl Domains {
     fn new(
         cluster: &str,
         zones: BTreeMap<u32, Arc<Zone>>,
+        further: FurtherKeys,
         former: Option<&Self>,
         now: SystemTime,
     ) -> Result<Self, PkiError> {
@@ -53,10 +55,13 @@ impl Domains {
         let (mut public, mut hosted) = (Vec::new(), Vec::new());
         let mut end = [0; 2];
         for (&scid, zone) in &zones {
-            let unchanged = former.filter(|former| former.zones.get(&scid) == Some(zone));
+            let unchanged = former.filter(|former| {
+                former.zones.get(&scid) == Some(zone)
+                    && former.further.get(&scid) == further.get(&scid)
+            });
             let domain = match unchanged {
                 Some(former) => former.described[&scid].clone(),
-                None => zone_roots::describe(cluster, (scid, zone), now)?,
+                None => zone_roots::describe(cluster, (scid, zone), &further, now)?,
             };
             let mut message = v1::TrustDomains {
                 domains: vec![domain.clone()],
@@ -75,6 +80,7 @@ impl Domains {
         hosted.iter().for_each(|it| secret.extend_from_slice(it));
         Ok(Self {
             zones,
+            further,
             described,
             buffers: [public.into(), Bytes::from_owner(secret)],
             ends,
@@ -108,12 +114,19 @@ impl Published {
             zones,
             holders,
         }: Identities,
+        further: FurtherKeys,
         former: Option<&Self>,
         now: SystemTime,
     ) -> Result<Self, PkiError> {
         let domains = match former.map(|former| &former.domains) {
-            Some(former) if former.zones == zones => former.clone(),
-            former => Arc::new(Domains::new(cluster, zones, former.map(|it| &**it), now)?),
+            Some(former) if former.zones == zones && former.further == further => former.clone(),
+            former => Arc::new(Domains::new(
+                cluster,
+                zones,
+                further,
+                former.map(|it| &**it),
+                now,
+            )?),
         };
         Ok(Self {
             epoch,

@@ -1,5 +1,6 @@
 //! Creates and uses the zones' roots and token keys, which the [state](crate::state::identities) only stores.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use dsi_api::v1;
@@ -7,6 +8,9 @@ use dsi_pki::zone::{self, CaRequest, TokenKey};
 use dsi_pki::{Authority, Lifetime, PkiError, PrivateKey};
 
 use crate::state::identities::{NewRoot, NodeCa, Root, Secret, Zone};
+
+/// The token keys that are trusted besides those of the roots, by ScID.
+pub type FurtherKeys = BTreeMap<u32, Vec<Secret>>;
 
 fn trust_domain(cluster: &str, zone: &str) -> String {
     let id = zone::spiffe_id(cluster, zone);
@@ -63,6 +67,7 @@ pub fn certify(
 pub fn describe(
     cluster: &str,
     (scid, zone): (u32, &Zone),
+    further: &FurtherKeys,
     now: SystemTime,
 ) -> Result<v1::TrustDomain, PkiError> {
     let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH);
@@ -81,9 +86,12 @@ pub fn describe(
         };
         let withdrawn: Vec<_> = root.withdrawn.iter().map(entry).collect();
         let crl = authority(root)?.issue_crl(number, &withdrawn, now)?;
-        let key = TokenKey::from_pkcs8(&root.token_key.0)?;
         domain.roots_der.push(root.certificate_der.clone());
         domain.crls_der.push(crl);
+    }
+    let keys = zone.roots().map(|root| &root.token_key);
+    for key in keys.chain(further.get(&scid).into_iter().flatten()) {
+        let key = TokenKey::from_pkcs8(&key.0)?;
         domain.token_keys.push(v1::TokenKey {
             id: key.id(),
             public_key: key.public_key().to_vec(),

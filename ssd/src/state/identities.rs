@@ -2,7 +2,8 @@
 //! those nodes were issued.
 //!
 //! A node gets a zone's CA and token key only while the state lists it as a [`Holder`] of that zone. The change that
-//! ends this also withdraws its CAs and marks the token keys as exposed, so no change of leader can lose a withdrawal.
+//! ends this also withdraws its CAs and marks the token keys as exposed, so no change of leader can lose a withdrawal. A
+//! member that leaves its [pool](super::pools) starts a slower replacement of the keys instead.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,7 +87,7 @@ impl Zone {
         std::iter::once(&self.root).chain(&self.other)
     }
 
-    fn roots_mut(&mut self) -> impl Iterator<Item = &mut Root> {
+    pub(super) fn roots_mut(&mut self) -> impl Iterator<Item = &mut Root> {
         std::iter::once(&mut self.root).chain(&mut self.other)
     }
 

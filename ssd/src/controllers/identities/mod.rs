@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::distribution::policy_check::PolicyChecker;
 use crate::distribution::trust_domains::Published;
 use crate::error::StoreError;
+use crate::identity::zone_roots::FurtherKeys;
 use crate::metrics::Metrics;
 use crate::state::Command;
 use crate::state::format;
@@ -117,16 +118,20 @@ impl Controller {
             }
             self.settled = None;
             self.wanted.refresh(&store, &self.checker, now).await?;
-            let (cluster, identities) = {
+            let (cluster, identities, further) = {
                 let state = store.state();
-                (state.cluster().name.clone(), state.identities().clone())
+                (
+                    state.cluster().name.clone(),
+                    state.identities().clone(),
+                    state.further_token_keys(),
+                )
             };
             let (time, settings) = (self.context.clock.now(), &self.settings);
             let planner = &mut self.planner;
             let Some(command) =
                 planner.next(&cluster, &self.wanted, &identities, settings, time)?
             else {
-                self.publish(cluster, identities).await?;
+                self.publish(cluster, identities, further).await?;
                 self.settled = Some(inputs);
                 return Ok(());
             };
@@ -137,7 +142,12 @@ impl Controller {
         }
     }
 
-    async fn publish(&self, cluster: String, identities: Identities) -> Result<(), UpdateError> {
+    async fn publish(
+        &self,
+        cluster: String,
+        identities: Identities,
+        further: FurtherKeys,
+    ) -> Result<(), UpdateError> {
         if identities.epoch == 0 {
             return Ok(());
         }
@@ -150,7 +160,7 @@ impl Controller {
         {
             return Ok(());
         }
-        let encode = move || Published::new(&cluster, identities, former.as_deref(), now);
+        let encode = move || Published::new(&cluster, identities, further, former.as_deref(), now);
         publisher.send_replace(Some(Arc::new(spawn_blocking(encode).await??)));
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! Removes the pools' members that stay offline, and frees the SnIDs of former members.
+//! Removes the pools' members that stay offline, and withdraws the token keys and frees the SnIDs of former members.
 
 mod offline;
+mod rollovers;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -10,7 +11,9 @@ use dsi_api::v1::Severity;
 use tokio::time::{Instant, sleep};
 
 use self::offline::Offline;
+use self::rollovers::Rollovers;
 use super::key_rotation;
+use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::detection::AlarmStore;
 use crate::state::SnId;
@@ -34,13 +37,14 @@ struct Controller<'a> {
 }
 
 /// Runs on the leader.
-pub async fn drive(context: &Context, alarms: &AlarmStore) {
+pub async fn drive(context: &Context, alarms: &AlarmStore, identity: &IdentitySettings) {
     let mut controller = Controller {
         context,
         alarms,
         offline: HashMap::new(),
         raised: HashMap::new(),
     };
+    let mut rollovers = Rollovers::new(identity.trust_delay);
     context.presence.begin_term();
     loop {
         let pools = context.store.state().pools().by_name.clone();
@@ -53,6 +57,9 @@ pub async fn drive(context: &Context, alarms: &AlarmStore) {
             if let Err(error) = removed.and(controller.free_snids(name, pool).await) {
                 tracing::warn!(pool = name, %error, "failed to update the pool; retrying");
             }
+        }
+        if let Err(error) = rollovers.advance(context).await {
+            tracing::warn!(%error, "failed to replace token keys that a former member has; retrying");
         }
         sleep(TICK).await;
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Holder, Pool, PoolRejection, PoolToken, Row, Settings, token_id};
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
+use crate::state::identities::{Record, Secret};
 use crate::state::journal::Act;
 use crate::state::roles::Role;
 use crate::state::tokens::TOKEN_MEMORY_MS;
@@ -40,6 +41,8 @@ pub(crate) enum PoolCommand {
     Retire(String),
     /// Ends it.
     Release(String),
+    /// Takes the next step of these replacements of token keys, each with a new key.
+    RollOver(Vec<(String, Secret)>),
 }
 
 /// A machine that has met its token's requirements.
@@ -88,9 +91,10 @@ impl State {
                 Ok((Vec::new(), vec![Row::Token(id.clone(), Some(token))]))
             }
             PoolCommand::Join(joiner) => self.join_pool(joiner, act),
-            PoolCommand::Depart(snid, certified) => self.depart(*snid, *certified),
+            PoolCommand::Depart(snid, certified) => self.depart(*snid, *certified, act.unix_ms),
             PoolCommand::Retire(name) => self.retire(name, act.unix_ms),
             PoolCommand::Release(name) => self.release(name, act.unix_ms),
+            PoolCommand::RollOver(steps) => self.roll_over(steps),
         }?;
         changes.extend(entry);
         Ok((changes, rows))
@@ -206,12 +210,20 @@ impl State {
         Ok((changes, rows))
     }
 
-    fn depart(&self, snid: SnId, certified: i64) -> Decided {
+    fn depart(&self, snid: SnId, certified: i64, now_unix_ms: i64) -> Decided {
         let holder = self.pools.holders.get(&snid);
         let is_meant = holder.is_some_and(|it| it.certified == certified);
         let node = self.admitted_node(snid).filter(|_| is_meant);
         let name = node.ok_or(PoolRejection::MustStay(snid))?.name.clone();
-        let (_, changes) = self.decide(&Command::RemoveNode { name })?;
-        Ok((changes, Vec::new()))
+        let (_, mut changes) = self.decide(&Command::RemoveNode { name })?;
+        let rows = self.start_rollovers(&mut changes, now_unix_ms / 1000);
+        // A zone's record holds its CRLs, so it can be long.
+        changes.retain(|change| match change {
+            Change::Identity(Record::Zone(scid, zone)) => {
+                self.identities.zones.get(scid) != zone.as_ref()
+            }
+            _ => true,
+        });
+        Ok((changes, rows))
     }
 }

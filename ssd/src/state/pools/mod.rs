@@ -7,6 +7,7 @@
 mod command;
 mod rejection;
 mod reuse;
+mod token_keys;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,6 +19,7 @@ use subtle::ConstantTimeEq as _;
 pub use self::command::PoolRequest;
 pub(crate) use self::command::{Joiner, PoolCommand};
 pub use self::rejection::PoolRejection;
+use self::token_keys::Rollover;
 use super::roles::Role;
 use super::{Node, SnId, State};
 
@@ -74,6 +76,7 @@ pub(crate) enum Row {
     Pool(String, Option<Pool>),
     Token(String, Option<PoolToken>),
     Holder(SnId, Option<Holder>),
+    Rollover(String, Option<Rollover>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,6 +85,7 @@ pub(crate) struct Pools {
     /// By their ids.
     pub(crate) tokens: BTreeMap<String, PoolToken>,
     pub(crate) holders: BTreeMap<SnId, Holder>,
+    pub(crate) rollovers: BTreeMap<String, Rollover>,
 }
 
 /// The id of the token with this hash. It is no secret.
@@ -152,6 +156,7 @@ impl State {
             Row::Pool(name, pool) => set(&mut self.pools.by_name, name, pool),
             Row::Token(id, token) => set(&mut self.pools.tokens, id, token),
             Row::Holder(snid, holder) => set(&mut self.pools.holders, snid, holder),
+            Row::Rollover(key, rollover) => set(&mut self.pools.rollovers, key, rollover),
         }
     }
 }

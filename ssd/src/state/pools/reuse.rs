@@ -68,6 +68,7 @@ impl State {
         self.epochs.active >= retired.needed_epoch()
             && canary.is_none_or(|it| !retired.snids.iter().any(|snid| it.nodes.contains(snid)))
             && now_unix_ms / 1000 > retired.since + PAUSE_SECONDS
+            && !self.trusts_token_key_of(retired.since)
             && self.delaying(retired).is_empty()
     }
 

@@ -11,6 +11,7 @@ pub(crate) fn put(to: &WriteTransaction, row: &Row) -> Result<(), redb::Error> {
         Row::Pool(name, it) => (format!("pool/{name}"), it.as_ref().map(json)),
         Row::Token(id, it) => (format!("pool-token/{id}"), it.as_ref().map(json)),
         Row::Holder(snid, it) => (format!("pool-holder/{snid}"), it.as_ref().map(json)),
+        Row::Rollover(id, it) => (format!("pool-rollover/{id}"), it.as_ref().map(json)),
     };
     let mut table = to.open_table(META)?;
     match value {
@@ -29,6 +30,9 @@ pub(super) fn read(key: &str, bytes: &[u8]) -> Result<Option<Row>, Damage> {
             record("meta", key, snid.as_bytes())?,
             Some(record("meta", key, bytes)?),
         ),
+        Some(("pool-rollover", id)) => {
+            Row::Rollover(id.to_owned(), Some(record("meta", key, bytes)?))
+        }
         _ => return Ok(None),
     }))
 }
