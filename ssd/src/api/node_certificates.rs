@@ -244,13 +244,19 @@ impl NodeCertificates {
     /// The certificate of a manager's secondary CA.
     ///
     /// # Errors
-    /// See [`NodeCertificates::admit`]; or the key cannot be certified, or the node has had too many.
+    /// See [`NodeCertificates::admit`]; or the key cannot be certified, or the node has had too many or is in a pool.
     pub async fn secondary(
         &self,
         caller: &CallingNode,
         request_der: &[u8],
     ) -> Result<Vec<u8>, Status> {
         self.admit(caller).await?;
+        if self.context.store.state().pools().of(caller.snid).is_some() {
+            return Err(Status::failed_precondition(
+                "a pool's member gets no CA for its programs, because their names would also fit the next holder of its \
+                 SnID; use the zones' SPIFFE identities",
+            ));
+        }
         self.spend(caller.snid, |recent| &mut recent.secondaries)?;
         let node = (self.context.store.state().cluster().uuid, caller.snid);
         let (ca, now) = (self.ca.borrow().clone(), self.context.clock.now());
