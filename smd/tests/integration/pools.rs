@@ -1,16 +1,22 @@
 //! Pools with real servers and managers, and copies of a node.
 
-use std::time::{Duration, Instant};
+mod churn;
 
+use std::time::Duration;
+
+use dsi_api::spiffe::JwtBundlesRequest;
 use dsi_api::v1::{self, alarms_client::AlarmsClient, pools_client::PoolsClient};
 use dsi_enrolment::token::{JoinToken, Joining};
-use dsi_testing::{Cluster, effort, until, until_ok, until_true};
+use dsi_pki::zone::Token;
+use dsi_testing::{Cluster, until, until_ok, until_true};
 use smd::identity::join::{JoinOptions, join};
 use smd::identity::membership::{self, MembershipError};
 use smd::store::directory::Directory;
 use tonic::Code;
 
+use crate::support::workload::{client, fetch, first, marked};
 use crate::support::{ClusterExt as _, Node, assert_refused, greet, refusal, until_in_force};
+use crate::workload::{Site, WEB, WEB_DOMAIN, serve};
 
 /// Creates the pool `web` with these SnIDs. Its members may leave, and may be offline for an hour.
 async fn create(cluster: &Cluster, first: u32, last: u32) {
@@ -166,6 +172,23 @@ async fn former_holder_of_an_snid_can_neither_pose_as_the_next_nor_harm_it() {
         depart(&cluster, &fixed).await,
         Err(MembershipError::MustStay(_))
     ));
+    let certify = async |node: &Node| {
+        let (directory, life) = (
+            Directory::new(&node.directory),
+            (std::time::SystemTime::now(), Duration::from_secs(60)),
+        );
+        smd::identity::secondary::certify(&directory, &cluster.known(), 10, life)
+            .await
+            .map(drop)
+    };
+    certify(&fixed).await.unwrap();
+    assert!(
+        certify(&former)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("a pool's member")
+    );
     former.kernel.unload();
     until_alarm(&cluster, "module-lost", "web").await;
     depart(&cluster, &former).await.unwrap();
@@ -247,33 +270,119 @@ async fn offline_member_is_removed_unless_most_are_offline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn machines_that_join_at_once_get_different_snids_across_a_change_of_leader() {
-    let mut cluster = Cluster::start().await;
-    let _others = cluster.grow().await;
-    let count = effort(40, 500);
-    create(&cluster, 100, 99 + count).await;
-    let token = token(&cluster, |it| it.max_uses = count.into()).await;
-    let (began, mut joins) = (Instant::now(), tokio::task::JoinSet::new());
-    for n in 0..count {
-        let directory = Directory::new(&cluster.node_directory(&format!("n{n}")));
-        let options = JoinOptions::at(&[std::net::Ipv4Addr::from_bits((10 << 24) + 1 + n).into()]);
-        let token = token.clone();
-        joins.spawn(async move {
-            loop {
-                match join(&directory, &token, &options).await {
-                    Ok(node) => return node.snid,
-                    Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
-                }
-            }
-        });
+async fn departure_withdraws_the_token_key_before_reuse_and_spares_other_nodes_tokens() {
+    let site = Site::start().await;
+    let (cluster, hour) = (&site.cluster, Duration::from_secs(3600));
+    // So that only its key can make a token invalid.
+    site.node
+        .config
+        .send_modify(|it| it.identity.token_lifetime = hour);
+    create(cluster, 100, 100).await;
+    let join_token = token(cluster, |_| {}).await;
+    let issued = async || site.token(WEB, &["db"], "").await.unwrap();
+    let key = |token: &str| Token::parse(token).unwrap().key_id().to_owned();
+    let is_valid = async |token: &str| site.validate(token, "db").await.is_ok();
+    let until_keys = async |count| {
+        until_true("the bundle has the keys", async || {
+            let mut client = client(&site.socket, WEB);
+            let stream = client.fetch_jwt_bundles(marked(JwtBundlesRequest {}));
+            let bundles = first(stream).await.unwrap().0.bundles;
+            String::from_utf8_lossy(&bundles[WEB_DOMAIN])
+                .matches("\"kid\"")
+                .count()
+                == count
+        })
+        .await;
+    };
+    let member = async |name| {
+        let node = cluster.node_with(&join_token, name, "10.0.0.1").await;
+        let socket = serve(&node);
+        until_ok("it hosts the zone", async || fetch(&socket, WEB).await).await;
+        node
+    };
+    let (leaving, before) = (member("leaving").await, issued().await);
+    depart(cluster, &leaving).await.unwrap();
+    until_keys(2).await;
+    assert_eq!(key(&issued().await), key(&before));
+    until_true("the next key signs", async || {
+        cluster.advance(Duration::from_secs(10));
+        key(&issued().await) != key(&before)
+    })
+    .await;
+    until_keys(3).await;
+    let after = issued().await;
+    assert!(is_valid(&before).await && is_valid(&after).await);
+    assert_eq!(pool(cluster).await.free, 0);
+    until_true("its SnID is free", async || {
+        cluster.advance(Duration::from_secs(10));
+        pool(cluster).await.free == 1
+    })
+    .await;
+    until_keys(1).await;
+    assert!(!is_valid(&before).await && is_valid(&after).await);
+
+    // A quarantine does not wait for a rollover that is in progress.
+    depart(cluster, &member("next").await).await.unwrap();
+    until_keys(2).await;
+    let other = cluster.node("colby", "192.0.2.2").await;
+    let socket = serve(&other);
+    until_ok("it hosts the zone", async || fetch(&socket, WEB).await).await;
+    let request = v1::SetQuarantineRequest {
+        name: "colby".into(),
+        held: true,
+        ..Default::default()
+    };
+    cluster.admin().await.set_quarantine(request).await.unwrap();
+    until_keys(1).await;
+    assert!(!is_valid(&after).await && is_valid(&issued().await).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_with_a_machine_ca_admits_only_the_host_that_its_certificate_names() {
+    let cluster = Cluster::start().await;
+    create(&cluster, 100, 199).await;
+    let script = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc'
+        for ca in owner foreign; do
+          $new -subj /CN=$ca -keyout $ca.key -out $ca.pem
+          for host in web1 web2; do
+            $new -subj /CN=$host -keyout $ca-$host.key -out $ca-$host.pem -CA $ca.pem -CAkey $ca.key \\
+              -addext subjectAltName=DNS:$host -addext basicConstraints=CA:false -addext extendedKeyUsage=clientAuth
+          done
+        done
+        openssl x509 -in owner.pem -outform der";
+    let mut shell = std::process::Command::new("sh");
+    let made = shell
+        .args(["-ec", script])
+        .current_dir(&cluster.directory)
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let files = |name: &str| {
+        let path = cluster.node_directory(name);
+        Some((path.with_extension("pem"), path.with_extension("key")))
+    };
+    let token = token(&cluster, |it| it.machine_ca_der.clone_from(&made.stdout)).await;
+    let attempt = async |name: &str, certificate| {
+        let options = JoinOptions {
+            certificate,
+            ..JoinOptions::at(&["10.0.0.1".parse().unwrap()])
+        };
+        join(
+            &Directory::new(&cluster.node_directory(name)),
+            &named(&token, name),
+            &options,
+        )
+        .await
+    };
+    assert!(attempt("web1", None).await.is_err());
+    for wrong in ["foreign-web1", "owner-web2"] {
+        assert!(refusal(attempt("web1", files(wrong)).await).is_err());
     }
-    let mut snids = vec![joins.join_next().await.unwrap().unwrap()];
-    cluster.first.stop().await;
-    snids.extend(dsi_testing::within("all have joined", joins.join_all()).await);
-    println!("{count} machines joined in {:?}", began.elapsed());
-    snids.sort_unstable();
-    assert_eq!(snids, Vec::from_iter(100..100 + count));
-    assert_eq!(pool(&cluster).await.tokens[0].uses, u64::from(count));
+    until_alarm(&cluster, "join-refused", "pool web").await;
+    assert_eq!(
+        attempt("web1", files("owner-web1")).await.unwrap().snid,
+        100
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,27 +99,7 @@ impl ClusterExt for Cluster {
 
     async fn node_with(&self, token: &JoinToken, name: &str, address: &str) -> Node {
         let description = self.join(token, name, address).await.unwrap();
-        let kernel = FakeKernel::new();
-        let mut node = Node {
-            description,
-            directory: self.node_directory(name),
-            kernel,
-            clock: self.clock(),
-            config: watch::Sender::new(ManagerConfig {
-                directory: self.node_directory(name),
-                metrics: None,
-                servers: None,
-                revocation_port: 0,
-                relay_listen: None,
-                relay: None,
-                addresses: smd::config::AddressSettings::default(),
-                identity: smd::config::IdentitySettings::default(),
-            }),
-            boot: None,
-            watchdog: Watchdog::default(),
-            suspended: Arc::default(),
-            manager: None,
-        };
+        let mut node = Node::new(description, &self.node_directory(name), self.clock());
         node.start().await;
         self.until_node(&node.description.name, "the manager is connected", |node| {
             node.connected
@@ -187,25 +167,37 @@ pub struct Node {
 }
 
 impl Node {
+    /// A node that has joined in this directory. Its manager does not run.
+    pub fn new(description: NodeDescription, directory: &Path, clock: time::Clock) -> Self {
+        Self {
+            description,
+            directory: directory.to_owned(),
+            kernel: FakeKernel::new(),
+            clock,
+            config: watch::Sender::new(ManagerConfig {
+                directory: directory.to_owned(),
+                metrics: None,
+                servers: None,
+                revocation_port: 0,
+                relay_listen: None,
+                relay: None,
+                addresses: smd::config::AddressSettings::default(),
+                identity: smd::config::IdentitySettings::default(),
+            }),
+            boot: None,
+            watchdog: Watchdog::default(),
+            suspended: Arc::default(),
+            manager: None,
+        }
+    }
+
     /// Another machine with a copy of this one's directory. Its manager does not run.
     pub fn copied_to(&self, directory: &Path) -> Self {
         std::fs::create_dir(directory).unwrap();
         for name in ["node.json", "node.key", "ca.pem", "anchor.der"] {
             std::fs::copy(self.directory.join(name), directory.join(name)).unwrap();
         }
-        let mut config = self.config.borrow().clone();
-        directory.clone_into(&mut config.directory);
-        Self {
-            description: self.description.clone(),
-            directory: directory.to_owned(),
-            kernel: FakeKernel::new(),
-            clock: self.clock.clone(),
-            config: watch::Sender::new(config),
-            boot: None,
-            watchdog: Watchdog::default(),
-            suspended: Arc::default(),
-            manager: None,
-        }
+        Self::new(self.description.clone(), directory, self.clock.clone())
     }
 
     pub async fn start(&mut self) {

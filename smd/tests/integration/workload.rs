@@ -27,7 +27,7 @@ pub const DB: u32 = 20;
 const VAULT: u32 = 30;
 
 const WEB_ID: &str = "spiffe://web.test.dsi.internal/web";
-const WEB_DOMAIN: &str = "spiffe://web.test.dsi.internal";
+pub const WEB_DOMAIN: &str = "spiffe://web.test.dsi.internal";
 const DB_DOMAIN: &str = "spiffe://db.test.dsi.internal";
 
 pub const DENY_WEB: &str = r#"<deny from="web" to="default" unix="/run/dsi/workload.sock"/>"#;
@@ -82,7 +82,12 @@ impl Site {
         assert_eq!(status.await.code(), code);
     }
 
-    async fn token(&self, scid: u32, audience: &[&str], spiffe_id: &str) -> Result<String, Status> {
+    pub async fn token(
+        &self,
+        scid: u32,
+        audience: &[&str],
+        spiffe_id: &str,
+    ) -> Result<String, Status> {
         let request = marked(JwtsvidRequest {
             audience: audience.iter().map(|it| (*it).to_owned()).collect(),
             spiffe_id: spiffe_id.to_owned(),
@@ -92,7 +97,7 @@ impl Site {
     }
 
     /// The subject of a token, if the API validates it for `db`.
-    async fn validate(&self, token: &str, audience: &str) -> Result<String, Status> {
+    pub async fn validate(&self, token: &str, audience: &str) -> Result<String, Status> {
         let request = marked(ValidateJwtsvidRequest {
             audience: audience.to_owned(),
             svid: token.to_owned(),
@@ -119,7 +124,7 @@ impl Site {
 }
 
 /// Makes a node serve the Workload API, in a directory that does not exist yet.
-fn serve(node: &Node) -> PathBuf {
+pub fn serve(node: &Node) -> PathBuf {
     let socket = node.directory.with_extension("run").join("workload.sock");
     let config = &node.config;
     config.send_modify(|config| config.identity.socket = Some(socket.clone()));
