@@ -37,11 +37,12 @@ pub enum LeaveError {
         "{0} exists, so every copy would have a server's or an administrator's keys; prepare the image on another machine"
     )]
     Secrets(&'static str),
-    /// This unit keeps the network from starting before ordinary services.
+    /// This ordering cycle keeps the network from starting before ordinary services.
     #[error(
-        "{0} is enabled, so the network would start too late for the join; use systemd-networkd or ifupdown, and nftables"
+        "the join must run between the network and all ordinary services, but one of those starts before the network; \
+         give it DefaultDependencies=no, or disable it:\n{0}"
     )]
-    LateNetwork(&'static str),
+    LateNetwork(String),
     /// A node is reset only on request.
     #[error(
         "this machine is a node. With --force, it loses its identity and its stored policy; then remove its name with `dsictl \

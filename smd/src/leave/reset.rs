@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use super::{LeaveError, SERVER, files, manager};
 use crate::store::directory::Directory;
@@ -9,8 +10,30 @@ use crate::systemctl::systemctl;
 
 /// An administrator's profile.
 const PROFILE: &str = "/etc/dsi/admin";
-/// With these, the network starts after `sysinit.target`, which waits for the join.
-const LATE_NETWORK: [&str; 2] = ["NetworkManager.service", "firewalld.service"];
+
+/// Fails if the join is part of an ordering cycle, which systemd could break by skipping it.
+fn check_order() -> Result<(), LeaveError> {
+    let verified = Command::new("systemd-analyze")
+        .args([
+            "verify",
+            "--generators",
+            "--man=no",
+            "--recursive-errors=no",
+            "default.target",
+        ])
+        .output()
+        .map_err(LeaveError::step("run systemd-analyze"))?;
+    let report = String::from_utf8_lossy(&verified.stderr);
+    let is_cycle = |it: &&str| it.contains("ordering cycle") || it.contains("Found dependency on");
+    let cycles = Vec::from_iter(report.lines().filter(is_cycle)).join("\n");
+    match cycles.contains("dsi-join.service") {
+        true => Err(LeaveError::LateNetwork(cycles)),
+        false if verified.status.success() => Ok(()),
+        false => Err(LeaveError::step("check the order of the boot")(
+            std::io::Error::other(report.trim().to_owned()),
+        )),
+    }
+}
 
 /// Deletes the node's files, and has the machine join at its next boot. The module keeps its policy until then.
 ///
@@ -26,18 +49,20 @@ pub fn reset(directory: &Directory, force: bool) -> Result<(), LeaveError> {
     {
         return Err(LeaveError::Secrets(path));
     }
-    // Asking fails for a unit that is disabled or missing.
-    let is_enabled =
-        |unit: &&str| systemctl(&["is-enabled", unit]).is_ok_and(|it| it.trim() == "enabled");
-    if let Some(unit) = LATE_NETWORK.into_iter().find(is_enabled) {
-        return Err(LeaveError::LateNetwork(unit));
-    }
     if directory.has_joined() && !force {
         return Err(LeaveError::Member);
     }
+    // Asking fails for a unit that is disabled.
+    let was_enabled = systemctl(&["is-enabled", "dsi-join.service"]).is_ok();
     // First, so that no interruption leaves a machine that boots without waiting for a policy.
     systemctl(&["enable", "dsi-join.service"])
         .map_err(LeaveError::step("enable dsi-join.service"))?;
+    let checked = check_order();
+    if checked.is_err() && !was_enabled {
+        systemctl(&["disable", "dsi-join.service"])
+            .map_err(LeaveError::step("disable dsi-join.service"))?;
+    }
+    checked?;
     files::mark_leaving(directory.path())?;
     manager::stop(directory.path())?;
     files::delete_node(directory.path())?;

@@ -19,7 +19,7 @@ pub const SUITE: Suite = Suite {
     name: "fleet",
     proves: "a machine joins its pool at boot, before its services start, and leaves it at shutdown",
     nodes: &[MUNSTER, COLBY],
-    needs: &[Need::Packages, Need::Machine],
+    needs: &[Need::Packages, Need::Machine, Need::Programs],
     setup,
     tests: tests! {
         "services-wait-under-a-revoked-token-and-start-confined-under-a-valid-one" => first_boot,
@@ -27,6 +27,8 @@ pub const SUITE: Suite = Suite {
         "power-off-leaves-and-a-credential-joins-again" => power_off,
         "new-machine-takes-the-address-of-a-dead-one" => same_address,
         "copy-is-refused-without-a-token-and-joins-with-one" => copy,
+        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 104),
+        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 105),
     },
 };
 
@@ -43,21 +45,40 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open"
 const SHOP: &str = "[Service]\nType=oneshot\nRemainAfterExit=yes\n\
     ExecStart=test -e /run/dsi/policy-in-force\nExecStart=curl -fsS --retry 5 --max-time 30 -o /dev/null http://10.77.0.1:8000/\n\
     [Install]\nWantedBy=multi-user.target\n";
+/// An ordinary service that the network waits for.
+const LATE: &str = "[Unit]\nWants=network-pre.target\nBefore=network-pre.target\n[Service]\nExecStart=true\n\
+    [Install]\nWantedBy=multi-user.target\n";
+/// Undoes the harness's setup of the network, and announces the interface to udev.
+const UNPLUG: &str = "[Unit]\nDefaultDependencies=no\nAfter=systemd-udevd.service\nWants=network-pre.target\n\
+    Before=network-pre.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+    ExecStart=ip address flush dev eth0\nExecStart=ip link set eth0 down\n\
+    ExecStart=udevadm trigger --action=add --subsystem-match=net\n[Install]\nWantedBy=sysinit.target\n";
+const IFUPDOWN: &str = "systemctl enable unplug networking
+    printf 'allow-hotplug eth0\\niface eth0 inet static\\n address 10.77.0.2/24\\n' >/etc/network/interfaces";
+const NETWORK_MANAGER: &str = "systemctl disable networking; : >/etc/network/interfaces
+    systemctl enable NetworkManager firewalld; umask 077
+    nmcli --offline connection add type ethernet ifname eth0 ip4 10.77.0.2/24 ipv6.method disabled \\
+      >/etc/NetworkManager/system-connections/lan.nmconnection";
 const TOKEN: &str = "/etc/dsi/join.token";
 const CREDENTIAL: &str = "/etc/credstore/dsi.token";
 
 fn setup(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     colby.write("/etc/systemd/system/shop.service", SHOP)?;
+    colby.write("/etc/systemd/system/late.service", LATE)?;
+    colby.write("/etc/systemd/system/unplug.service", UNPLUG)?;
     munster.write("/root/policy.xml", POLICY)?;
     let install = provisioning("");
     let server = format!(
         "{install}\ndsictl cluster init shop --server {}:{PORT}; systemctl start ssd",
         munster.ip
     );
-    let image =
-        format!("{install}\nsystemctl enable shop; mkdir -p /etc/dsi /etc/credstore
-         smd reset 2>&1 | grep 'firewalld.service is enabled'; systemctl disable firewalld; smd reset");
+    let image = format!(
+        "{install}\nsystemctl enable shop; mkdir -p /etc/dsi /etc/credstore
+         systemctl disable firewalld; systemctl enable late systemd-networkd
+         smd reset 2>&1 | grep late.service; test \"$(systemctl is-enabled dsi-join)\" = disabled
+         systemctl disable late systemd-networkd systemd-networkd.socket; smd reset"
+    );
     in_parallel(&[(munster, &server), (colby, &image)])?;
     join(munster, munster)?;
     munster.run(&["systemctl", "restart", "smd"])?.ok()?;
@@ -143,7 +164,8 @@ fn reboot(cluster: &mut Cluster) -> TestResult {
     serves_as(cluster, 100)
 }
 
-fn power_off(cluster: &mut Cluster) -> TestResult {
+/// Shuts colby down, checks that it has left, and boots it again.
+fn power_cycle(cluster: &mut Cluster) -> TestResult {
     let colby = cluster.node("colby")?;
     let mark = colby.kernel_mark();
     colby
@@ -152,7 +174,11 @@ fn power_off(cluster: &mut Cluster) -> TestResult {
     colby.wait_kernel_line(mark, "reboot: ")?;
     cluster.power_off("colby");
     check_eq!(snids(cluster)?, [1], "the nodes");
-    cluster.power_on("colby")?;
+    Ok(cluster.power_on("colby")?)
+}
+
+fn power_off(cluster: &mut Cluster) -> TestResult {
+    power_cycle(cluster)?;
     serves_as(cluster, 101)
 }
 
@@ -184,4 +210,15 @@ fn copy(cluster: &mut Cluster) -> TestResult {
     log.says("connected to a server")?
         .says_not("session was closed")
         .map(drop)
+}
+
+/// Switches colby to another way of configuring its network. It has no token when this ends.
+fn with_network(cluster: &mut Cluster, script: &str, snid: u64) -> TestResult {
+    give_token(cluster, CREDENTIAL)?;
+    let script = format!("{script}\nsmd reset --force");
+    in_parallel(&[(cluster.node("colby")?, &script)])?;
+    cluster.reboot("colby")?;
+    serves_as(cluster, snid)?;
+    cluster.node("colby")?.remove(CREDENTIAL)?;
+    power_cycle(cluster)
 }
