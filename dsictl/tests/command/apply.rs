@@ -455,7 +455,7 @@ fn history_is_dropped_only_after_a_security_officer_sets_a_retention() {
 }
 
 #[test]
-fn if_changed_applies_a_policy_once_and_needs_no_key_to_find_that_out() {
+fn if_changed_applies_a_policy_once_and_like_a_dry_run_needs_no_key() {
     let world = World::start();
     let file = world.cluster.file("policy.xml");
     let apply = |label: &str| {
@@ -482,4 +482,8 @@ fn if_changed_applies_a_policy_once_and_needs_no_key_to_find_that_out() {
     std::fs::remove_file(world.cluster.file("signer.key")).unwrap();
     apply("b").ends(0);
     apply("c").ends(1);
+    for _ in 0..2 {
+        let run = world.dsictl(&["policy", "apply", "--dry-run", file.to_str().unwrap()]);
+        assert_eq!(run.ends(0).stdout, "dry run: this would be policy 3\n");
+    }
 }

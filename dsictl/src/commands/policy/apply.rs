@@ -40,6 +40,9 @@ pub struct PolicyApply {
     /// Do nothing if the active policy has the same files, byte for byte. That check needs no signing key
     #[arg(long)]
     pub if_changed: bool,
+    /// Validate the policy and check it for lockouts and live flows, but neither sign nor send it
+    #[arg(long)]
+    pub dry_run: bool,
     /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
@@ -79,7 +82,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         document,
     };
     let session = Session::open(profile)?;
-    let signer = (!arguments.if_changed)
+    let signer = (!arguments.if_changed && !arguments.dry_run)
         .then(|| session.signer())
         .transpose()?;
     session.with_leader(async |mut client| {
@@ -92,7 +95,6 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
                 return output.line(&Step::Unchanged { version });
             }
         }
-        let signer = signer.map_or_else(|| session.signer(), Ok)?;
         // A canary policy without `--confirm-within` gets the longest confirmation period, so that it is rolled back
         // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
@@ -110,6 +112,10 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             let (since_ms, strict) = (live::start_ms(arguments.since), arguments.keep_flows);
             live::check(&session, &mut client, asked, since_ms, strict, output).await?;
         }
+        if arguments.dry_run {
+            return output.line(&Step::Checked { version });
+        }
+        let signer = signer.map_or_else(|| session.signer(), Ok)?;
         let mut confirmation =
             Confirmation::sign(within, version, &session, &signer, &mut client, &status).await?;
         if let Some(confirmation) = &mut confirmation {

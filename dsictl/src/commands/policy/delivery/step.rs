@@ -27,6 +27,8 @@ pub enum Step {
     },
     /// The active policy has the same files, so nothing was applied.
     Unchanged { version: u64 },
+    /// A dry run has found no obstacle to applying the policy with this version.
+    Checked { version: u64 },
     /// The policy needs more signatures before it can be applied.
     NeedsSignatures {
         version: u64,
@@ -151,6 +153,7 @@ impl Report for Step {
             Self::NodeError { node, error, .. } => {
                 writeln!(out, "{node}: ERROR: {}", replace_unprintable(error))
             }
+            Self::Checked { version } => writeln!(out, "dry run: this would be policy {version}"),
             Self::Unchanged { version } => {
                 writeln!(out, "policy {version} is active, and has the same files")
             }
