@@ -1,0 +1,11 @@
+---
+namespace: dsi
+name: cluster
+version: 1.0.0
+description: Installs, enrols and upgrades a DSI cluster, and applies its policy
+repository: https://example.org/dsi
+readme: README.md
+authors: [The DSI authors]
+license: [GPL-2.0-only, Apache-2.0]
+tags: [linux, security]
+build_ignore: [.ansible, .ansible-lint]

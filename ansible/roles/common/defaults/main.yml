@@ -1,0 +1,23 @@
+---
+# The defaults of all roles. docs/integrations/ansible.md describes them.
+dsi_suite: trixie
+dsi_node_packages: [dsi, dsi-dkms, dsi-headers]
+dsi_server_packages: [dsi, dsi-server]
+dsi_package_state: present
+dsi_admin_host: "{{ groups.dsi_servers[0] }}"
+dsi_profile: /etc/dsi/admin
+dsi_name: "{{ inventory_hostname }}"
+# In a delegated task, a plain ansible_host can be the delegate's.
+dsi_server_address: "{{ hostvars[inventory_hostname].ansible_host | default(inventory_hostname) }}"
+dsi_arbiter: false
+dsi_token_options: []
+dsi_join_options: []
+dsi_policy_includes: []
+dsi_apply_options: []
+dsi_backup_directory: /root
+
+# Not settings.
+dsi_ctl: [dsictl, --profile, "{{ dsi_profile }}"]
+dsi_listed_as: ["{{ dsi_server_address }}", "{{ dsi_server_address }}:7430", "[{{ dsi_server_address }}]:7430"]
+dsi_online: [leads, votes, stands by]
+dsi_packages: "{{ dsi_node_packages if 'dsi_nodes' in group_names else dsi_server_packages }}"
