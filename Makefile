@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -68,8 +68,15 @@ check-containers: setup ## run Docker, podman and containerd on full machines, w
 check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
 	@$(LONG) FILTER=docker/ scripts/check qemu
 
-check-fleet: setup ## boot a full machine from an image, and have it join and leave a pool
+check-fleet: setup ## boot machines from an image, with cloud-init or without a disk, and have them join and leave a pool
 	@$(LONG) FILTER=fleet/ scripts/check qemu
+	@$(LONG) FILTER=images/ scripts/check qemu
+
+check-pools: setup ## pass 100,000 simulated machines through a pool of 500 SnIDs, across changes of leader
+	@DSI_THOROUGH=1 cargo test --locked --workspace --test integration -- pools::churn --nocapture
+
+check-ansible: setup ## take three machines to an enforcing cluster with the Ansible collection, and upgrade them
+	@$(LONG) FILTER=ansible/ scripts/check qemu
 
 check-resolvers: setup ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
 	@$(LONG) FILTER=resolvers/ scripts/check qemu
@@ -110,6 +117,9 @@ check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmeml
 fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for SECONDS (default 60)
 	@env -u SECONDS scripts/fuzz $(SECONDS)
 
+ansible: ## build the Ansible collection's archive in target/ansible (docs/integrations/ansible.md)
+	@scripts/ansible-collection
+
 build: setup ## build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
@@ -139,6 +149,9 @@ bench-history: setup ## measure two servers that store and query ten million flo
 
 bench-identity: setup ## measure the Workload API with 1,000 clients; writes target/bench/identity.json
 	@scripts/bench-identity
+
+bench-joins: setup ## measure 500 machines that join at once, and a policy change on real nodes meanwhile
+	@$(LONG) FILTER=join-burst/ scripts/check qemu
 
 bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel

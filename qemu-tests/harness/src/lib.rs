@@ -2,7 +2,8 @@
 //! test ([`Failure`]) apart from a failed harness ([`Fault`]).
 //!
 //! A [`Cluster`] is a set of [`Node`]s on one [`switch`]. A [`Suite`] boots a cluster and runs its tests on it. Nothing here
-//! may touch the host's network: frames travel between QEMU and the switch over Unix sockets in the run's directory.
+//! touches the host's network: frames travel between QEMU and the switch over Unix sockets in the run's directory. Only
+//! a suite that runs a program on the host gives its nodes a second interface, which reaches the host's loopback address.
 
 pub mod agent;
 pub mod clock;
@@ -12,7 +13,7 @@ pub mod fault;
 pub mod firmware;
 pub mod images;
 pub mod leaks;
-mod monitor;
+pub mod monitor;
 pub mod netlink;
 pub mod node;
 pub mod pcap;

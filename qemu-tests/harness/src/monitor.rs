@@ -1,4 +1,4 @@
-//! A client of QEMU's machine protocol (QMP), for saving and restoring guests.
+//! A client of QEMU's machine protocol (QMP), for saving and restoring guests and for forwarding ports.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};

@@ -125,6 +125,7 @@ pub const SLOW: &[&str] = &[
 
 /// Suites whose tests build on each other, so that a failure skips the rest. Other suites continue on fresh nodes.
 pub const SEQUENCES: &[&str] = &[
+    "ansible",
     "applications",
     "boot",
     "containers",
@@ -133,6 +134,7 @@ pub const SEQUENCES: &[&str] = &[
     "docker",
     "failover",
     "fleet",
+    "images",
     "installed",
     "kubernetes",
     "leaving",
@@ -145,6 +147,7 @@ pub const SEQUENCES: &[&str] = &[
 
 /// Suites that take long: they run only if the filter begins with their name.
 pub const LONG: &[Suite] = &[
+    ansible::SUITE,
     applications::SUITE,
     boot::SUITE,
     containers::SUITE,
@@ -154,6 +157,8 @@ pub const LONG: &[Suite] = &[
     docker::SUITE,
     failover::SUITE,
     failover::UPGRADE,
+    images::SUITE,
+    join_burst::SUITE,
     kubernetes::SUITE,
     large_map::SUITE,
     files::posix::SUITE,
@@ -169,7 +174,7 @@ pub const LONG: &[Suite] = &[
 ];
 
 /// Those of [`LONG`] that measure, and so need an idle host. `make check-all` leaves them out.
-pub const BENCHMARKS: &[&str] = &["container-starts", "large-map", "wire"];
+pub const BENCHMARKS: &[&str] = &["container-starts", "join-burst", "large-map", "wire"];
 
 /// The suites that a filter may choose from.
 pub fn choice(filter: Option<&str>) -> &'static [Suite] {

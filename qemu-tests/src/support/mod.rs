@@ -2,6 +2,7 @@
 
 pub mod deployment;
 pub mod enrol;
+pub mod host;
 pub mod label;
 pub mod machines;
 pub mod packages;

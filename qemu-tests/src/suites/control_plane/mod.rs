@@ -5,6 +5,7 @@ pub mod administration;
 pub mod audit;
 pub mod failover;
 pub mod identity;
+pub mod join_burst;
 pub mod large_map;
 pub mod leaving;
 pub mod mesh;

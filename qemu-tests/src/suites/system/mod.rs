@@ -1,5 +1,6 @@
 //! Suites for whole machines: packages, real services, loading the module, endurance and cost.
 
+pub mod ansible;
 pub mod applications;
 pub mod boot;
 pub mod containers;
@@ -7,6 +8,7 @@ pub mod dkms;
 pub mod docker;
 pub mod fleet;
 pub mod harness;
+pub mod images;
 pub mod installed;
 pub mod kubernetes;
 pub mod module;
