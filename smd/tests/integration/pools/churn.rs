@@ -1,5 +1,6 @@
 //! Many machines pass through a pool of three real servers. `make check-pools` runs the full size, and prints the figures.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -236,21 +237,23 @@ async fn churn() {
         .apply(bundle(&cluster.signer, cluster.uuid(), 1, POLICY))
         .await
         .unwrap();
-    let (snids, rounds, term) = effort((20, 2, 1), (500, 200, 10));
+    let (snids, total, term) = effort((20, 40, 1), (500, 100_000, 10));
     create(&cluster, 100, 99 + snids).await;
     let (token, leader) = (
         token(&cluster, |it| it.ttl_seconds *= 10).await,
         Mutex::default(),
     );
     let (door, mut history) = (Rc::new(Door { token, leader }), Vec::new());
-    for round in 0..rounds {
+    let (mut done, mut free) = (0, snids);
+    while done < total {
+        let round = history.len();
         // Time for the zone's root rotation, which empties its CRL.
         cluster.advance(Duration::from_secs(3600));
         let (began, mut joins) = (Instant::now(), JoinSet::new());
-        for n in 0..snids {
+        for number in done..done + free {
             let door = door.clone();
             joins.spawn_local(async move {
-                let machine = door.join(round * snids + n).await;
+                let machine = door.join(number).await;
                 if round == 0 {
                     machine.listen().await;
                 }
@@ -270,10 +273,11 @@ async fn churn() {
             leader.stop().await;
             leader.start().await;
         }
-        let mut members = within("all have joined", joins.join_all()).await;
+        let members = within("all have joined", joins.join_all()).await;
         let joined = began.elapsed();
-        members.sort_by_key(|it| it.snid);
-        assert!(members.iter().map(|it| it.snid).eq(100..100 + snids));
+        let distinct = BTreeSet::from_iter(members.iter().map(|it| it.snid));
+        assert_eq!(distinct.range(100..100 + snids).count(), members.len());
+        done += free;
         let mut departures = JoinSet::new();
         for machine in members {
             let servers = cluster.known();
@@ -281,27 +285,24 @@ async fn churn() {
         }
         departures.join_all().await;
         let left = began.elapsed();
-        until_ok("the SnIDs are free", async || {
+        // A pool lets SnIDs wait for as long as more are free.
+        free = until_ok("most SnIDs are free", async || {
             tokio::time::sleep(Duration::from_millis(200)).await;
             cluster.advance(Duration::from_secs(180));
             match pool(&cluster).await {
-                pool if pool.free == snids => Ok(()),
+                pool if pool.free > pool.waiting => Ok(pool.free),
                 pool => Err((pool, cluster.nodes().await, alarms(&cluster).await)),
             }
         })
         .await;
         let [store, crls, memory] = sizes(&cluster, &manager).await;
         println!(
-            "{} machines: joined after {joined:.1?}, left after {left:.1?}, free after {:.1?}; KiB of store {store}, CRLs {crls}, manager {memory}",
-            (round + 1) * snids,
+            "{done} machines: joined after {joined:.1?}, left after {left:.1?}, free after {:.1?}; KiB of store {store}, CRLs {crls}, manager {memory}",
             began.elapsed(),
         );
         history.push([store, crls, memory]);
     }
-    assert_eq!(
-        pool(&cluster).await.tokens[0].uses,
-        u64::from(rounds * snids)
-    );
+    assert_eq!(pool(&cluster).await.tokens[0].uses, u64::from(done));
     // The journal is full before half time.
     let (first, second) = history.split_at(history.len() / 2);
     for (at, (what, slack)) in [("store", 4096), ("CRLs", 16), ("manager", 2048)]
