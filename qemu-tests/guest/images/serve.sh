@@ -10,7 +10,7 @@ common="$common rcupdate.rcu_cpu_stall_timeout=120 watchdog_thresh=60 sysctl.ker
 common="$common cryptomgr.notests systemd.show_status=0 systemd.log_target=journal net.ifnames=0 fsck.mode=skip"
 boot() { printf '#!ipxe\nkernel http://10.77.0.1/vmlinuz %s %s\ninitrd http://10.77.0.1/initrd.img\nboot\n' "$common" "$1"; }
 boot 'root=LABEL=root rw ds=nocloud;s=http://10.77.0.1/' >colby.ipxe
-boot 'root=/dev/nfs nfsroot=10.77.0.1:/mnt/root ip=dhcp overlayroot=tmpfs' >cork.ipxe
+boot 'root=/dev/nfs nfsroot=10.77.0.1:/mnt/root ip=dhcp overlayroot=tmpfs systemd.mask=systemd-networkd-wait-online.service' >cork.ipxe
 
 printf 'instance-id: i-1\nlocal-hostname: cloud\n' >meta-data
 : >vendor-data
