@@ -1,8 +1,8 @@
 //! `smd reset`: prepares a machine to be copied.
 
-use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
+use std::{fs, io};
 
 use super::{LeaveError, SERVER, files, manager};
 use crate::store::directory::Directory;
@@ -10,28 +10,38 @@ use crate::systemctl::systemctl;
 
 /// An administrator's profile.
 const PROFILE: &str = "/etc/dsi/admin";
+const GENERATOR: &str = "/usr/lib/systemd/system-generators/dsi-join-generator";
+
+/// Has systemd plan a boot. It cannot run generators in a chroot, so this runs DSI's own.
+fn plan_boot() -> io::Result<Output> {
+    let generated = tempfile::tempdir()?;
+    if !Command::new(GENERATOR)
+        .arg(generated.path())
+        .status()?
+        .success()
+    {
+        return Err(io::Error::other(format!("{GENERATOR} has failed")));
+    }
+    Command::new("systemd-analyze")
+        .args(["verify", "--man=no", "default.target"])
+        .env(
+            "SYSTEMD_UNIT_PATH",
+            format!("{}:", generated.path().display()),
+        )
+        .output()
+}
 
 /// Fails if the join is part of an ordering cycle, which systemd could break by skipping it.
 fn check_order() -> Result<(), LeaveError> {
-    let verified = Command::new("systemd-analyze")
-        .args([
-            "verify",
-            "--generators",
-            "--man=no",
-            "--recursive-errors=no",
-            "default.target",
-        ])
-        .output()
-        .map_err(LeaveError::step("run systemd-analyze"))?;
+    let failed = |error| LeaveError::step("check the order of the boot")(error);
+    let verified = plan_boot().map_err(failed)?;
     let report = String::from_utf8_lossy(&verified.stderr);
     let is_cycle = |it: &&str| it.contains("ordering cycle") || it.contains("Found dependency on");
     let cycles = Vec::from_iter(report.lines().filter(is_cycle)).join("\n");
     match cycles.contains("dsi-join.service") {
         true => Err(LeaveError::LateNetwork(cycles)),
         false if verified.status.success() => Ok(()),
-        false => Err(LeaveError::step("check the order of the boot")(
-            std::io::Error::other(report.trim().to_owned()),
-        )),
+        false => Err(failed(io::Error::other(report.trim().to_owned()))),
     }
 }
 
@@ -68,7 +78,7 @@ pub fn reset(directory: &Directory, force: bool) -> Result<(), LeaveError> {
     files::delete_node(directory.path())?;
     // A join that has failed leaves its key, which all copies would share.
     match fs::remove_file(directory.path().join("joining.key")) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(LeaveError::step("delete the key of an earlier join")(error))
         }
         _ => Ok(()),
