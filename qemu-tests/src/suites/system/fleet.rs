@@ -214,6 +214,8 @@ fn copy(cluster: &mut Cluster) -> TestResult {
 
 /// Switches colby to another way of configuring its network. It has no token when this ends.
 fn with_network(cluster: &mut Cluster, script: &str, snid: u64) -> TestResult {
+    // The current boot must not find the token.
+    in_parallel(&[(cluster.node("colby")?, SETTLE)])?;
     give_token(cluster, CREDENTIAL)?;
     let script = format!("{script}\nsmd reset --force");
     in_parallel(&[(cluster.node("colby")?, &script)])?;
