@@ -221,6 +221,8 @@ fn with_network(cluster: &mut Cluster, script: &str, snid: u64) -> TestResult {
     in_parallel(&[(cluster.node("colby")?, &script)])?;
     cluster.reboot("colby")?;
     serves_as(cluster, snid)?;
+    let log = cluster.node("colby")?.sh("journalctl -b -u dbus")?;
+    log.ok()?.says_not("Failed to activate")?;
     cluster.node("colby")?.remove(CREDENTIAL)?;
     power_cycle(cluster)
 }
