@@ -100,6 +100,8 @@ pub struct Machine {
     /// How long the last node map or key update took from its arrival until the module had it.
     peers_took: Duration,
     peers_wanted: bool,
+    /// The version of the policy that was waiting when the node map was last loaded.
+    overtaken_policy: Option<u64>,
     lease: Lease,
     /// The server of the last connection has sent the node map.
     informed: bool,
@@ -150,6 +152,7 @@ impl Machine {
             peers_pending: None,
             peers_took: Duration::ZERO,
             peers_wanted: false,
+            overtaken_policy: None,
             lease: Lease::default(),
             informed: false,
             accepts_reports: false,

@@ -13,7 +13,8 @@ use crate::store::pending::StateFile;
 
 impl Machine {
     /// Starts the next kernel operation, if one is needed and none is running. Peers are loaded before policies,
-    /// because under an enforcing policy a node denies the peers that it does not know.
+    /// because under an enforcing policy a node denies the peers that it does not know. A policy waits for only one
+    /// load, so that a stream of joins cannot hold it up.
     pub(super) fn operate(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let Some(version) = self.status().map(|status| status.policy_version) {
             self.settle_rollback(version, actions);
@@ -45,13 +46,15 @@ impl Machine {
             },
             Module::Absent { .. } => return,
             Module::Present { poll, .. } => {
+                let waiting = self.wanted_policy.as_ref().map(|it| it.version());
                 if self.signers_wanted {
                     self.signers_wanted = false;
                     Operation::SetSigners(self.signers.clone())
                 } else if self.peers_wanted
+                    && (waiting.is_none() || waiting != self.overtaken_policy)
                     && let Some(peers) = self.peers().cloned()
                 {
-                    self.peers_wanted = false;
+                    (self.peers_wanted, self.overtaken_policy) = (false, waiting);
                     Operation::SetPeers(peers)
                 } else if let Some(policy) = self.wanted_policy.take() {
                     self.installing = Some(policy.clone());

@@ -11,7 +11,7 @@ use super::events::Action;
 use crate::peers::{Peers, StoredPeers, wipe};
 use crate::store::pending::StateFile;
 
-/// A large node map is written to disk at most this often, unless a node leaves it or its [`essentials`] change.
+/// A large or quickly changing node map is written to disk at most this often, unless a node leaves it or its [`essentials`] change.
 const STORE_DELAY: Duration = Duration::from_secs(5);
 
 /// The node's phase and the key epochs, which a restart of the manager must never revert.
@@ -27,9 +27,10 @@ impl Machine {
             self.accepts_reports || update.map().is_ok_and(|map| map.network.is_some());
         let before = self.peers().map(|peers| essentials(peers));
         if self.peers.update(&update, self.identity.node.snid) {
+            let is_behind = self.peers_pending.is_some();
             self.want_peers();
             let after = self.peers().map(|peers| essentials(peers));
-            if update.on_demand && update.gone.is_empty() && after == before {
+            if (update.on_demand || is_behind) && update.gone.is_empty() && after == before {
                 let until = self.now.at + STORE_DELAY;
                 self.storage.defer(StateFile::Peers, until);
             } else {

@@ -101,7 +101,7 @@ fn burst(cluster: &mut Cluster) -> TestResult {
     host.run("dsictl pool token web --out pool.token")?;
     host.apply()?;
     let _servers = serve(cluster.node("colby")?)?;
-    let traffic = Traffic::start(cluster, "munster", "colby", 50)?;
+    let traffic = Traffic::start(cluster, "munster", "colby", 200)?;
     let mut before = (0..9)
         .map(|_| host.apply())
         .collect::<Result<Vec<_>, _>>()?;

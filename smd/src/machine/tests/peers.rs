@@ -25,6 +25,22 @@ fn peers_go_to_the_kernel_before_a_policy() {
 }
 
 #[test]
+fn stream_of_node_maps_does_not_hold_up_a_policy() {
+    let mut world = World::started();
+    world.feed(Event::Received(map(1, &[1, 2])));
+    world.feed(policy(world.bundle(3)));
+    for version in 2..5 {
+        world.feed(Event::Received(map(version, &[1, 2])));
+        let operation = world.operation.take().unwrap();
+        let outcome = world.operate(operation);
+        world.feed(Event::Kernel(outcome));
+    }
+    assert_eq!(world.installed, [3]);
+    world.settle();
+    assert_eq!(world.last_report().unwrap().node_map_version, 4);
+}
+
+#[test]
 fn invalid_peers_are_reported_and_the_known_ones_stay() {
     let mut world = World::started();
     world.feed(Event::Received(map(1, &[1, 2])));
@@ -63,6 +79,9 @@ fn hello_reports_the_map_tag_and_updates_apply_only_to_that_base() {
     world.feed(peers("", "first", 1, &[1, 2]));
     world.feed(peers("first", "second", 2, &[3]));
     world.settle();
+    // The second arrived before the module had the first, so it is written later.
+    assert_eq!(world.disk_peers, 1);
+    world.pass(Duration::from_secs(5));
     let known = world.machine.peers().unwrap().map.nodes.len();
     assert_eq!((known, world.disk_peers, world.disconnects), (3, 2, 0));
     // A node map update that is based on a map that this node does not have is rejected.
