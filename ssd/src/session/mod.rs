@@ -7,6 +7,7 @@
 mod inbound;
 mod lifecycle;
 mod outbound;
+mod pacing;
 mod progress;
 #[cfg(test)]
 mod tests;

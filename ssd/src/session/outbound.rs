@@ -1,9 +1,12 @@
 //! Sends a manager the node map, signers, policies and trust domains that it lacks.
 
+use std::time::Instant;
+
 use dsi_api::v1::{self, to_manager};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
+use super::pacing::Pacer;
 use super::progress::{Due, Policy, SentState};
 use crate::context::Context;
 use crate::distribution::contacts::Contacts;
@@ -28,19 +31,25 @@ pub(super) async fn send(
     // `not-reading` for the first policy.
     let first = sent.policy_version;
     let mut trust_domains = Feed::new(&context.trust_domains, snid);
+    let mut pacer = Pacer::new(Instant::now());
     loop {
         news.mark_unchanged();
         sent.lacks(*misses.borrow_and_update());
+        let pause = pacer.pause(Instant::now());
+        let next = || pacer.due(pause.is_some(), &sent, &context.store.state(), snid);
         let due = match contacts.is_some_and(Contacts::is_waiting) {
             true => Some(Due::Peers),
-            false => sent.due(&context.store.state(), snid),
+            false => next(),
         };
         let messages = match due {
-            Some(Due::Peers) => match peers(context, snid, &mut sent, contacts).await {
-                Some(messages) => messages,
-                // The handler that removed the node ends its session.
-                None => return std::future::pending().await,
-            },
+            Some(Due::Peers) => {
+                pacer.count(Instant::now(), &sent, &context.store.state(), snid);
+                match peers(context, snid, &mut sent, contacts).await {
+                    Some(messages) => messages,
+                    // The handler that removed the node ends its session.
+                    None => return std::future::pending().await,
+                }
+            }
             Some(Due::Signers(changes)) => {
                 let known = sent.signers_version.unwrap_or_default();
                 sent.signers_version = Some(known + changes.len() as u64);
@@ -61,7 +70,8 @@ pub(super) async fn send(
                     // Check for changes of the cluster state first, so that a message that was superseded just as it
                     // was built is not sent.
                     biased;
-                    () = overtaken(context, snid, &sent, &policy, &mut news, &mut misses) => continue,
+                    () = overtaken(next, &sent, &policy, &mut news, &mut misses) => continue,
+                    () = until_over(pause) => continue,
                     () = until_waiting(contacts) => continue,
                     made = making => made,
                 };
@@ -80,6 +90,7 @@ pub(super) async fn send(
                     // An error means that the sender is gone and the stream is about to end.
                     Ok(()) = misses.changed() => {}
                     () = until_waiting(contacts) => {}
+                    () = until_over(pause) => {}
                     () = outgoing.closed() => return,
                     Some(()) = trust_domains.send(outgoing), if sent.takes_trust_domains => {}
                 }
@@ -127,6 +138,13 @@ async fn until_waiting(contacts: Option<&Contacts>) {
     }
 }
 
+async fn until_over(pause: Option<Instant>) {
+    match pause {
+        Some(end) => tokio::time::sleep_until(end.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Sends the path checks that administrators request.
 pub(super) async fn send_checks(
     mut checks: mpsc::Receiver<v1::PathCheck>,
@@ -145,8 +163,7 @@ pub(super) async fn send_checks(
 /// Returns when something other than this policy becomes due to the manager, or when the manager reports that it could
 /// not use the last delta, on whose result the next delta would be based.
 async fn overtaken(
-    context: &Context,
-    snid: SnId,
+    next: impl Fn() -> Option<Due>,
     sent: &SentState,
     policy: &Policy,
     news: &mut watch::Receiver<Revision>,
@@ -155,8 +172,7 @@ async fn overtaken(
     loop {
         tokio::select! {
             Ok(()) = news.changed() => {
-                let due = sent.due(&context.store.state(), snid);
-                if !matches!(&due, Some(Due::Policy(due)) if due == policy) {
+                if !matches!(&next(), Some(Due::Policy(due)) if due == policy) {
                     return;
                 }
             }

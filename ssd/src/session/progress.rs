@@ -86,6 +86,11 @@ impl SentState {
         {
             return Some(Due::Peers);
         }
+        self.due_after_peers(state, snid)
+    }
+
+    /// The same, apart from the node map.
+    pub(super) fn due_after_peers(&self, state: &State, snid: SnId) -> Option<Due> {
         // Send changes of the signer set before the policies that the new signers sign.
         if let Some(known) = self.signers_version
             && known < state.signers().version()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dsi_api::v1::{self, to_manager};
 use tokio::sync::{mpsc, watch};
@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::lifecycle::OUT_QUEUE;
 use super::outbound::send;
+use super::pacing::Pacer;
 use super::progress::{Due, Policy, SentState};
 use crate::audit::{Audit, AuditLimits};
 use crate::clock::Clock;
@@ -356,6 +357,49 @@ fn new_session_gets_peers_first_then_the_policy_then_nothing() {
     assert_eq!(sent.due(&state, 1), Some(Due::Policy(Policy::Plain(5))));
     sent.policy_version = 5;
     assert_eq!(sent.due(&state, 1), None);
+}
+
+#[test]
+fn burst_of_joins_is_merged_and_a_policy_waits_for_one_node_map() {
+    let (start, mut sent) = (Instant::now(), has(Some(1), 5));
+    let mut pacer = Pacer::new(start);
+    let mut step = |now, nodes, policy| {
+        let state = state(nodes, policy);
+        let due = pacer.due(pacer.pause(now).is_some(), &sent, &state, 1);
+        match &due {
+            Some(Due::Peers) => {
+                pacer.count(now, &sent, &state, 1);
+                sent.node_map_version = Some(nodes.into());
+            }
+            Some(Due::Policy(policy)) => sent.policy_sent(policy, Some(true)),
+            _ => {}
+        }
+        due
+    };
+    let updates = (2..100).filter_map(|nodes| step(start, nodes, 5));
+    assert_eq!(updates.count(), 4);
+    assert_eq!(step(start, 100, 6), Some(Due::Peers));
+    assert_eq!(step(start, 101, 6), Some(Due::Policy(Policy::Plain(6))));
+    assert_eq!(step(start, 102, 6), None);
+    let later = start + Duration::from_millis(500);
+    assert_eq!(step(later, 102, 6), Some(Due::Peers));
+    assert_eq!(step(later, 103, 6), None);
+}
+
+#[tokio::test]
+async fn last_join_of_a_burst_arrives_without_a_further_change() {
+    let mut manager = PendingDelivery::start().await;
+    for snid in 2..=7 {
+        manager.store.change(joined(snid));
+        let to_manager::Body::Nodes(map) = manager.received().await else {
+            panic!("the policy's files cannot be read yet")
+        };
+        assert_eq!(map.nodes.len(), snid as usize);
+        assert!(matches!(
+            manager.received().await,
+            to_manager::Body::Keys(_)
+        ));
+    }
 }
 
 #[test]
