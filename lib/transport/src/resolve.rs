@@ -118,13 +118,23 @@ where
         match timeout(delay, running.join_next()).await {
             Ok(Some(joined)) => match joined? {
                 Ok(connected) => return Ok(connected),
-                Err(error) if failure.kind() != io::ErrorKind::InvalidData => failure = error,
+                Err(error)
+                    if failure.kind() != io::ErrorKind::InvalidData && !is_closed(&failure) =>
+                {
+                    failure = error
+                }
                 Err(_) => {}
             },
             Ok(None) => return Err(failure),
             Err(_) => {}
         }
     }
+}
+
+/// Whether the server accepted the connection and then closed it.
+pub(crate) fn is_closed(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), ConnectionReset | UnexpectedEof | BrokenPipe)
 }
 
 async fn look_up(server: &ServerAddress) -> io::Result<Vec<IpAddr>> {

@@ -11,7 +11,7 @@ use dsi_transport::tls::callers::{MAX_OF_MANAGER, MAX_UNAUTHENTICATED, MAX_UNAUT
 use dsi_transport::tls::{self, ClientCredentials};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use smd::store::directory::Directory;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::http;
@@ -103,6 +103,21 @@ async fn flood_of_silent_connections_keeps_nobody_out() {
     // The server has closed one of the flood's connections to make room.
     counted(&cluster, "too-many-strangers", 21).await;
     assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joining_machine_connects_again_when_a_full_server_closes_its_connection() {
+    let cluster = Cluster::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (front, server) = (listener.local_addr().unwrap(), cluster.first.address);
+    tokio::spawn(async move {
+        drop(listener.accept().await);
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut server = TcpStream::connect(server).await.unwrap();
+        tokio::io::copy_bidirectional(&mut client, &mut server).await
+    });
+    let front = front.to_string().parse().unwrap();
+    tls::connect(&[front], &anonymous(&cluster)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

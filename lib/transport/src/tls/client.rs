@@ -21,6 +21,10 @@ use crate::resolve;
 /// How long a connection may take to be made, name look-up and handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How often a client without a certificate connects again if the server closes the connection during the handshake. A server does
+/// that when more machines join at once than it [admits](super::callers::MAX_UNAUTHENTICATED).
+const SHED_RETRIES: u32 = 4;
+
 /// The keep-alive interval and timeout between servers, which are shorter than those for clients.
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -154,15 +158,29 @@ fn connector(
     tower::service_fn(move |_: Uri| {
         let (server, name, config) = (server.clone(), name.clone(), config.clone());
         async move {
-            let handshake =
-                move |tcp| TlsConnector::from(config.clone()).connect(name.clone(), tcp);
-            let connecting = resolve::connect(&server, handshake);
-            let connected = timeout(CONNECT_TIMEOUT, connecting).await;
+            let connected = timeout(CONNECT_TIMEOUT, open(&server, name, config)).await;
             connected
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                 .map(TokioIo::new)
         }
     })
+}
+
+async fn open(
+    server: &ServerAddress,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
+    let is_joining = !config.client_auth_cert_resolver.has_certs();
+    let handshake = move |tcp| TlsConnector::from(config.clone()).connect(name.clone(), tcp);
+    for _ in (0..SHED_RETRIES).filter(|_| is_joining) {
+        match resolve::connect(server, handshake.clone()).await {
+            Err(error) if resolve::is_closed(&error) => {}
+            other => return other,
+        }
+        tokio::time::sleep(Duration::from_millis(fastrand::u64(200..2000))).await;
+    }
+    resolve::connect(server, handshake).await
 }
 
 /// The text of the innermost error in a chain, which is the root cause.
