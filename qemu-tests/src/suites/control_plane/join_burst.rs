@@ -106,9 +106,10 @@ fn burst(cluster: &mut Cluster) -> TestResult {
         .map(|_| host.apply())
         .collect::<Result<Vec<_>, _>>()?;
 
-    // Real machines have processors of their own, so these yield the host's to the server and the nodes.
+    // Real machines have processors of their own, so these yield the host's to the server and the nodes. `nice` is not
+    // enough: 500 processes at its lowest priority together outweigh seven ordinary ones.
     let joins = format!(
-        "seq {MACHINES} | xargs -P 0 -I N sh -c 'exec nice -n 19 \"$0\" join --token-file pool.token --dir machines/N \
+        "seq {MACHINES} | chrt --idle 0 xargs -P 0 -I N sh -c 'exec \"$0\" join --token-file pool.token --dir machines/N \
          --address 10.200.$((N / 250)).$((N % 250 + 1))' \"$0\""
     );
     let mut command = Command::new("sh");
