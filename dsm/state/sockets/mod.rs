@@ -20,8 +20,6 @@ use crate::engine::ScId;
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::sync::size::Size;
-use core::ptr;
-use core::sync::atomic::{fence, Ordering};
 use kernel::prelude::*;
 use tables::{DATAGRAMS, OTHERS, STREAMS};
 
@@ -62,11 +60,7 @@ pub(super) fn udp_at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Udp> {
 /// What the entries of both kinds have in common.
 #[inline(always)]
 pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
-    at(sock.key(), held)
-}
-
-#[inline(always)]
-fn at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Socket> {
+    let key = sock.key();
     STREAMS.get(key, held).map(|tcp| &**tcp).or_else(|| DATAGRAMS.get(key, held).map(|udp| &**udp))
 }
 
@@ -152,10 +146,8 @@ pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
 
 /// Whose the TCP or UDP socket at this address is. It may be freed meanwhile, and its entry may become another socket's.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
-    let found = at(key, held).map(|socket| (socket, socket.owner()));
-    fence(Ordering::Acquire);
-    let is_current = |socket| at(key, held).is_some_and(|now| ptr::eq(now, socket));
-    found.filter(|(socket, _)| is_current(*socket)).map_or(ScId::DEFAULT, |(_, owner)| owner)
+    let of_udp = || DATAGRAMS.sample(key, held, |udp| udp.owner());
+    STREAMS.sample(key, held, |tcp| tcp.owner()).or_else(of_udp).unwrap_or(ScId::DEFAULT)
 }
 
 /// Whose a TCP or UDP socket is.

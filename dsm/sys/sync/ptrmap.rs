@@ -14,8 +14,8 @@ use core::{iter, slice};
 use core::marker::PhantomData;
 use core::mem::{needs_drop, size_of};
 use core::ops::Range;
-use core::ptr::{null_mut, NonNull};
-use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+use core::ptr::{self, null_mut, NonNull};
+use core::sync::atomic::{fence, AtomicPtr, AtomicUsize, Ordering};
 use kernel::prelude::*;
 
 /// Shows that entries seen now are not freed: the RCU read lock is held.
@@ -383,6 +383,16 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
         self.bucket(object).find(object, false, held).map(|node| &node.value)
     }
 
+    /// Reads from the entry of an object that may be freed meanwhile. Returns `None` if the entry was recycled during `read`.
+    #[inline(always)]
+    pub(crate) fn sample<R>(&self, object: usize, held: &Held<'_>, read: impl FnOnce(&E) -> R) -> Option<R> {
+        let entry = self.get(object, held)?;
+        let result = read(entry);
+        // Pairs with the fence in `put`: if `read` saw the next object's value, this lookup sees the removal.
+        fence(Ordering::Acquire);
+        self.get(object, held).is_some_and(|now| ptr::eq(now, entry)).then_some(result)
+    }
+
     /// Puts an entry in, unless the object has one.
     #[inline(always)]
     pub(crate) fn insert(&self, object: usize, context: Context, value: impl FnOnce() -> E) -> Result {
@@ -406,8 +416,12 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     #[inline(always)]
     fn put(&self, key: usize, context: Context, value: impl FnOnce() -> E, replaces: bool) -> Result<*mut Node<E>> {
         let node = allocate::<Node<E>>(CACHE, context)?;
+        if CACHE != KMALLOC {
+            // Orders a recycled node's removal before its new value, for `sample`. Neither the unlock nor the allocator does.
+            fence(Ordering::Release);
+        }
         // SAFETY: memory of the node's size. A reader that still has it as a recycled node reads only its key and link, which are
-        // atomic, and valid with any bits.
+        // atomic, and valid with any bits, or discards what it has read (`sample`).
         let (next, new_key) = unsafe {
             (&raw mut (*node).value).write(value());
             (&(*node).next, &(*node).key)
