@@ -362,7 +362,8 @@ impl Connection {
     /// Records the peer's initial sequence number. `how` says where that comes from.
     #[inline(always)]
     fn learn_start(&self, state: State, theirs: u32, how: u64) -> State {
-        let before = self.starts.load(Ordering::Relaxed);
+        // Acquire: if this is a number that the next connection has learned, `is_current` sees that connection.
+        let before = self.starts.load(Ordering::Acquire);
         let after = before & !u64::from(u32::MAX) | u64::from(theirs);
         let swap =
             || (self.starts).compare_exchange(before, after, Ordering::AcqRel, Ordering::Relaxed);

@@ -140,14 +140,17 @@ impl UdpFlow {
     #[inline(always)]
     pub fn idle(&self, now: u32) -> u32 {
         // Another processor may have seen the next second.
-        (now.wrapping_sub(self.used.load(Ordering::Relaxed)) as i32).max(0) as u32
+        (now.wrapping_sub(self.used.load(Ordering::Acquire)) as i32).max(0) as u32
     }
 
     /// The socket's side, unless the flow has expired.
     #[inline(always)]
     pub fn side(&self, now: u32) -> Option<Side> {
+        // `apply` writes the side and then the time. Reading them in that order could revive an expired side.
+        if self.idle(now) >= LIFETIME {
+            return None;
+        }
         match self.state.load(Ordering::Relaxed) & (CLIENT | SERVER) {
-            _ if self.idle(now) >= LIFETIME => None,
             CLIENT => Some(Side::Client),
             SERVER => Some(Side::Server),
             _ => None,
@@ -166,7 +169,8 @@ impl UdpFlow {
         };
         let state = self.state.load(Ordering::Relaxed);
         if state & (CLIENT | SERVER) != side {
-            (self.state).store(state & !(CLIENT | SERVER) | side, Ordering::Relaxed);
+            // Release: this store also carries `READY`, which publishes the address.
+            (self.state).store(state & !(CLIENT | SERVER) | side, Ordering::Release);
         }
         if event.renews() {
             self.renew(now);
@@ -177,7 +181,7 @@ impl UdpFlow {
     #[inline(always)]
     pub fn renew(&self, now: u32) {
         if self.used.load(Ordering::Relaxed) != now {
-            self.used.store(now, Ordering::Relaxed);
+            self.used.store(now, Ordering::Release);
         }
     }
 
