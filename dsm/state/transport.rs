@@ -16,7 +16,8 @@ static PROBING: AtomicBool = AtomicBool::new(false);
 
 /// The caller then invalidates the cached labels.
 pub(crate) fn set_probing(probing: bool) {
-    PROBING.store(probing, Ordering::Relaxed);
+    // Release: the paths that the same command has verified must not lose their labels for a moment.
+    PROBING.store(probing, Ordering::Release);
 }
 
 /// The caller then invalidates the cached labels.
@@ -27,7 +28,7 @@ pub(crate) fn set_verified(snid: SnId, verified: bool) {
 /// Whether packets to a node get labels. Any context.
 #[inline(always)]
 pub(crate) fn carries_labels(snid: SnId) -> bool {
-    !PROBING.load(Ordering::Relaxed)
+    !PROBING.load(Ordering::Acquire)
         || snid == nodes::own()
         || VERIFIED.contains(snid)
         || policy::mode() == Mode::Enforcing

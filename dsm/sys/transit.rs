@@ -11,7 +11,7 @@ use crate::engine::{Flow, SnId};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::{error::to_result, prelude::*};
 
-/// Set by `transit.c`, and never cleared.
+/// Set by `transit.c` with a release store after it has registered the hooks, and never cleared.
 #[export_name = "dsm_nat_loaded"]
 static NAT_LOADED: AtomicBool = AtomicBool::new(false);
 
@@ -28,7 +28,7 @@ static HAS_FETCHED: AtomicBool = AtomicBool::new(false);
 /// Whether this node may translate addresses: the kernel's NAT or IPVS has been loaded.
 #[inline(always)]
 pub(crate) fn has_nat() -> bool {
-    NAT_LOADED.load(Ordering::Relaxed)
+    NAT_LOADED.load(Ordering::Acquire)
 }
 
 /// Registers the hooks, before a policy that requires encryption is installed. Process context; sleeps.
@@ -54,14 +54,15 @@ pub(crate) fn set_fetching(fetching: bool) -> Result {
         to_result(unsafe { bindings::dsm_transit_enable() })?;
         HAS_FETCHED.store(true, Ordering::Relaxed);
     }
-    FETCHING.store(fetching, Ordering::Relaxed);
+    // Release: a packet that gets a provisional label must find the hooks and `HAS_FETCHED`, or it is not held.
+    FETCHING.store(fetching, Ordering::Release);
     Ok(())
 }
 
 /// Whether the manager fetches keys on demand.
 #[inline(always)]
 pub(crate) fn is_fetching() -> bool {
-    FETCHING.load(Ordering::Relaxed)
+    FETCHING.load(Ordering::Acquire)
 }
 
 /// Whether it ever has, so that packets may have provisional labels.

@@ -28,7 +28,10 @@
 enum { GROUP_AUDIT, GROUP_CONTAINERS, GROUP_KEYS, GROUP_HOSTS };
 
 static struct genl_family family;
-/* Whether the family may be used for sending; cleared, and a grace period awaited, first. */
+/*
+ * Whether the family may be used for sending. Setting it publishes the numbers of the family and its groups. Clearing it
+ * publishes is_closed, and a grace period passes before the family is unregistered.
+ */
 static bool registered;
 /* Set when it was unregistered. Before the registration, a successor already handles the hooks. */
 static bool is_closed;
@@ -699,7 +702,7 @@ static int done_tasks(struct netlink_callback *cb)
 bool dsm_nl_listening(void)
 {
 	/* The group's number may be stale during an unload, so send_event() checks again. */
-	return READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_AUDIT);
+	return smp_load_acquire(&registered) && genl_has_listeners(&family, &init_net, GROUP_AUDIT);
 }
 
 static int put_denial(struct sk_buff *skb, const struct dsm_nl_event *event)
@@ -752,7 +755,7 @@ static int send_event(u8 cmd, const struct dsm_nl_event *event,
 
 	/* For the family, and for the allocator's locks (see mem.c). */
 	guard(rcu)();
-	if (!READ_ONCE(registered))
+	if (!smp_load_acquire(&registered))
 		return -ENODEV;
 	skb = genlmsg_new(NLMSG_DEFAULT_SIZE, GFP_ATOMIC);
 	if (!skb)
@@ -786,7 +789,7 @@ void dsm_nl_send_wanted(const u16 *snids, size_t count)
 
 	/* For the family. */
 	guard(rcu)();
-	header = skb && READ_ONCE(registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_KEYS_WANTED) : NULL;
+	header = skb && smp_load_acquire(&registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_KEYS_WANTED) : NULL;
 	if (!header || nla_put(skb, DSI_A_TRANSPORT_WANTED, len, snids)) {
 		nlmsg_free(skb);
 		return;
@@ -807,7 +810,7 @@ int dsm_nl_send_question(u64 id, const u8 *cgroup, size_t len)
 		return -ENOMEM;
 	/* For the family. */
 	guard(rcu)();
-	header = READ_ONCE(registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_CONTAINER_QUESTION) : NULL;
+	header = smp_load_acquire(&registered) ? genlmsg_put(skb, 0, 0, &family, 0, DSI_CMD_CONTAINER_QUESTION) : NULL;
 	if (!header || put_u64(skb, DSI_A_CONTAINER_ID, id) ||
 	    nla_put_u32(skb, DSI_A_CONTAINER_PID, task_tgid_nr(current)) ||
 	    nla_put(skb, DSI_A_CONTAINER_CGROUP, len, cgroup)) {
@@ -847,7 +850,7 @@ static int do_container_answer(struct sk_buff *skb, struct genl_info *info)
 /* Under rcu_read_lock, which the caller holds until it has sent its event. */
 bool dsm_nl_hosts_listening(void)
 {
-	return READ_ONCE(registered) && genl_has_listeners(&family, &init_net, GROUP_HOSTS);
+	return smp_load_acquire(&registered) && genl_has_listeners(&family, &init_net, GROUP_HOSTS);
 }
 
 /* An event with room for a few numbers and `len` bytes. */
@@ -991,7 +994,7 @@ int dsm_nl_register(void)
 		netlink_unregister_notifier(&netlink_block);
 		return ret;
 	}
-	WRITE_ONCE(registered, true);
+	smp_store_release(&registered, true);
 	return 0;
 }
 
@@ -1001,7 +1004,7 @@ void dsm_nl_unregister(void)
 	if (is_closed)
 		return;
 	WRITE_ONCE(is_closed, true);
-	WRITE_ONCE(registered, false);
+	smp_store_release(&registered, false);
 	synchronize_rcu();
 	genl_unregister_family(&family);
 	dsm_capture_stop();
@@ -1010,4 +1013,4 @@ void dsm_nl_unregister(void)
 	cancel_delayed_work_sync(&batch_timeout);
 }
 
-MODULE_VERSION("0.1.0");
+MODULE_VERSION("1.0.0");

@@ -281,7 +281,7 @@ static int follow_modules(void)
 	if (ret)
 		pr_err("cannot register the NAT hooks (error %d): translated packets are denied\n", ret);
 	else if (nat)
-		WRITE_ONCE(dsm_nat_loaded, true);
+		smp_store_release(&dsm_nat_loaded, true);	/* pairs with has_nat() */
 	return ret;
 }
 
