@@ -10,6 +10,7 @@
 #include <linux/lsm_hooks.h>
 #include <linux/module.h>
 #include <linux/rcupdate.h>
+#include <linux/smp.h>
 #include <linux/static_call.h>
 
 #include "gate.h"
@@ -92,7 +93,8 @@ DSM_HOOKS(DSM_CHECK)
 /*
  * kallsyms_lookup_name is not exported; a kprobe tells where it is. Where the kernel has IBT the
  * probe sits behind the ENDBR, which an indirect call may not reach: the static call is a direct
- * branch.
+ * branch. On arm64 the call is indirect, but the probe is at the function's first instruction,
+ * which is its BTI landing pad if the kernel has those.
  */
 static unsigned long dsm_no_lookup(const char *name)
 {
@@ -169,6 +171,17 @@ static int dsm_idle(void)
 	return 0;
 }
 
+/*
+ * Without HAVE_STATIC_CALL, as on arm64, an update is a plain store, and a caller loads the pointer and calls it without
+ * a test for NULL. So every CPU must see the pointer before it can take the branch.
+ */
+static void activate_slot(struct lsm_static_call *slot, void *hook)
+{
+	__static_call_update(slot->key, slot->trampoline, hook);
+	kick_all_cpus_sync();
+	static_key_enable(&slot->active->key);
+}
+
 /* Sends the calls of the hooks through the gate, or back to the predecessor. */
 void dsm_slots_intercept(bool intercept)
 {
@@ -179,9 +192,10 @@ void dsm_slots_intercept(bool intercept)
 	if (!intercept)
 		dsm_slots_quiesce();
 	for (const struct dsm_slot *it = dsm_slots; it < dsm_slots + SLOTS; it++) {
-		__static_call_update(it->claimed->key, it->claimed->trampoline, intercept ? it->gate : it->inherited);
 		if (intercept)
-			static_key_enable(&it->claimed->active->key);
+			activate_slot(it->claimed, it->gate);
+		else
+			__static_call_update(it->claimed->key, it->claimed->trampoline, it->inherited);
 	}
 }
 
@@ -198,16 +212,10 @@ void dsm_slots_disown(void)
 /* Takes the slots that dsm_slots_find chose, in the order of the list. */
 void dsm_slots_claim(void)
 {
-	unsigned int i;
-
-	for (i = 0; i < ARRAY_SIZE(dsm_slots); i++) {
-		struct lsm_static_call *slot = dsm_slots[i].claimed;
-
-		__static_call_update(slot->key, slot->trampoline,
-				     dsm_param_hooks_only ? (void *)dsm_idle :
-							    dsm_slots[i].entry);
-		static_key_enable(&slot->active->key);
-	}
+	/* After a takeover, calls now bypass the gate and its acquire. Every CPU must see the copied state first. */
+	kick_all_cpus_sync();
+	for (const struct dsm_slot *it = dsm_slots; it < dsm_slots + SLOTS; it++)
+		activate_slot(it->claimed, dsm_param_hooks_only ? (void *)dsm_idle : it->entry);
 }
 
 /*
