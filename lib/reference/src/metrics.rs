@@ -21,9 +21,11 @@ pub fn metrics(source: &str, prefix: &str) -> String {
             .as_ref()
             .expect("its fields have names")
             .to_string();
+        // Two structs can have a field of one name, so each registration is used once.
         let mut all = registrations.0.iter();
-        let found = all.find(|it| it.members.contains(&name));
-        let Some([name, help]) = found.map(|it| &it.strings[..]) else {
+        let found = all.position(|it| it.members.contains(&name));
+        let found = found.map(|at| registrations.0.remove(at));
+        let Some([name, help]) = found.as_ref().map(|it| &it.strings[..]) else {
             panic!("{name} is not registered with a name and a help text");
         };
         let mut kind = Words::default();
