@@ -30,7 +30,7 @@ targets += $(dsm-shim)/probed.h
 ifneq ($(wildcard $(src)/prebuilt),)
 
 dsm-y += dsm/stand-in/helpers.o dsm/rust.o
-dsm-variant := $(if $(CONFIG_FRAME_POINTER),frame-pointers,plain)
+dsm-variant := $(if $(CONFIG_ARM64),arm64,$(if $(CONFIG_FRAME_POINTER),frame-pointers,plain))
 dsm-prebuilt := $(firstword $(if $(CONFIG_KASAN),$(wildcard $(src)/prebuilt/kasan.elf)) $(src)/prebuilt/$(dsm-variant).elf)
 
 # Not a `.o_shipped`: modpost needs the command file, and without IBT objtool must see each object before it is linked.
@@ -46,6 +46,7 @@ dsm-y += dsm/main.o
 
 # The C shim is declared once, in shim.h; Rust sees it through bindgen. The header names kernel types only as opaque ones, so
 # the kernel's include path is all that clang needs.
+dsm-machine := $(if $(CONFIG_ARM64),aarch64,x86_64)
 include $(src)/$(dsm-shim)/bindgen.mk
 dsm-bindings := $(obj)/$(dsm-shim)/bindings.rs
 export DSM_BINDINGS := $(abspath $(dsm-bindings))

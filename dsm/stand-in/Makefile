@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0
-# Builds all of dsm's Rust into one object that fits every supported kernel: dsm, the stand-in and `core`.
+# Builds all of dsm's Rust into one object that fits every supported kernel of an architecture: dsm, the stand-in and `core`.
 # It needs Debian 13's rustc, rust-src, bindgen and binutils, and no kernel. See docs/internals/kernels.md.
-# usage: make -C dsm/stand-in O=DIRECTORY [VARIANT=plain|frame-pointers|kasan] [CORE=DIRECTORY] [clippy]
+# usage: make -C dsm/stand-in O=DIRECTORY [VARIANT=plain|frame-pointers|kasan|arm64] [CORE=DIRECTORY] [clippy]
 
 VARIANT ?= plain
 O ?= ../../target/object/$(VARIANT)
@@ -16,12 +16,21 @@ export RUSTC_BOOTSTRAP := 1
 export DSM_BINDINGS := $(abspath $(O))/bindings.rs
 
 # The code that Linux 7.3 generates with all of its mitigations. A kernel with fewer runs it too.
-flags := --edition=2021 --target=$(CURDIR)/x86_64-dsm.json --sysroot=/dev/null \
-	-Copt-level=2 -Coverflow-checks=y -Cdebuginfo=1 -Cpanic=abort -Cembed-bitcode=y -Ccodegen-units=1 \
-	-Cforce-unwind-tables=n -Csymbol-mangling-version=v0 -Crelocation-model=static -Ccode-model=kernel -Cno-redzone=y \
+ifeq ($(VARIANT),arm64)
+dsm-machine := aarch64
+# A kernel with a shadow call stack keeps it in x18.
+flags := --target=aarch64-unknown-none-softfloat -Zbranch-protection=bti,pac-ret -Zfixed-x18 -Cforce-frame-pointers=y
+else
+dsm-machine := x86_64
+flags := --target=$(CURDIR)/x86_64-dsm.json -Ccode-model=kernel -Cno-redzone=y \
 	-Ctarget-cpu=x86-64 -Ztune-cpu=generic -Ctarget-feature=-sse,-sse2,-sse3,-ssse3,-sse4.1,-sse4.2,-avx,-avx2 \
-	-Zfunction-sections=n -Zmerge-functions=disabled -Zcf-protection=branch -Zno-jump-tables -Zfunction-return=thunk-extern \
-	-Zllvm_module_flag=indirect_branch_cs_prefix:u32:1:override -Zpatchable-function-entry=16,16 \
+	-Zcf-protection=branch -Zno-jump-tables -Zfunction-return=thunk-extern \
+	-Zllvm_module_flag=indirect_branch_cs_prefix:u32:1:override -Zpatchable-function-entry=16,16
+endif
+flags += --edition=2021 --sysroot=/dev/null \
+	-Copt-level=2 -Coverflow-checks=y -Cdebuginfo=1 -Cpanic=abort -Cembed-bitcode=y -Ccodegen-units=1 \
+	-Cforce-unwind-tables=n -Csymbol-mangling-version=v0 -Crelocation-model=static \
+	-Zfunction-sections=n -Zmerge-functions=disabled \
 	--remap-path-prefix=$(dsm)=dsm --remap-path-prefix=$(CURDIR)=dsm/stand-in --remap-path-prefix=$(abspath $(O))=. \
 	--remap-path-prefix=$(library)=library
 flags_frame-pointers := -Cforce-frame-pointers=y

@@ -10,10 +10,7 @@
 #include <linux/rcupdate.h>
 #include <linux/slab.h>
 
-#ifndef CONFIG_X86_64
-#error "DSI runs only on x86_64."
-#endif
-#if !defined(CONFIG_MITIGATION_RETPOLINE) || !defined(CONFIG_MITIGATION_RETHUNK)
+#if defined(CONFIG_X86_64) && (!defined(CONFIG_MITIGATION_RETPOLINE) || !defined(CONFIG_MITIGATION_RETHUNK))
 #error "DSI's Rust object calls the kernel's thunks. Use a kernel with CONFIG_MITIGATION_RETPOLINE and CONFIG_MITIGATION_RETHUNK."
 #endif
 #if defined(CONFIG_CFI) || defined(CONFIG_CFI_CLANG)

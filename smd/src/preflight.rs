@@ -62,11 +62,11 @@ fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {
     let architecture = host.read("proc/sys/kernel/arch");
     // Kernels before 6.1 lack `/proc/sys/kernel/arch`.
     let architecture = architecture.as_deref().unwrap_or(std::env::consts::ARCH);
-    if architecture != "x86_64" {
+    if !matches!(architecture, "x86_64" | "aarch64") {
         report.obstacle(
             "architecture",
             format!("the module does not support the architecture {architecture}"),
-            "use an x86_64 machine",
+            "use an x86_64 or arm64 machine",
         );
         return false;
     }

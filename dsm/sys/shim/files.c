@@ -21,6 +21,7 @@
 #include "inet.h"
 #include "probes.h"
 #include "shim.h"
+#include "syscalls.h"
 
 #ifndef __LITTLE_ENDIAN
 #error "a name's words are little-endian"
@@ -176,14 +177,9 @@ u32 dsm_acting_user(void)
 	return __kuid_val(current_fsuid());
 }
 
-/* i386's number of open_by_handle_at. */
-#define IA32_OPEN_BY_HANDLE_AT 342
-
 bool dsm_opens_by_handle(void)
 {
-	const int number = syscall_get_nr(current, task_pt_regs(current));
-
-	return unlikely(number == (in_compat_syscall() ? IA32_OPEN_BY_HANDLE_AT : __NR_open_by_handle_at));
+	return unlikely(is_open_by_handle(syscall_get_nr(current, task_pt_regs(current))));
 }
 
 /* Whether the running system call neither opens nor changes the file that it looks up. */

@@ -33,6 +33,7 @@
 
 #include "inet.h"
 #include "shim.h"
+#include "syscalls.h"
 
 #define LABEL "security.dsi"
 
@@ -391,14 +392,7 @@ u32 dsm_system_call(void)
 /* Whether the running task is in a system call that receives many messages, of which hooks see the first. */
 bool dsm_receives_many(void)
 {
-	u32 number = dsm_system_call();
-
-#ifdef CONFIG_COMPAT
-	/* socketcall, recvmmsg and recvmmsg_time64 of i386, which its kernel headers alone name. */
-	if (in_compat_syscall())
-		return number == 102 || number == 337 || number == 417;
-#endif
-	return number == __NR_recvmmsg;
+	return may_be_recvmmsg(dsm_system_call());
 }
 
 bool dsm_may_label(void)

@@ -28,7 +28,7 @@ const TO_VERIFY: [(&str, &str); 2] = [
     ("CRYPTO_SHA256", "verifying policies"),
 ];
 
-/// The kernel options that provide the thunks that the Rust object in `dsi-dkms` calls.
+/// The kernel options that provide the thunks that the Rust object in `dsi-dkms` calls on x86_64.
 const FOR_DKMS: [&str; 2] = ["MITIGATION_RETPOLINE", "MITIGATION_RETHUNK"];
 
 /// The kernel option that rules out `dsi-dkms`, whose Rust object has no CFI type hashes. Linux 6.18 renamed the
@@ -66,7 +66,9 @@ pub(super) fn check(host: &Host<'_>, config: &KernelConfig, module: &Module, rep
 }
 
 fn check_dkms(config: &KernelConfig, report: &mut Report) {
-    let missing = FOR_DKMS.iter().filter(|it| !config.has(it));
+    let missing = FOR_DKMS
+        .iter()
+        .filter(|it| !config.has(it) && !config.has("ARM64"));
     let present = AGAINST_DKMS.iter().filter(|it| config.has(it));
     let missing = missing.map(|option| (option, "without", "with"));
     let present = present.map(|option| (option, "with", "without"));

@@ -120,8 +120,22 @@ impl Machine {
 fn other_architecture_is_an_obstacle() {
     let machine = Machine::new();
     machine
-        .write("proc/sys/kernel/arch", "aarch64\n")
-        .finds(&["Obstacle architecture"], "aarch64");
+        .write("proc/sys/kernel/arch", "riscv64\n")
+        .finds(&["Obstacle architecture"], "riscv64");
+    machine.write("proc/sys/kernel/arch", "aarch64\n").passes();
+    // Only x86_64 has the thunks that DKMS needs there.
+    machine
+        .write(INDEX, "")
+        .remove(MODULE)
+        .set("MITIGATION_RETPOLINE", "n");
+    let lacks_thunks = || {
+        preflight::check(machine.0.path())
+            .to_string()
+            .contains("RETPOLINE")
+    };
+    assert!(lacks_thunks());
+    machine.set("ARM64", "y");
+    assert!(!lacks_thunks());
 }
 
 #[test]

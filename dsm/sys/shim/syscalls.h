@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: GPL-2.0 */
+/* Recognises system calls in each ABI that a kernel offers, by the numbers in its own headers. Not for Rust. */
+#ifndef DSM_SYS_SYSCALLS_H
+#define DSM_SYS_SYSCALLS_H
+
+#include <linux/compat.h>
+
+#include <asm/syscall.h>
+#include <asm/unistd.h>
+
+#if defined(CONFIG_X86_64)
+
+/* x32 sets a high bit, and has its own numbers for calls whose arguments differ. */
+static inline bool is_open_by_handle(u32 number)
+{
+	if (in_ia32_syscall())
+		return number == __NR_ia32_open_by_handle_at;
+	return (number & ~__X32_SYSCALL_BIT) == __NR_open_by_handle_at;
+}
+
+static inline bool may_be_recvmmsg(u32 number)
+{
+	if (in_ia32_syscall())
+		return number == __NR_ia32_socketcall || number == __NR_ia32_recvmmsg || number == __NR_ia32_recvmmsg_time64;
+	return number == __NR_recvmmsg || number == (__X32_SYSCALL_BIT | __NR_x32_recvmmsg);
+}
+
+#elif defined(CONFIG_ARM64)
+
+#include <asm/unistd_compat_32.h>
+
+static inline bool is_open_by_handle(u32 number)
+{
+	return number == (in_compat_syscall() ? __NR_compat32_open_by_handle_at : __NR_open_by_handle_at);
+}
+
+static inline bool may_be_recvmmsg(u32 number)
+{
+	if (in_compat_syscall())
+		return number == __NR_compat32_recvmmsg || number == __NR_compat32_recvmmsg_time64;
+	return number == __NR_recvmmsg;
+}
+
+#else
+#error "DSI runs only on x86_64 and arm64."
+#endif
+
+#endif
