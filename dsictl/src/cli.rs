@@ -10,6 +10,7 @@ use crate::{
         admin::{self, AdminCommand},
         alarms::{self, Alarms},
         audit::{self, AuditCommand},
+        bench::{self, BenchCommand},
         boot::{self, BootCommand},
         ca::{self, CaCommand},
         capture::{self, Capture},
@@ -210,6 +211,9 @@ pub enum Command {
         after_help = "Examples:\n  dsictl ui\n  ssh -t -L 8700:127.0.0.1:8700 munster sudo dsictl ui --port 8700"
     )]
     Ui(Ui),
+    /// Measure what DSI costs on the network between two machines
+    #[command(subcommand)]
+    Bench(BenchCommand),
     /// Write the man pages and shell completions
     Manual(dsi_manual::Manual),
 }
@@ -250,6 +254,7 @@ impl Cli {
             Command::Sockets(arguments) => sockets::run(&arguments, profile, output)?,
             Command::Capture(arguments) => capture::run(&arguments, profile, output)?,
             Command::Ui(arguments) => ui::run(&arguments, profile, output)?,
+            Command::Bench(command) => bench::run(command, output)?,
             Command::Manual(manual) => {
                 manual
                     .write::<Self>("dsictl")

@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod alarms;
 pub mod audit;
+pub mod bench;
 pub mod boot;
 pub mod ca;
 pub mod capture;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The errors of all commands, with their messages. `exit_code` gives each its exit code, and `help` its advice.
 
+mod bench;
 mod exit_code;
 mod help;
 
@@ -25,6 +26,7 @@ use dsp_schema::{
 use ssd::ops::bootstrap::InitError;
 use ssd::state::journal::{JournalError, NoHead};
 
+pub use self::bench::BenchError;
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
 
 /// How error messages name the action of applying a policy. If the server refuses it with an invalid argument, the
@@ -476,6 +478,9 @@ pub enum Failure {
     /// The cluster could not be created.
     #[error("creating the cluster: {0}")]
     Bootstrap(#[from] InitError),
+    /// `bench` has no measurement.
+    #[error(transparent)]
+    Bench(#[from] BenchError),
 }
 
 impl Failure {

@@ -72,7 +72,7 @@ pub struct AdminAdd {
     /// Name of the administrator
     #[arg(value_parser = valid_name)]
     pub name: String,
-    /// Roles to grant: read, operate (nodes, keys, phases), policy, security-officer (administrators, servers, signers),
+    /// Roles to grant: read, operate (nodes, pools, keys, phases), policy, security-officer (administrators, servers, signers),
     /// ids (submits alarms, and may not read)
     #[arg(
         long = "role",

@@ -123,6 +123,7 @@ impl Failure {
             | Self::Key(_)
             | Self::Journal(_)
             | Self::JournalHead { .. }
+            | Self::Bench(_)
             | Self::Bootstrap(_) => Exit::Failed,
         }
     }

@@ -6,6 +6,7 @@ mod alarms;
 mod analysis;
 mod apply;
 mod audit;
+mod bench;
 mod boot;
 mod checks;
 mod cli;

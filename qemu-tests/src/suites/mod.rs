@@ -58,6 +58,7 @@ pub const ALL: &[Suite] = &[
     verified::SUITE,
     verified::WITHOUT_IMA,
     contained::SUITE,
+    comparison::SUITE,
     policy_load::SUITE,
 ];
 

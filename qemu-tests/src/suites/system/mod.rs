@@ -3,6 +3,7 @@
 pub mod ansible;
 pub mod applications;
 pub mod boot;
+pub mod comparison;
 pub mod containers;
 pub mod dkms;
 pub mod docker;
