@@ -2,7 +2,6 @@
 # shellcheck shell=bash disable=SC2154
 
 oldest_kernel=6.12
-test_flavour=cloud-amd64
 
 # refresh ROOT [force]: updates the archive's index, at most once a day.
 refresh() {
@@ -29,23 +28,27 @@ releases() {
   done
 }
 
-# dependency ROOT PACKAGE PATTERN: the packages that it depends on and that match.
-dependency() { in_root "$1" apt-cache depends --important "$2" | awk -v pattern="$3" '$2 ~ pattern {print $2}'; }
+# dependency ROOT PACKAGE PATTERN: the packages that it depends on and that match, without an architecture: apt then
+# prefers the host's, as cross-building needs.
+dependency() { in_root "$1" apt-cache depends --important "$2" | awk -v pattern="$3" '
+  $2 ~ /:arm64>?$/ {gsub(/^<|:arm64>?$/, "", $2)} $2 ~ pattern {print $2}'; }
 
-# choose_kernel RELEASE|default|newest: sets `release` and `root`. `default` is Debian 13's own kernel, with security updates,
-# and `newest` is the one of its backports.
+# choose_kernel RELEASE|default|newest|arm64: sets `release` and `root`. `default` is Debian 13's own kernel, with security updates,
+# and `newest` is the one of its backports. `arm64` is the default kernel of that architecture.
 choose_kernel() {
-  local suite
+  local suite arch
   need_root
   suite=$(suite_of "$1")
   root=$("$repo_root/scripts/toolchain" "$suite")
+  arch=$(arch_of "$1")
+  add_architecture "$root" "$arch"
   case $1 in
-    default)
+    default | arm64)
       refresh "$root"
-      release=$(dependency "$root" "linux-headers-$test_flavour" '^linux-headers-')
+      release=$(dependency "$root" "linux-headers-cloud-$arch" '^linux-headers-')
       release=${release#linux-headers-}
       ;;
-    newest) release=$(releases "$root" | grep -- "-$test_flavour\$" | tail -n 1) ;;
+    newest) release=$(releases "$root" | grep -- '-cloud-amd64$' | tail -n 1) ;;
     *) release=$1 ;;
   esac
   [ -n "$release" ] || die "the archive has no $1 kernel; looked with apt-cache in $root"

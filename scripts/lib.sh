@@ -65,12 +65,15 @@ install_missing() {
 # suite_of RELEASE: the Debian suite whose archive and compilers a kernel release belongs to.
 suite_of() {
   case $1 in
-    default | newest | *+deb13-*) echo trixie ;;
+    default | newest | arm64 | *+deb13-*) echo trixie ;;
     *+deb12-*) echo bookworm ;;
     *+deb14-* | [0-9].[0-9]*-*amd64) echo sid ;;
     *) die "'$1' is not a Debian kernel release such as 6.12.122+deb13-amd64; 'make kernels' lists them. For another kernel, use: make module KDIR=DIRECTORY" ;;
   esac
 }
+
+# arch_of RELEASE: the Debian architecture of a kernel release.
+arch_of() { if [[ $1 == *arm64* ]]; then echo arm64; else echo amd64; fi; }
 
 # compiler_of CONFIG: the C compiler that built the kernel.
 compiler_of() {
@@ -79,7 +82,9 @@ compiler_of() {
 
 # variant_for CONFIG: the variant of scripts/build-object that a kernel takes.
 variant_for() {
-  if grep -q '^CONFIG_KASAN=y' "$1"; then
+  if grep -q '^CONFIG_ARM64=y' "$1"; then
+    echo arm64
+  elif grep -q '^CONFIG_KASAN=y' "$1"; then
     echo kasan
   elif grep -q '^CONFIG_FRAME_POINTER=y' "$1"; then
     echo frame-pointers
@@ -117,6 +122,23 @@ root_install() {
   # An earlier installation may have been interrupted.
   locked "apt-${root##*/}" quiet "$cache/log/root-install.log" in_root "$root" sh -c 'dpkg --configure -a; apt-get -q update; "$@"' sh \
     "${apt_install[@]}" "${missing[@]}"
+}
+
+# add_architecture ROOT ARCH: lets a toolchain root's apt fetch that architecture's packages.
+add_architecture() {
+  [ "$2" != amd64 ] && ! grep -qsx "$2" "$1/var/lib/dpkg/arch" || return 0
+  locked "apt-${1##*/}" in_root "$1" dpkg --add-architecture "$2"
+  rm -f "$1/.dsi-apt-update"
+}
+
+# can_run ARCH: lets the host run that architecture's programs, as installing its packages does.
+can_run() {
+  [ "$1" != amd64 ] || return 0
+  local formats=/proc/sys/fs/binfmt_misc
+  locked setup install_missing qemu-user-static arch-test
+  [ -e $formats/register ] || mount -t binfmt_misc binfmt_misc $formats || die "cannot mount $formats, which $1 guests' images need"
+  # systemd does this when the package is installed.
+  [ -e $formats/qemu-aarch64 ] || grep -v '^#' /usr/lib/binfmt.d/qemu-aarch64.conf >$formats/register
 }
 
 # host_apt_options: the host's own apt settings that decide whether a mirror can be used at all.
@@ -160,6 +182,28 @@ to_ext4() {
   rm -f "$2.new"
   quiet "$cache/log/mke2fs.log" mke2fs -q -t ext4 -O ^has_journal -E root_owner=0:0 -N 60000 -d "$1" "$2.new" "$((size + size / 4 + 64))M"
   mv "$2.new" "$2"
+}
+
+# package_time: the time that the packages bear, in seconds.
+package_time() { echo "${SOURCE_DATE_EPOCH:-$(git -C "$repo_root" log -1 --format=%ct 2>/dev/null || date +%s)}"; }
+
+# package_version TIME: a later commit makes a later version, so that apt replaces the one before.
+package_version() { echo "$(sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' "$repo_root/Cargo.toml")+$(date -u -d "@$1" +%Y%m%d%H%M%S)"; }
+
+# package_changelog TIME
+package_changelog() {
+  printf 'dsi (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- The DSI authors <dsi@example.org>  %s\n' \
+    "$(package_version "$1")" "$(date -u -R -d "@$1")"
+}
+
+# gpg_sign KEY ARGS...: with SOURCE_DATE_EPOCH the signature bears that time, or the key's own if that is later.
+gpg_sign() {
+  local time=()
+  [ -z "${SOURCE_DATE_EPOCH:-}" ] || time=(--faked-system-time "$({
+    echo "$SOURCE_DATE_EPOCH"
+    gpg --batch --with-colons --list-sigs -- "$1" | awk -F: '$1 == "pub" {own = $5} $1 ~ /^[ps]ub$/ || ($1 == "sig" && $5 == own) {print $6}'
+  } | sort -n | tail -n 1)!")
+  gpg "${time[@]}" --local-user "$1" --digest-algo SHA512 "${@:2}"
 }
 
 # program NAME: builds the workspace's programs as they are shipped and prints the path of one. Always the whole
