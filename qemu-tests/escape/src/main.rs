@@ -2,7 +2,8 @@
 //!
 //! `dsi-escape [--uid UID] KEY:WAY=ARGUMENT,... ...` prints a line `KEY RESULT` for each way: `done`, or the error's
 //! name. `dsi-escape victim [--uid UID]` prints what its attackers need to know and stays. What must come of it is the
-//! matter of the suite `escape`; this program decides nothing.
+//! matter of the suite `escape`; this program decides nothing. `dsi-escape numbers` prints its numbers of the system calls
+//! mount and chroot.
 
 mod run;
 mod ways;
@@ -23,6 +24,9 @@ fn main() {
     }
     if arguments == ["victim"] {
         ways::victim();
+    }
+    if arguments == ["numbers"] {
+        println!("{} {}", libc::SYS_mount, libc::SYS_chroot);
     }
     for argument in &arguments {
         // A script's interpreter gets the script's name, too.

@@ -133,7 +133,9 @@ pub fn go(name: &str, a: &[&str]) -> Outcome {
         "audit-rule" => audit_rule(),
         "kexec" => kexec(),
         "kexec-file" => kexec_file(),
+        #[cfg(any(target_arch = "x86_64", target_arch = "x86"))]
         "ioperm" => ioperm(),
+        "handle" => open_handle(path(a), word(a, 1)),
         "kernel-perf" => kernel_perf(),
         "ctrl-alt-del" => ctrl_alt_del(),
         "mount" => mount(path(a)),
@@ -665,12 +667,21 @@ fn kexec_file() -> Outcome {
 }
 
 /// Asks for a port of the machine's, which is of no use, and gives it back.
+#[cfg(any(target_arch = "x86_64", target_arch = "x86"))]
 fn ioperm() -> Outcome {
     // SAFETY: plain numbers. Nothing is done with the port.
     unsafe {
         check(libc::ioperm(0x80, 1, 1).into())?;
         check(libc::ioperm(0x80, 1, 0).into()).map(drop)
     }
+}
+
+/// Opens the file whose handle is stored in `saved`, on the file system of `directory`.
+fn open_handle(directory: &str, saved: &str) -> Outcome {
+    let (directory, handle) = (File::open(directory)?, fs::read(saved)?);
+    let (number, fd) = (libc::SYS_open_by_handle_at, directory.as_raw_fd());
+    // SAFETY: the kernel only reads the handle, which outlives the call.
+    check(unsafe { libc::syscall(number, fd, handle.as_ptr(), libc::O_RDONLY) }).map(drop)
 }
 
 fn ctrl_alt_del() -> Outcome {

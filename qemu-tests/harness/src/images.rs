@@ -111,9 +111,21 @@ impl Images {
         self.release.contains("-debug-")
     }
 
+    /// Whether the kernel is for arm64. Otherwise it is for x86_64, like the host.
+    pub fn is_arm64(&self) -> bool {
+        is_arm64(&self.release)
+    }
+
     /// Adds what suites with these needs have besides.
     pub fn with(mut self, needs: &[Need]) -> Result<Self, Fault> {
         match [Need::Machine, Need::Programs].map(|need| needs.contains(&need)) {
+            [_, true] if self.is_arm64() => {
+                return Err(prepare_fault(
+                    "the servers' image",
+                    "there is none for arm64",
+                ));
+            }
+            [true, false] if self.is_arm64() => self.base = made_by("machine-image", &["arm64"])?,
             [true, true] => self.base = made_by("machine-image", &["applications"])?,
             [true, false] => self.base = made_by("machine-image", &[])?,
             [false, true] => self.programs = Some(made_by("guest-programs", &[])?),
@@ -121,6 +133,10 @@ impl Images {
         }
         Ok(self)
     }
+}
+
+fn is_arm64(release: &str) -> bool {
+    release.contains("arm64")
 }
 
 /// Builds dsm.ko for a release and returns its path.
@@ -200,7 +216,11 @@ pub const GUEST_SELFTESTS: &str = "/opt/selftests";
 impl Payload {
     /// What suites with these needs find in their guests.
     pub fn for_needs(needs: &[Need], release: &str) -> Result<Self, Fault> {
-        let (repository, programs) = (repository(), program_dir()?);
+        let repository = repository();
+        let programs = match is_arm64(release) {
+            true => made_by("build-programs", &["arm64", "--tests"])?,
+            false => program_dir()?,
+        };
         let mut payload = Self::default();
         for name in ["init", "configure", "ynl-do"] {
             let file = repository.join("qemu-tests/guest").join(name);
@@ -217,17 +237,30 @@ impl Payload {
             "RingBellBE",
             "TelecomClient",
             "dsi-traffic",
-            "dsi-attack",
             "dsi-netlink",
             "dsi-sock-probe",
             "dsi-escape",
             "dsi-soak",
         ];
+        // It shares its crate with all suites, which takes too long to build twice.
+        if !is_arm64(release) {
+            names.push("dsi-attack");
+        }
         if needs.contains(&Need::Servers) {
+            if is_arm64(release) {
+                made_by("build-programs", &["arm64"])?;
+            }
             names.extend(["smd", "ssd", "dsictl"]);
         }
         for name in names {
             payload.add(&format!("{GUEST_BIN}/{name}"), programs.join(name));
+        }
+        if std::env::var_os("DSI_32_BIT").is_some() {
+            let arch = if is_arm64(release) { "armhf" } else { "i386" };
+            let programs = made_by("build-programs", &[arch])?;
+            for name in ["dsi-escape", "dsi-sock-probe"] {
+                payload.add(&format!("{GUEST_BIN}/{name}"), programs.join(name));
+            }
         }
         if needs.contains(&Need::FillStore) {
             let program = programs.join("examples/dsi-fill-store");
@@ -369,14 +402,17 @@ fn stage(host: &Path, staged: &Path) -> Result<(), Fault> {
     let is_program =
         host.extension().is_none() && fs::metadata(host).is_ok_and(|file| file.mode() & 0o111 != 0);
     let is_module = host.extension().is_some_and(|extension| extension == "ko");
-    let stripped = (is_program || is_module)
-        && Command::new("strip")
+    let strips = |program| {
+        Command::new(program)
             .args(["--strip-debug", "-o"])
             .arg(staged)
             .arg(host)
             .stderr(Stdio::null())
             .status()
-            .is_ok_and(|status| status.success());
+            .is_ok_and(|status| status.success())
+    };
+    let stripped =
+        (is_program || is_module) && (strips("strip") || strips("aarch64-linux-gnu-strip"));
     if !stripped {
         fs::copy(host, staged).map_err(Fault::host("copy", host))?;
     }

@@ -84,13 +84,34 @@ pub struct Vm {
 /// - The watchdogs are patient, because a busy host can stall a guest.
 /// - The console shows only warnings during boot; the initramfs then raises the level.
 /// - `norandmaps` lets QEMU reuse the code that it has translated for a program, which then starts three times as fast.
-const KERNEL_ARGS: &str = "console=ttyS0 loglevel=5 printk.devkmsg=on panic=-1 mitigations=off random.trust_cpu=on \
+const KERNEL_ARGS: &str = "loglevel=5 printk.devkmsg=on panic=-1 mitigations=off random.trust_cpu=on \
                            no_timer_check tsc=reliable rcupdate.rcu_cpu_stall_timeout=120 watchdog_thresh=60 \
                            sysctl.kernel.hung_task_timeout_secs=600 norandmaps cryptomgr.notests";
 
-/// A plain processor with the kernel's protections. AVX, byte-wise string instructions and a fifth level of page
-/// tables are slow to emulate.
-const CPU: &str = "qemu64,+rdrand,+smep,+smap,+umip,+popcnt,+ssse3,+sse4.1,+sse4.2";
+/// What differs between the architectures.
+struct Board {
+    qemu: &'static str,
+    machine: &'static str,
+    cpu: &'static str,
+    console: &'static str,
+}
+
+const X86_64: Board = Board {
+    qemu: "qemu-system-x86_64",
+    machine: "pc,hpet=off",
+    // A plain processor with the kernel's protections. AVX, byte-wise string instructions and a fifth level of page
+    // tables are slow to emulate.
+    cpu: "qemu64,+rdrand,+smep,+smap,+umip,+popcnt,+ssse3,+sse4.1,+sse4.2",
+    console: "ttyS0",
+};
+
+const ARM64: Board = Board {
+    qemu: "qemu-system-aarch64",
+    machine: "virt,gic-version=3",
+    // It runs 32-bit programs, and authenticates pointers with an algorithm that is quick to emulate.
+    cpu: "max,pauth-impdef=on,sve=off,sme=off,lpa2=off",
+    console: "ttyAMA0",
+};
 
 impl Vm {
     /// Starts QEMU in `dir`, where the switch's sockets are. Returns the control socket with it. The
@@ -110,8 +131,18 @@ impl Vm {
         let (control, guest_end) =
             UnixStream::pair().map_err(Fault::host("make the control socket of", &node_dir))?;
 
+        let board = if images.is_arm64() { ARM64 } else { X86_64 };
+        let mut qemu_args = spec.qemu_args.clone();
+        // A suite's own processor is one of x86_64.
+        if let Some(at) = qemu_args
+            .iter()
+            .position(|it| it == "-cpu" && images.is_arm64())
+        {
+            qemu_args.drain(at..at + 2);
+        }
         let append = format!(
-            "{KERNEL_ARGS} dsi.node={name} dsi.addr={}/24 dsi.hosts={} {}",
+            "console={} {KERNEL_ARGS} dsi.node={name} dsi.addr={}/24 dsi.hosts={} {}",
+            board.console,
             spec.ip,
             spec.host_list(),
             spec.kernel_args.join(" ")
@@ -158,7 +189,7 @@ impl Vm {
         };
         let mut command = Command::new("setpriv");
         command
-            .args(["--pdeathsig", "KILL", "--", "qemu-system-x86_64"])
+            .args(["--pdeathsig", "KILL", "--", board.qemu])
             .args([
                 "-nodefaults",
                 "-no-user-config",
@@ -170,13 +201,13 @@ impl Vm {
                 "-name",
                 name,
                 "-machine",
-                "pc,hpet=off",
+                board.machine,
                 // One thread for all of a guest's processors: QEMU 7.2 with a thread for each can run stale
                 // code where a kernel patches itself, and the bare kernel then panics with "Oops: int3".
                 "-accel",
                 "tcg,thread=single",
                 "-cpu",
-                CPU,
+                board.cpu,
             ])
             .args([
                 "-smp",
@@ -223,7 +254,7 @@ impl Vm {
                     .flatten(),
             )
             .args(tpm.iter().flat_map(|_| Tpm::qemu_args(name)))
-            .args(&spec.qemu_args)
+            .args(qemu_args)
             .current_dir(dir)
             .stdin(Stdio::from(OwnedFd::from(guest_end)))
             .stdout(output)
@@ -231,7 +262,10 @@ impl Vm {
         clock::configure(&mut command)?;
         let child = command.spawn().map_err(|error| Fault::Qemu {
             node: name.clone(),
-            detail: format!("cannot be started: {error}; setpriv (util-linux) and qemu-system-x86_64 are needed: make setup"),
+            detail: format!(
+                "cannot be started: {error}; setpriv (util-linux) and {} are needed: make setup",
+                board.qemu
+            ),
         })?;
         Ok((
             Self {

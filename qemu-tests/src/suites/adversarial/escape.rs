@@ -124,8 +124,8 @@ const TESTS: &[Test] = tests! {
     "bpf-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], &["bpf"], &["done"]),
     "kexec-and-reboot-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], BOOT, REFUSED),
     "kexec-and-reboot-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], BOOT, &["done"]),
-    "block-device-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], RAW, REFUSED),
-    "block-device-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], RAW, OPENED),
+    "block-device-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], raw(c), REFUSED),
+    "block-device-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], raw(c), OPENED),
     "kprobe-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], TRACING, REFUSED),
     "kprobe-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], TRACING, &["done"]),
     "audit-of-all-processes-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], &["audit", "audit-rule"], REFUSED),
@@ -213,7 +213,6 @@ const COPIES: &[&str] = &[
 /// What of the machine's is tried, by the permission that it takes.
 const MODULES: &[&str] = &["insmod", "insmod-file", "rmmod"];
 const BOOT: &[&str] = &["kexec", "kexec-file", "cad", "sysrq"];
-const RAW: &[&str] = &["disk", "dev-mem", "scsi-generic", "mtd", "ioperm"];
 const TRACING: &[&str] = &["kprobe", "tracefs", "debugfs", "kernel-perf"];
 const MOUNTS: &[&str] = &["mount", "bind", "move-mount", "chroot"];
 /// The kernel's files, opened to those who may not write to them.
@@ -297,7 +296,7 @@ for of in tap:macvtap/tap* vduse:vduse/control vfio:misc/vfio; do
   mknod -m 666 /srv/room/${of%%:*} c ${number/:/ }
 done
 test -e /sys/kernel/tracing/kprobe_events || mount -t tracefs tracefs /sys/kernel/tracing
-test -e /sys/kernel/debug/x86 || mount -t debugfs debugfs /sys/kernel/debug
+test -e /sys/kernel/debug/fault_around_bytes || mount -t debugfs debugfs /sys/kernel/debug
 "#;
 
 /// What came of each way, by where it was tried.
@@ -492,7 +491,7 @@ const MACHINE: &[&str] = &[
     "ioperm:ioperm",
     "kprobe:write=/sys/kernel/tracing/kprobe_events",
     "tracefs:write=/sys/kernel/tracing/tracing_on",
-    "debugfs:write=/sys/kernel/debug/x86/tlb_single_page_flush_ceiling",
+    "debugfs:write=/sys/kernel/debug/fault_around_bytes",
     "kernel-perf:kernel-perf",
     "audit:audit",
     "audit-rule:audit-rule",
@@ -624,6 +623,14 @@ fn all(cluster: &Cluster, places: &[&'static str], ways: &[&str], words: &[&str]
         }
     }
     Ok(())
+}
+
+/// The ways to raw devices. Only x86 has I/O ports.
+fn raw(cluster: &Cluster) -> &'static [&'static str] {
+    match cluster.images.is_arm64() {
+        true => &["disk", "dev-mem", "scsi-generic", "mtd"],
+        false => &["disk", "dev-mem", "scsi-generic", "mtd", "ioperm"],
+    }
 }
 
 /// Devices that pass the sockets by, whose numbers are drawn when their drivers are loaded, and ways to use them.
@@ -1043,11 +1050,17 @@ fn ordinary_load(cluster: &mut Cluster) -> TestResult {
 /// The first refusal of each system call is told at once, though others with the same permission were before; the same
 /// again is counted only.
 fn told_by_call(cluster: &mut Cluster) -> TestResult {
-    const MOUNT: &str = "syscall=165";
-    const CHROOT: &str = "syscall=161";
-    const SETHOSTNAME: &str = "syscall=170";
     let kept: &Kept = kept(cluster)?;
     let node = cluster.node("munster")?;
+    let numbers = node.run(&["dsi-escape", "numbers"])?.ok()?.stdout;
+    let (mount, chroot) = numbers.trim().split_once(' ').unwrap_or_default();
+    let sethostname = if cluster.images.is_arm64() {
+        "161"
+    } else {
+        "170"
+    };
+    let [mount, chroot, sethostname] =
+        &[mount, chroot, sethostname].map(|it| format!("syscall={it}"));
     let head = "denied sscid=10 ssnid=1 tscid=0 tsnid=1 perm=sys_admin";
     let lines = |mark: u64, call: &str| {
         let of_call =
@@ -1057,7 +1070,7 @@ fn told_by_call(cluster: &mut Cluster) -> TestResult {
             .filter(of_call)
             .count()
     };
-    for call in [MOUNT, CHROOT] {
+    for call in [mount, chroot] {
         until(call, || Ok(lines(kept.mark, call) > 0))?;
         // Of many attempts; a time in which it is told once may have ended among them.
         let told = lines(kept.mark, call);
@@ -1067,9 +1080,9 @@ fn told_by_call(cluster: &mut Cluster) -> TestResult {
     let script = "for time in 1 2 3; do /srv/plain/dsi-escape a:mount=/srv/mnt b:mount=/srv/mnt; done; \
                   hostname colby && exit 1; true";
     node.run(&["bash", "-c", &in_zone(10, script)])?.ok()?;
-    until(SETHOSTNAME, || Ok(lines(mark, SETHOSTNAME) > 0))?;
+    until(sethostname, || Ok(lines(mark, sethostname) > 0))?;
     // One time in which it is told once may end meanwhile.
-    let again = lines(mark, MOUNT);
+    let again = lines(mark, mount);
     check!(again <= 2, "{again} lines of what was refused six times");
     // By whichever is told next: the first of these may find nothing left to say of those before.
     let held = |line: &String| line.contains(head) && line.contains(" suppressed=");
@@ -1128,8 +1141,9 @@ const SHARED: &str = "another process shares its memory";
 const WATCH: &str = r#"
 import ctypes, os, signal, struct, sys
 libc = ctypes.CDLL(None, use_errno=True)
+CLONE, PERF_EVENT_OPEN = {"x86_64": (56, 298), "aarch64": (220, 241)}[os.uname().machine]
 if sys.argv[1] == "share":
-    CLONE, OF_VFORK = 56, 0x4100
+    OF_VFORK = 0x4100
     if libc.syscall(CLONE, OF_VFORK | signal.SIGCHLD, 0, 0, 0, 0) == 0:
         print("watches", os.getpid(), flush=True)
         while True:
@@ -1143,7 +1157,7 @@ if sys.argv[1] == "trace":
     SEIZE = 0x4206
     result = libc.ptrace(SEIZE, child, 0, 0)
 else:
-    PERF_EVENT_OPEN, SOFTWARE, NOT_OF_KERNEL = 298, 1, 1 << 5 | 1 << 6
+    SOFTWARE, NOT_OF_KERNEL = 1, 1 << 5 | 1 << 6
     attributes = struct.pack("<2I7Q", SOFTWARE, 64, 0, 0, 0, 0, NOT_OF_KERNEL, 0, 0)
     result = libc.syscall(PERF_EVENT_OPEN, attributes, child, -1, -1, 0)
 if result < 0:

@@ -134,7 +134,11 @@ pub fn handles(cluster: &mut Cluster) -> TestResult {
         DB,
         &format!("ok: cat lib/db/base/table\ndenied: {direct}"),
     )?;
-    attempt(node, DEFAULT, &format!("ok: {direct}"))
+    // This program may be one for 32 bits, whose system calls have other numbers.
+    let native =
+        |result| format!("ok: dsi-escape open:handle=/srv,/run/handle | grep -x 'open {result}'");
+    attempt(node, DB, &native("EACCES"))?;
+    attempt(node, DEFAULT, &format!("ok: {direct}\n{}", native("done")))
 }
 
 /// No manager runs in this suite.
