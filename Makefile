@@ -13,11 +13,11 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-arm64 check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo release module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo "  KERNEL=<release> or newest selects another kernel than Debian 13's own (make kernels lists them); DSI_CACHE=<dir> selects the cache"
+	@echo "  KERNEL=<release>, newest or arm64 selects another kernel than Debian 13's own (make kernels lists them); DSI_CACHE=<dir> selects the cache"
 
 demo: setup ## run the demo step by step: the two telecom operators of 2004, then nginx and PostgreSQL under a short policy
 	@scripts/demo
@@ -36,6 +36,9 @@ check-host: setup ## run only the checks that need no QEMU: formatting, lints, h
 
 check-qemu: setup ## run only the QEMU suites, with their slow tests (FILTER=<part of a name> selects tests)
 	@scripts/check qemu
+
+check-arm64: setup ## run the module's suites on arm64, some also with 32-bit programs, and the tutorial in a mixed cluster
+	@scripts/check-arm64
 
 check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node
 	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
@@ -128,6 +131,9 @@ package: setup ## build the Debian packages: the programs, dsi-dkms, and a prebu
 
 repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with dsi-dkms, and with prebuilt modules for KERNELS (docs/getting-started/install.md)
 	@scripts/repo
+
+release: setup ## build a release of URL (default: this checkout) at REF into target/dist, signed with REPO_KEY (docs/internals/releases.md)
+	@scripts/release
 
 module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
 	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
