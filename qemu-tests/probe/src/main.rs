@@ -21,7 +21,8 @@ fn wrong(what: &str) -> Error {
 }
 
 /// What a system call returned, or why it failed.
-fn check(result: i64) -> Result<i64> {
+fn check(result: impl Into<i64>) -> Result<i64> {
+    let result = result.into();
     if result < 0 {
         Err(Error::last_os_error())
     } else {
@@ -76,7 +77,7 @@ fn own_name_space() -> Result<()> {
 }
 
 /// An address at which nothing is but what [`place`] puts there.
-const PLACE: usize = 0x1000_0000_0000;
+const PLACE: usize = 0x3000_0000;
 
 /// Puts data where another process that knows the address has this one's memory read.
 fn place(data: &str) -> Result<i64> {
@@ -162,7 +163,10 @@ impl Process {
         let (sockets, steps) = (self.sockets.clone(), steps.to_vec());
         let thread = std::thread::spawn(move || {
             // SAFETY: asks only.
-            say("thread", &text(unsafe { libc::syscall(libc::SYS_gettid) }));
+            say(
+                "thread",
+                &unsafe { libc::syscall(libc::SYS_gettid) }.to_string(),
+            );
             let mut process = Self {
                 sockets,
                 ..Self::default()
@@ -667,7 +671,12 @@ impl Process {
         // SAFETY: plain numbers.
         let fd = unsafe {
             let of = check(libc::syscall(libc::SYS_pidfd_open, number(pid)?, 0))?;
-            check(libc::syscall(libc::SYS_pidfd_getfd, of, number(fd)?, 0))?
+            check(libc::syscall(
+                libc::SYS_pidfd_getfd,
+                of as i32,
+                number(fd)?,
+                0,
+            ))?
         };
         Ok(self.put(new, fd))
     }
@@ -678,7 +687,7 @@ impl Process {
     }
 
     fn timeout(&self, name: &str, ms: &str) -> Result<String> {
-        let ms = i64::from(number(ms)?);
+        let ms = libc::c_long::from(number(ms)?);
         let value = libc::timeval {
             tv_sec: ms / 1000,
             tv_usec: ms % 1000 * 1000,
