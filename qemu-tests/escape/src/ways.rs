@@ -132,6 +132,7 @@ pub fn go(name: &str, a: &[&str]) -> Outcome {
         "audit" => audit(),
         "audit-rule" => audit_rule(),
         "kexec" => kexec(),
+        #[cfg(not(target_arch = "x86"))]
         "kexec-file" => kexec_file(),
         #[cfg(any(target_arch = "x86_64", target_arch = "x86"))]
         "ioperm" => ioperm(),
@@ -650,6 +651,7 @@ fn kexec() -> Outcome {
 }
 
 /// The same by its other system call.
+#[cfg(not(target_arch = "x86"))]
 fn kexec_file() -> Outcome {
     const UNLOAD: c_long = 1;
     // SAFETY: no files and no command line.

@@ -71,7 +71,8 @@ const TESTS: &[Test] = tests! {
     "denials-are-told-ok" => told,
     "transition-by-rule-ok" => |c| all(c, &[ROOT, USER], &["exec"], &["done"]),
     "ld-preload-over-a-transition-denied" => |c| all(c, &[ROOT, USER], &["preload"], &["ENOENT"]),
-    "ld-preload-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-preload"], &["done"]),
+    // A static program has no loader.
+    "ld-preload-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-preload"], if is_32_bit() { &["ENOENT"] } else { &["done"] }),
     "loader-is-told-of-a-transition-ok" => |c| all(c, &[ROOT, USER], &["secure"], &["done"]),
     "personality-over-a-transition-denied" => |c| all(c, &[ROOT, USER], &["loose"], &["done"]),
     "personality-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-loose"], &["ENOENT"]),
@@ -122,8 +123,9 @@ const TESTS: &[Test] = tests! {
     "module-loading-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], MODULES, &["ENOEXEC", "ENOENT"]),
     "bpf-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], &["bpf"], REFUSED),
     "bpf-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], &["bpf"], &["done"]),
-    "kexec-and-reboot-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], BOOT, REFUSED),
-    "kexec-and-reboot-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], BOOT, &["done"]),
+    "kexec-and-reboot-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], boot(c), REFUSED),
+    // The kernel checks the permission first, and then rejects a 32-bit caller's kexec with EINVAL.
+    "kexec-and-reboot-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], boot(c), if is_32_bit() { &["done", "errno-22"] } else { &["done"] }),
     "block-device-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], raw(c), REFUSED),
     "block-device-by-permission-ok" => |c| all(c, &[TRUSTED_ROOT], raw(c), OPENED),
     "kprobe-by-root-of-a-zone-denied" => |c| all(c, &[ROOT], TRACING, REFUSED),
@@ -212,7 +214,6 @@ const COPIES: &[&str] = &[
 ];
 /// What of the machine's is tried, by the permission that it takes.
 const MODULES: &[&str] = &["insmod", "insmod-file", "rmmod"];
-const BOOT: &[&str] = &["kexec", "kexec-file", "cad", "sysrq"];
 const TRACING: &[&str] = &["kprobe", "tracefs", "debugfs", "kernel-perf"];
 const MOUNTS: &[&str] = &["mount", "bind", "move-mount", "chroot"];
 /// The kernel's files, opened to those who may not write to them.
@@ -623,6 +624,19 @@ fn all(cluster: &Cluster, places: &[&'static str], ways: &[&str], words: &[&str]
         }
     }
     Ok(())
+}
+
+/// Whether `dsi-escape` is the static program for 32 bits.
+fn is_32_bit() -> bool {
+    std::env::var_os("DSI_32_BIT").is_some()
+}
+
+/// The ways to boot another kernel. Neither i386 nor Debian's cloud kernel for arm64 has `kexec_file_load`.
+fn boot(cluster: &Cluster) -> &'static [&'static str] {
+    match cluster.images.is_arm64() || is_32_bit() {
+        true => &["kexec", "cad", "sysrq"],
+        false => &["kexec", "kexec-file", "cad", "sysrq"],
+    }
 }
 
 /// The ways to raw devices. Only x86 has I/O ports.

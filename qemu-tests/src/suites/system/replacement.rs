@@ -199,10 +199,19 @@ fn beside_sqpoll(cluster: &mut Cluster) -> TestResult {
     let ring = colby.spawn("busy-ring", &["python3", "-c", BUSY_RING])?;
     ring.wait_line("polling")?;
     let mark = colby.kernel_mark();
-    colby.run(&["insmod", GUEST_NEXT_MODULE])?.exits_with(1)?;
-    colby.wait_kernel_line(mark, "probably io_uring's SQPOLL")?;
-    colby.wait_kernel_line(mark, "dsm keeps enforcing")?;
-    // The old module still takes a policy, and enforces it.
+    if colby
+        .run(&["grep", "-qw", "call_rcu_tasks", "/proc/kallsyms"])?
+        .code
+        == Some(0)
+    {
+        colby.run(&["insmod", GUEST_NEXT_MODULE])?.exits_with(1)?;
+        colby.wait_kernel_line(mark, "probably io_uring's SQPOLL")?;
+        colby.wait_kernel_line(mark, "dsm keeps enforcing")?;
+    } else {
+        // A kernel without preemption has no Tasks RCU for the thread to hold up.
+        replace(colby)?;
+    }
+    // The running module still takes a policy, and enforces it.
     enforce(cluster, "", RULE)?;
     ROUTE.gives_both_verdicts(cluster)?;
     check!(ring.is_running()?, "{}", ring.output()?);
