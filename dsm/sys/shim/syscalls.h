@@ -4,6 +4,7 @@
 #define DSM_SYS_SYSCALLS_H
 
 #include <linux/compat.h>
+#include <linux/net.h>
 
 #include <asm/syscall.h>
 #include <asm/unistd.h>
@@ -18,11 +19,14 @@ static inline bool is_open_by_handle(u32 number)
 	return (number & ~__X32_SYSCALL_BIT) == __NR_open_by_handle_at;
 }
 
-static inline bool may_be_recvmmsg(u32 number)
+static inline bool is_recvmmsg(u32 number)
 {
-	if (in_ia32_syscall())
-		return number == __NR_ia32_socketcall || number == __NR_ia32_recvmmsg || number == __NR_ia32_recvmmsg_time64;
-	return number == __NR_recvmmsg || number == (__X32_SYSCALL_BIT | __NR_x32_recvmmsg);
+	if (!in_ia32_syscall())
+		return number == __NR_recvmmsg || number == (__X32_SYSCALL_BIT | __NR_x32_recvmmsg);
+	/* i386's glibc makes every socket call through this one, and names it in the first argument. */
+	if (number == __NR_ia32_socketcall)
+		return (u32)task_pt_regs(current)->bx == SYS_RECVMMSG;
+	return number == __NR_ia32_recvmmsg || number == __NR_ia32_recvmmsg_time64;
 }
 
 #elif defined(CONFIG_ARM64)
@@ -34,7 +38,7 @@ static inline bool is_open_by_handle(u32 number)
 	return number == (in_compat_syscall() ? __NR_compat32_open_by_handle_at : __NR_open_by_handle_at);
 }
 
-static inline bool may_be_recvmmsg(u32 number)
+static inline bool is_recvmmsg(u32 number)
 {
 	if (in_compat_syscall())
 		return number == __NR_compat32_recvmmsg || number == __NR_compat32_recvmmsg_time64;

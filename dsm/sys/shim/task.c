@@ -392,7 +392,7 @@ u32 dsm_system_call(void)
 /* Whether the running task is in a system call that receives many messages, of which hooks see the first. */
 bool dsm_receives_many(void)
 {
-	return may_be_recvmmsg(dsm_system_call());
+	return is_recvmmsg(dsm_system_call());
 }
 
 bool dsm_may_label(void)
