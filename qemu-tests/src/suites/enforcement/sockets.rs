@@ -83,8 +83,6 @@ const TESTS: &[Test] = tests! {
     "sockets-without-labels-denied" => |c| families_denied(c, ""),
     "sockets-without-labels-of-default-ok" => |c| families_allowed(c, "2", &[], ""),
     "sockets-without-labels-by-permission-ok" => |c| families_allowed(c, "10", &[&unmediated()], ""),
-    "sctp-association-after-withdrawal-denied" => |c| sctp(c, false),
-    "sctp-association-by-permission-ok" => |c| sctp(c, true),
     "map-of-sockets-without-permission-denied" => |c| sockmap(c, ""),
     "map-of-sockets-by-permission-ok" => |c| sockmap(c, MAPS),
     "what-an-icmp-error-quotes-denied" => |c| quoted(c, "10", &[], false),
@@ -113,6 +111,9 @@ const TESTS: &[Test] = tests! {
     "network-namespace-within-a-zone-ok" => |c| namespace(c, PLAIN, "10"),
     "network-namespace-over-ipv6-to-another-zone-denied" => |c| namespace(c, PLAIN6, "20"),
     "network-namespace-over-ipv6-within-a-zone-ok" => |c| namespace(c, PLAIN6, "10"),
+    // Last, because their associations go on retransmitting, and other tests would see those denials.
+    "sctp-association-after-withdrawal-denied" => |c| sctp(c, false),
+    "sctp-association-by-permission-ok" => |c| sctp(c, true),
 };
 
 const GROUP: &str = "239.7.7.7:7016";
@@ -1596,9 +1597,8 @@ fn multicast_unreceived(cluster: &mut Cluster, groups: &[&str]) -> TestResult {
         let mark = colby.kernel_mark();
         let before = Counters::of(colby)?;
         multicast(cluster, to)?.ok()?;
-        // Other counters may rise too: an earlier test's SCTP association still retransmits.
         until("the refusal", || {
-            Ok(!Counters::of(colby)?.refusals(&before)?.is_empty())
+            Ok(Counters::of(colby)?.refusals(&before)?.len() == 1)
         })?;
         Denial::wait(
             colby,
