@@ -148,7 +148,7 @@ fn the_map_names_every_long_suite_and_no_unknown_one() {
         .flat_map(|(_, parts)| parts.split_whitespace())
         .collect();
     for part in &parts {
-        let is_known = is_suite(part) || ["standard", "own", "packages"].contains(part);
+        let is_known = is_suite(part) || ["standard", "own", "packages", "arm64/*"].contains(part);
         assert!(is_known, "suites.map names the unknown part {part}");
     }
     for suite in LONG.iter().filter(|it| !BENCHMARKS.contains(&it.name)) {
