@@ -17,8 +17,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::file_label::label_of;
 use crate::store::directory::{Directory, PersistError};
 use crate::store::selectors::Selector;
+use crate::systemctl;
 use crate::units::files::UnitFiles;
-use crate::units::{self, is_within, stem, template_of, unit_of};
+use crate::units::{is_within, stem, template_of, unit_of};
 
 /// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
 pub const MARKER: &str = "/run/dsi/policy-in-force";
@@ -220,7 +221,7 @@ pub fn hold(directory: &Directory) -> Result<(), GuardError> {
         .map(|unit| Path::new(RUNTIME_UNITS).join(format!("{unit}.d")))
         .filter_map(|path| Some((path.clone(), write_drop_in(&path, &advice).err()?)))
         .collect();
-    if let Err(error) = units::systemctl(&["daemon-reload"]) {
+    if let Err(error) = systemctl::systemctl(&["daemon-reload"]) {
         // A signal cannot time out, but neither does it confirm the reload.
         let signalled = match kill_process(Pid::INIT, Signal::HUP) {
             Ok(()) => "sent SIGHUP to systemd instead".to_owned(),
@@ -315,9 +316,9 @@ fn services() -> Result<Vec<Service>, GuardError> {
 }
 
 fn systemctl(arguments: &[&str]) -> Result<String, GuardError> {
-    units::systemctl(arguments).map_err(|why| GuardError::Systemctl {
+    systemctl::systemctl(arguments).map_err(|error| GuardError::Systemctl {
         command: arguments.first().copied().unwrap_or_default().to_owned(),
-        why,
+        why: error.to_string(),
     })
 }
 
@@ -396,7 +397,7 @@ mod tests {
 
     #[test]
     fn without_systemctl_the_unit_files_show_which_services_to_hold() {
-        let root = units::files::machine(&[
+        let root = crate::units::files::machine(&[
             ("web.service", "User=33\nExecStart=/opt/web"),
             ("web.socket", ""),
             ("db@.service", "ExecStart=/opt/db"),

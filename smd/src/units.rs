@@ -1,8 +1,6 @@
-//! systemd's units: how they map to cgroups, their files, and the calls of `systemctl`.
+//! systemd's units: how they map to cgroups, and their files.
 
 pub mod files;
-
-use std::process::Command;
 
 /// Services whose restart ends login sessions, without their instance and suffix. Debian's `ssh.service` keeps them.
 const SESSION_HOLDERS: &str = "autovt cockpit dbus dbus-broker debug-shell display-manager dropbear emergency gdm gdm3 lightdm \
@@ -41,22 +39,6 @@ pub fn holds_sessions(unit: &str) -> bool {
     // With Accept=yes, each instance of sshd is one session.
     let is_connection = stem.starts_with("ssh") && unit.contains('@');
     is_connection || stem.ends_with("getty") || SESSION_HOLDERS.split(' ').any(|it| it == stem)
-}
-
-/// Runs `systemctl`, and returns its output or why it failed.
-pub fn systemctl(arguments: &[&str]) -> Result<String, String> {
-    // On a busy machine, systemd can take longer than the default of 25 seconds.
-    let output = Command::new("systemctl")
-        .env("SYSTEMD_BUS_TIMEOUT", "90s")
-        .args(arguments)
-        .output();
-    let output = output.map_err(|error| error.to_string())?;
-    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-    match (output.status.success(), text(&output.stderr)) {
-        (true, _) => Ok(text(&output.stdout)),
-        (false, why) if why.is_empty() => Err(output.status.to_string()),
-        (false, why) => Err(why),
-    }
 }
 
 #[cfg(test)]

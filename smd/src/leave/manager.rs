@@ -42,8 +42,11 @@ impl ManagerLock {
 /// Returns once no manager runs.
 pub(super) fn stop(directory: &Path) -> Result<(), LeaveError> {
     let stop = || {
-        if Path::new(RUNTIME_UNITS).exists() {
-            systemctl(&["stop", "smd.service"])?;
+        if Path::new(RUNTIME_UNITS).exists()
+            && let Err(error) = systemctl(&["stop", "smd.service"])
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error);
         }
         terminate(&directory.join(LOCK))
     };

@@ -19,7 +19,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 use super::process::{Listeners, Process, Processes, ScanError};
 use crate::containers::{self, Membership};
 use crate::file_label::label_of;
-use crate::units::systemctl;
+use crate::systemctl::systemctl;
 
 /// What the kernel appends to the path of an executable that was removed or replaced.
 const DELETED: &[u8] = b" (deleted)";
@@ -112,7 +112,9 @@ impl Processes for ProcFs {
 
     fn restart(&self, unit: &str) -> Result<(), String> {
         // systemd would also restart the units that require this one, which could take them out of their zones.
-        systemctl(&["try-restart", "--job-mode=ignore-requirements", "--", unit]).map(drop)
+        systemctl(&["try-restart", "--job-mode=ignore-requirements", "--", unit])
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 }
 
