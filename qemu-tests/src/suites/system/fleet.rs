@@ -27,8 +27,9 @@ pub const SUITE: Suite = Suite {
         "power-off-leaves-and-a-credential-joins-again" => power_off,
         "new-machine-takes-the-address-of-a-dead-one" => same_address,
         "copy-is-refused-without-a-token-and-joins-with-one" => copy,
-        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 104),
-        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 105),
+        "join-that-systemd-skips-is-reported-and-runs-late" => ordering_cycle,
+        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 105),
+        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 106),
     },
 };
 
@@ -210,6 +211,29 @@ fn copy(cluster: &mut Cluster) -> TestResult {
     log.says("connected to a server")?
         .says_not("session was closed")
         .map(drop)
+}
+
+/// The cycle appears after `smd reset` has looked for one.
+fn ordering_cycle(cluster: &mut Cluster) -> TestResult {
+    const REPORT: &str = "systemd skipped the join";
+    let drop_ins = "/etc/systemd/system/dsi-join.service.d";
+    let colby = cluster.node("colby")?;
+    colby.run(&["dmesg"])?.ok()?.says_not(REPORT)?;
+    let script = format!(
+        "smd reset --force; mkdir {drop_ins}; printf '[Unit]\\nAfter=sysinit.target\\n' >{drop_ins}/cycle.conf"
+    );
+    in_parallel(&[(colby, &script)])?;
+    give_token(cluster, TOKEN)?;
+    cluster.reboot("colby")?;
+    let colby = cluster.node("colby")?;
+    colby.poll(&["dmesg"], REPORT)?;
+    colby.poll(
+        &["systemctl", "show", "-p", "SubState", "dsi-join"],
+        "exited",
+    )?;
+    let script = format!("rm -r {drop_ins}; systemctl restart shop");
+    in_parallel(&[(colby, &script)])?;
+    serves_as(cluster, 104)
 }
 
 /// Switches colby to another way of configuring its network. It has no token when this ends.
