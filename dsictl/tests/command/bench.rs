@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl bench` on the loopback interface. The QEMU suite `administration` runs it with the module.
+//! `dsictl bench` on the loopback interface. The QEMU suite `comparison` runs it with the module.
 
 use std::{
     fs,
@@ -60,11 +60,12 @@ fn runs_add_up_in_one_file_and_end_their_server() {
     let server = Server::start("127.0.0.1");
     let results = server.measure(&file, "--rounds 1 --json").ends(0).json();
     let figures = results["without_dsi"].as_object().unwrap();
-    assert_eq!(figures.len(), 6);
-    for values in figures.values().map(|it| it.as_array().unwrap()) {
+    assert_eq!(figures.len(), 7);
+    for (name, values) in figures {
+        let values = values.as_array().unwrap();
         assert_eq!(values.len(), 3);
         assert!(
-            values.iter().all(|it| it.as_f64().unwrap() > 0.0),
+            name == "udp_lost" || values.iter().all(|it| it.as_f64().unwrap() > 0.0),
             "{results}"
         );
     }

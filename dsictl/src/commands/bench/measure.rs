@@ -117,12 +117,12 @@ fn tcp_round_trips(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure
     ])
 }
 
-/// A lost datagram is sent again, and makes its round trip slow.
+/// A lost datagram is counted and sent again.
 fn udp_round_trips(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure, f64)>> {
     let socket = UdpSocket::bind((server::any_address(server.ip()), 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(LOST))?;
-    let mut number = 0_u64;
+    let (mut number, mut lost) = (0_u64, 0_u32);
     let step = || {
         number += 1;
         let (began, mut reply) = (Instant::now(), [0; 8]);
@@ -131,6 +131,7 @@ fn udp_round_trips(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure
             match socket.recv(&mut reply) {
                 _ if began.elapsed() > PATIENCE => return Err(io::ErrorKind::TimedOut.into()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    lost += 1;
                     socket.send(&number.to_be_bytes())?
                 }
                 other => other?,
@@ -139,11 +140,36 @@ fn udp_round_trips(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure
         Ok(())
     };
     let [median, _] = percentiles(repeat(time, step)?);
-    Ok(vec![(Figure::UdpRoundTripUs, median)])
+    Ok(vec![
+        (Figure::UdpRoundTripUs, median),
+        (Figure::UdpLost, lost.into()),
+    ])
 }
 
 fn connections(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure, f64)>> {
     let times = repeat(time, || answer(open(server, request::GREET)?).map(drop))?;
     let rate = times.len() as f64 / times.iter().sum::<Duration>().as_secs_f64();
     Ok(vec![(Figure::TcpConnectionsPerSecond, rate)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_datagram_is_counted() {
+        let server = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let (address, socket) = (server.local_addr().unwrap(), server.try_clone().unwrap());
+        thread::spawn(move || {
+            let mut datagram = [0; 8];
+            socket.recv(&mut datagram).unwrap();
+            let (_, client) = socket.recv_from(&mut datagram).unwrap();
+            socket.send_to(&datagram, client).unwrap();
+        });
+        let figures = udp_round_trips(address, Duration::ZERO).unwrap();
+        assert!(
+            matches!(figures[1], (Figure::UdpLost, 1.0..)),
+            "{figures:?}"
+        );
+    }
 }

@@ -32,10 +32,11 @@ pub enum Figure {
     TcpRoundTripUs,
     TcpRoundTripP99Us,
     UdpRoundTripUs,
+    UdpLost,
     TcpConnectionsPerSecond,
 }
 
-const ROWS: [(Figure, &str); 6] = [
+const ROWS: [(Figure, &str); 7] = [
     (Figure::TcpStreamMbps, "TCP, 1 stream (Mbit/s)"),
     (Figure::TcpStreamsMbps, "TCP, 8 streams (Mbit/s)"),
     (Figure::TcpRoundTripUs, "TCP round trip (us)"),
@@ -44,6 +45,7 @@ const ROWS: [(Figure, &str); 6] = [
         "TCP round trip, 99th percentile (us)",
     ),
     (Figure::UdpRoundTripUs, "UDP round trip (us)"),
+    (Figure::UdpLost, "UDP datagrams lost"),
     (
         Figure::TcpConnectionsPerSecond,
         "TCP connections per second",
@@ -158,6 +160,7 @@ impl Report for Results {
                 |[least, median, most]: [f64; 3]| format!("{median:.1} ({least:.1}-{most:.1})");
             let ratio = with
                 .zip(without)
+                .filter(|_| figure != Figure::UdpLost)
                 .map(|(with, without)| format!("{:.3}", with[1] / without[1]));
             let cells = [
                 Some(name.to_owned()),
