@@ -46,6 +46,7 @@ pub mod workload;
 
 #[doc(hidden)]
 pub use self::compat::*;
+pub use self::mesh::is_tunnelled;
 
 // Using `dsi-testing` would link the server into the unit tests.
 #[cfg(test)]

@@ -26,4 +26,5 @@ mod tunnel;
 mod wireguard;
 
 pub(crate) use self::removal::remove_tunnel;
+pub use self::routing::is_tunnelled;
 pub(crate) use self::service::Mesh;

@@ -114,11 +114,12 @@ fn compare(arguments: &Run, output: &Output) -> Result<(), Failure> {
     };
     let describe = || -> Result<_, Failure> {
         let other = measure::describe(server).map_err(failed("the first contact"))?;
-        Ok([Description::of_this_machine()?, other])
+        let tunnel = dsi_smd::is_tunnelled(server.ip()).map_err(failed("finding the route"))?;
+        Ok(([Description::of_this_machine()?, other], tunnel))
     };
-    let ends = describe()?;
+    let (ends, tunnel) = describe()?;
     let mut results = Results::open(&arguments.results, &ends)?;
-    let samples = results.samples_for(&arguments.results, &ends)?;
+    let samples = results.samples_for(&arguments.results, &ends, tunnel)?;
     if ends[0].module.is_some() {
         check_is_node(server.ip(), output)?;
     }
@@ -131,8 +132,8 @@ fn compare(arguments: &Run, output: &Output) -> Result<(), Failure> {
         }
     }
     // A module that came or went during the run would put its samples in the wrong column.
-    if describe()? != ends {
-        let source = io::Error::other("a module or its mode changed during the run");
+    if describe()? != (ends, tunnel) {
+        let source = io::Error::other("a module, its mode or the transport changed during the run");
         return Err(failed("measuring")(source).into());
     }
     results.save(&arguments.results)?;

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::unix::net::UnixDatagram;
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE};
@@ -10,10 +11,12 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Rtnl};
+use netlink_sys::protocols::NETLINK_ROUTE;
 use rustix::io::Errno;
 
 use super::netlink::{Channel, ignore};
 use super::rules::flush_ipv6_caches;
+use super::wireguard::DEVICE;
 
 /// The routing table for the peers' prefixes, and the one for probes inside the tunnel.
 pub(super) const TABLE: u32 = 1051;
@@ -168,6 +171,17 @@ pub(super) fn avoids(channel: &mut Channel, to: IpAddr, device: u32) -> bool {
             && !route.attributes.contains(&RouteAttribute::Oif(device)));
     });
     avoids
+}
+
+/// Whether this machine sends to a reachable address of another machine through DSI's tunnel. It needs no privilege.
+///
+/// # Errors
+/// The kernel cannot be asked.
+pub fn is_tunnelled(to: IpAddr) -> io::Result<bool> {
+    match rustix::net::netdevice::name_to_index(UnixDatagram::unbound()?, DEVICE) {
+        Err(Errno::NODEV) => Ok(false),
+        device => Ok(!avoids(&mut Channel::open(NETLINK_ROUTE)?, to, device?)),
+    }
 }
 
 #[cfg(test)]

@@ -61,6 +61,8 @@ pub struct Results {
     format: u32,
     machines: [Machine; 2],
     modules: Option<[Module; 2]>,
+    /// Whether the runs with DSI went through its tunnel.
+    tunnel: Option<bool>,
     without_dsi: Samples,
     with_dsi: Samples,
 }
@@ -84,6 +86,7 @@ impl Results {
                 format: FORMAT,
                 machines: machines.clone(),
                 modules: None,
+                tunnel: None,
                 without_dsi: Samples::new(),
                 with_dsi: Samples::new(),
             },
@@ -103,16 +106,18 @@ impl Results {
         &mut self,
         path: &Path,
         ends: &[Description; 2],
+        tunnel: bool,
     ) -> Result<&mut Samples, BenchError> {
         match ends.each_ref().map(|it| it.module.clone()) {
             [None, None] => Ok(&mut self.without_dsi),
             [Some(client), Some(server)] if client.mode.is_some() && server.mode.is_some() => {
                 let modules = [client, server];
-                match *self.modules.get_or_insert_with(|| modules.clone()) == modules {
+                let same_modules = *self.modules.get_or_insert_with(|| modules.clone()) == modules;
+                match same_modules && *self.tunnel.get_or_insert(tunnel) == tunnel {
                     true => Ok(&mut self.with_dsi),
                     false => Err(unusable(
                         path,
-                        "its results are from another module or mode",
+                        "its results are from another module, mode or transport",
                     )),
                 }
             }
@@ -152,6 +157,10 @@ impl Report for Results {
                 "{role}: {processor}, {cpus} CPUs, {architecture}, Linux {kernel}, {module}"
             );
             writeln!(out, "{}", replace_unprintable(&line))?;
+        }
+        if let Some(tunnel) = self.tunnel {
+            let transport = if tunnel { "wireguard" } else { "direct" };
+            writeln!(out, "transport: {transport}")?;
         }
         let columns = [&self.without_dsi, &self.with_dsi];
         let rows = ROWS.map(|(figure, name)| {

@@ -35,13 +35,13 @@ fn measure(client: &Node, server: &Node, to: Ipv4Addr) -> Result<Output, Failure
 
 fn compare(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    let direct = || measure(munster, colby, colby.ip);
-    direct()?.ok()?.says("rounds: 1 without DSI, 0 with DSI")?;
+    let across = || measure(munster, colby, colby.ip);
+    across()?.ok()?.says("rounds: 1 without DSI, 0 with DSI")?;
     insmod(colby, &[])?;
-    direct()?.exits_with(1)?.says("both need a policy")?;
+    across()?.exits_with(1)?.says("both need a policy")?;
 
     insmod(munster, &[])?;
-    let control = Control::start(
+    let control = Control::start_direct(
         cluster,
         "colby",
         &[("colby", 1), ("munster", 2)],
@@ -49,17 +49,27 @@ fn compare(cluster: &mut Cluster) -> TestResult {
     )?;
     colby.write("/root/policy.xml", POLICY)?;
     control.apply(cluster, "/root/policy.xml")?;
-    let report = direct()?.ok()?.says("rounds: 1 without DSI, 1 with DSI")?;
+    let report = across()?.ok()?.says("rounds: 1 without DSI, 1 with DSI")?;
     let last_words = report
         .stdout
         .lines()
         .filter_map(|line| line.split(' ').next_back());
     let ratios = last_words.filter(|it| it.parse::<f64>().is_ok_and(|ratio| ratio > 0.0));
     check!(ratios.count() == 6, "{}", report.stdout);
+    report.says("transport: direct")?;
 
     let unlabelled = measure(munster, munster, Ipv4Addr::LOCALHOST)?;
-    unlabelled
+    unlabelled.exits_with(1)?.says("is not a node's address")?;
+
+    control
+        .dsictl(cluster, &words("net set --transport wireguard"))?
+        .ok()?;
+    for (from, to) in [(munster, colby), (colby, munster)] {
+        from.poll(&["ip", "route", "get", &to.ip.to_string()], "dsi0")?;
+    }
+    across()?
         .exits_with(1)?
-        .says("is not a node's address")
-        .map(drop)
+        .says("another module, mode or transport")?;
+    munster.remove("/root/dsi-bench.json")?;
+    across()?.ok()?.says("transport: wireguard").map(drop)
 }
