@@ -28,7 +28,7 @@ check: setup ## run the standard checks: formatting, lints, host tests, module b
 check-changed: setup ## run the suites that the changes since BASE touch (default: the upstream branch), long ones included
 	@scripts/check-changed $(BASE)
 
-check-all: setup ## run every suite that has not passed on this commit (or PARTS), the fault matrix and the debug kernel; takes many hours
+check-all: setup ## run every suite that has not passed since its sources changed (or PARTS), the fault matrix and the debug kernel; takes many hours
 	@set -f; scripts/check-all $(PARTS)
 
 check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests

@@ -1,0 +1,84 @@
+# The record of scripts/check-all: which part had which result on which sources, and whether that still holds.
+# Sourced after lib.sh, in the checkout. See docs/internals/testing.md.
+# shellcheck shell=bash disable=SC2154
+
+# Each line of both files is "PART RESULT SOURCES SECONDS". The last line that still holds decides.
+saved=qemu-tests/passed.txt
+recent=$cache/results.txt
+declare -A touched_since=()
+
+# The commit, or the hash of the working tree if that has uncommitted changes.
+sources() {
+  local index tree
+  index=$(mktemp --dry-run)
+  tree=$(GIT_INDEX_FILE=$index sh -c 'git read-tree HEAD && git add --all && git write-tree') || die "git cannot read the working tree"
+  rm "$index"
+  if git diff --quiet HEAD "$tree" -- ":!$saved"; then git rev-parse --short=12 HEAD; else echo "$tree"; fi
+}
+
+# Takes the present sources for those that results must hold for.
+read_sources() {
+  now=$(sources)
+  touched_since=()
+}
+
+# touched SOURCES: what suites.map assigns to the paths that have changed since. Unknown sources touch everything.
+touched() {
+  local paths
+  git cat-file -e "$1" 2>/dev/null || { echo all; return; }
+  mapfile -d '' -t paths < <(git diff -z --name-only --no-renames "$1" "$now" -- ":!$saved")
+  wait $! || return
+  [ ${#paths[@]} -eq 0 ] || scripts/check-changed --list -- "${paths[@]}" | sed 's/.*: //' | tr ' ' '\n' | sort -u
+}
+
+# subjects PART: the names in suites.map whose paths it covers, besides its own.
+subjects() {
+  case $1 in
+    debug/* | arm64/tutorial | arm64/dkms) echo "${1#*/}" "$(subjects "${1#*/}")" ;;
+    upgrade/* | kernels/upgrade) echo upgrade ;;
+    faults/*) echo failover upgrade ;;
+    kernels/rust) echo standard "${standard[@]}" ;;
+    kernels/* | arm64/*) echo module ;;
+    posix | selftests | soak) ;;
+    *) if [[ " ${standard[*]} " == *" $1 "* ]]; then echo standard; else echo machines; fi ;;
+  esac
+}
+
+# holds PART SOURCES: nothing that the part covers has changed since.
+holds() {
+  local name
+  [[ -v touched_since[$2] ]] || touched_since[$2]=$(touched "$2") || die "cannot compare the sources with $2"
+  for name in all "$1" "${1%%/*}/*" $(subjects "$1"); do
+    [[ $'\n'${touched_since[$2]}$'\n' != *$'\n'"$name"$'\n'* ]] || return 1
+  done
+}
+
+# look_up PART: sets result, on and seconds.
+look_up() {
+  # shellcheck disable=SC2034
+  while read -r _ result on seconds; do
+    ! holds "$1" "$on" || return 0
+  done < <(grep -hs "^$1 " "$saved" "$recent" | tac)
+  # shellcheck disable=SC2034
+  result=pending on=- seconds=-
+}
+
+# record PART RESULT SOURCES SECONDS
+record() {
+  read_sources
+  if holds "$1" "$3"; then
+    echo "$*" >>"$recent"
+  else
+    say "$1 is not recorded, because its sources changed during the run"
+  fi
+}
+
+# save PART...: writes the passes that hold into the checkout, unless other clones lack their sources.
+save() {
+  local part lines=("# Written by \`scripts/check-all --save\`: part, result, commit, seconds.")
+  for part; do
+    look_up "$part"
+    if [[ $result =~ passed|skipped ]] && git merge-base --is-ancestor "$on" HEAD 2>/dev/null; then lines+=("$part $result $on $seconds"); fi
+  done
+  printf '%s\n' "${lines[@]}" >"$saved"
+}
