@@ -197,8 +197,8 @@ impl Reader<'_> {
                     item,
                     direction,
                     "sctp",
-                    "SCTP is not allowed, because <allow> covers only TCP and UDP".to_owned(),
-                    "remove the item if nothing uses SCTP",
+                    "SCTP is not allowed, because a rule cannot limit it to ports or identify its sender".to_owned(),
+                    "remove the item if nothing uses SCTP, or add an <allow> with protocols=\"sctp\"",
                 ),
             }
         }
