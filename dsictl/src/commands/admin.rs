@@ -81,7 +81,7 @@ pub struct AdminAdd {
         value_delimiter = ','
     )]
     pub roles: Vec<Role>,
-    /// Lifetime of the token, such as 10m or 2h. Default: one hour
+    /// Lifetime of the token, such as 10m or 2h; at most one day. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
     /// Write the token to a file that only its owner can read, instead of printing it

@@ -52,7 +52,7 @@ pub struct JoinToken {
     /// Host name in the machine's certificate, if it differs from the node's name
     #[arg(long, value_name = "HOST", requires = "machine_ca")]
     pub machine_name: Option<String>,
-    /// Lifetime of the token, such as 10m or 2h. Default: one hour
+    /// Lifetime of the token, such as 10m or 2h; at most 30 days. Default: one hour
     #[arg(long, value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
     /// Write the token to a file that only its owner can read, instead of printing it
