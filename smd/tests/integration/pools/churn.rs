@@ -1,4 +1,5 @@
 //! Many machines pass through a pool of three real servers. `make check-pools` runs the full size, and prints the figures.
+//! `DSI_SMALL_POOL` keeps it small in a thorough run of all tests.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -237,7 +238,11 @@ async fn churn() {
         .apply(bundle(&cluster.signer, cluster.uuid(), 1, POLICY))
         .await
         .unwrap();
-    let (snids, total, term) = effort((20, 40, 1), (500, 100_000, 10));
+    let small = (20, 40, 1);
+    let (snids, total, term) = match std::env::var_os("DSI_SMALL_POOL") {
+        Some(_) => small,
+        None => effort(small, (500, 100_000, 10)),
+    };
     create(&cluster, 100, 99 + snids).await;
     let (token, leader) = (
         token(&cluster, |it| it.ttl_seconds *= 10).await,
