@@ -112,6 +112,7 @@ const BEYOND_A_SCHEMA: &[(&str, &str)] = &[
 const PARTLY: &[&str] = &[
     "bad-address",
     "bad-path",
+    "bad-port",
     "bad-selector",
     "bad-zone",
     "bad-netmask",
@@ -139,6 +140,11 @@ fn beyond(kind: &DiagnosticKind) -> Option<&'static str> {
         return Some(
             "a schema of this version cannot limit some children of a free order and not others",
         );
+    }
+    if let DiagnosticKind::BadPort { found } = kind
+        && found.starts_with(|first: char| first.is_ascii_alphabetic())
+    {
+        return Some("a word may name a set of ports, and a schema follows no names");
     }
     let known = BEYOND_A_SCHEMA
         .iter()
