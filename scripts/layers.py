@@ -28,7 +28,7 @@ MODULES = {
         "driver",
         "machine",
         "REST",
-        "boot_guard config file_label metrics peers service_link store supervisor time units",
+        "boot_guard config file_label metrics peers service_link store supervisor systemctl time units",
     ],
     "ssd/src": [
         "app",
@@ -73,6 +73,7 @@ DAEMON_PATHS = {
     "smd::store::directory": "`doctor` reads the manager's directory",
     "smd::inspection": "`ps` and `sockets` list this machine without a server",
     "smd::containers": "`policy infer` describes this machine's containers",
+    "smd::is_tunnelled": "`bench` looks this machine's route up as the manager does",
 }
 
 COMMENT_OR_LITERAL = re.compile(
