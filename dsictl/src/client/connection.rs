@@ -92,7 +92,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request that changes nothing, and sends it again if the leader is lost.
+    /// Sends a request that changes nothing, and sends it again if the leader is lost or has stepped down.
     async fn read(self, request: Request) -> Result<Response, Status> {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -100,8 +100,12 @@ impl Connection {
         loop {
             let request = Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
             let result = self.send_while_leading(request).await;
+            let is_answered = result.as_ref().is_ok_and(|response| {
+                let status = Status::from_header_map(response.headers());
+                status.is_none_or(|it| it.code() != Code::Unavailable)
+            });
             let gives_up = attempt == ATTEMPTS || !self.leader().has_others();
-            if result.is_ok() || gives_up || !self.reconnect().await {
+            if is_answered || gives_up || !self.reconnect().await {
                 return result;
             }
             attempt += 1;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The connection breaks after the server has stored a change, and before its response arrives.
+//! The connection breaks, or the leader changes, in the middle of a command.
 
-use std::fs;
+use std::{fs, io::Write as _, process::Stdio};
 
 use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::{JoinToken, Joining};
@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::common::{
-    Run, example,
+    Run, command, example,
     world::{Temper, World, join},
 };
 
@@ -120,4 +120,34 @@ fn outcome_is_reported_as_unknown_while_a_server_may_lack_request_ids() {
     assert!(run.stderr.contains("may or may not be stored"), "{run:?}");
     assert!(run.stderr.contains("dsictl journal ls"), "{run:?}");
     assert_eq!(journalled(&world, "ApplyPolicy"), 1);
+}
+
+#[test]
+fn read_that_a_former_leader_refuses_is_answered_by_its_successor() {
+    let world = World::start();
+    drop(world.join("colby", 1, Temper::Willing));
+    let _others = world.runtime.block_on(world.cluster.grow());
+    let mut child = command(&["ps", "--node", "colby", "--policy", "-"])
+        .env("DSI_PROFILE", &world.cluster.profile_directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // The command reads its input between two requests. This is more than a pipe holds, so the write waits for that.
+    let policy = fs::read_to_string(example("two-operators.xml")).unwrap() + &" ".repeat(2 << 20);
+    let input = child.stdin.as_mut().unwrap();
+    input.write_all(policy.as_bytes()).unwrap();
+
+    let servers = world.runtime.block_on(world.cluster.servers());
+    let leader = servers.iter().find(|it| it.leads).unwrap();
+    world.dsictl(&["server", "remove", &leader.name]).ends(0);
+    world.runtime.block_on(
+        world
+            .cluster
+            .until_servers("another leads", |all| all.len() == 2),
+    );
+
+    let run = Run::from(child.wait_with_output().unwrap()).ends(1);
+    assert!(run.stderr.contains("it is offline"), "{run:?}");
 }
