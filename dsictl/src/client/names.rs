@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 
 use dsi_api::v1;
 use dsp_schema::{Names, RuleBody};
+use tonic::Code;
 
 use super::session::Client;
 use crate::failure::Failure;
@@ -66,41 +67,43 @@ impl NameCache {
     }
 
     /// The zone names that a policy version declares; only the reserved names if the server no longer has that version.
-    pub async fn policy(&mut self, version: u64) -> &Names {
+    pub async fn policy(&mut self, version: u64) -> Result<&Names, Failure> {
         if !self.policies.contains_key(&version) {
             let names = if version == 0 {
                 Names::default()
             } else {
-                self.fetch_policy(version).await
+                self.fetch_policy(version).await?
             };
             self.policies.insert(version, names);
         }
-        &self.policies[&version]
+        Ok(&self.policies[&version])
     }
 
     /// The zone names that the newest policy declares; only the reserved names if there is no policy.
-    pub async fn newest_policy(&mut self) -> Names {
+    pub async fn newest_policy(&mut self) -> Result<Names, Failure> {
         self.fetch_policy(0).await
     }
 
-    async fn fetch_policy(&mut self, version: u64) -> Names {
+    async fn fetch_policy(&mut self, version: u64) -> Result<Names, Failure> {
         let answer = self
             .client
             .get_policy(v1::GetPolicyRequest { version })
             .await;
-        let source = answer
-            .ok()
-            .and_then(|answer| answer.into_inner().policy)
-            .map(|policy| policy.source);
+        let source = match answer {
+            Ok(answer) => answer.into_inner().policy.map(|policy| policy.source),
+            Err(status) if matches!(status.code(), Code::NotFound | Code::DataLoss) => None,
+            // Without names, callers would take every zone for one that the policy does not declare.
+            Err(status) => return Err(Failure::server("fetching the zones' names")(status)),
+        };
         let Some(document) = source.and_then(|it| dsp_schema::Document::parse("policy", &it).ok())
         else {
-            return Names::default();
+            return Ok(Names::default());
         };
         for rule in &document.dsp.rules {
             if let RuleBody::Container { zone, .. } = rule.body {
                 self.container_zones.insert((version, zone.0));
             }
         }
-        document.names()
+        Ok(document.names())
     }
 }

@@ -242,7 +242,8 @@ impl Report for Listed {
 async fn with_names(mut names: NameCache, alarms: Vec<v1::Alarm>) -> Listed {
     // A policy can be large, so it is fetched for zone names only if an alarm has a ScID.
     let zones = match alarms.iter().any(|alarm| alarm.scid != 0) {
-        true => names.newest_policy().await,
+        // The names are only shown, and an acknowledgement is already stored.
+        true => names.newest_policy().await.unwrap_or_default(),
         false => dsp_schema::Names::default(),
     };
     let alarms = alarms.into_iter().map(Alarm::from).map(|alarm| Alarm {

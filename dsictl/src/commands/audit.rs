@@ -210,7 +210,7 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
             if !request.wants(&event) {
                 continue;
             }
-            let event = name(event, &mut naming).await;
+            let event = name(event, &mut naming).await?;
             output.line(&event)?;
             left = left.map(|left| left - 1);
         }
@@ -218,10 +218,10 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
     })
 }
 
-async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Event {
+async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Failure> {
     let node = |naming: &NameCache, snid| naming.node(snid).map(str::to_owned);
     let (source_node, target_node) = (node(naming, event.ssnid), node(naming, event.tsnid));
-    let names = naming.policy(event.policy_version).await;
+    let names = naming.policy(event.policy_version).await?;
     let party = |scid, snid, cluster: Option<String>| Party {
         scid,
         context: names.context(scid).map(str::to_owned),
@@ -245,7 +245,7 @@ async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Event {
     if named.refusal.is_file() && named.target.scid == 0 {
         named.target.context = None;
     }
-    named
+    Ok(named)
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ pub fn run(arguments: &Capture, profile: &Path, output: &Output) -> Result<(), F
     let session = Session::open(profile)?;
     session.with_leader(async |client| {
         let mut cache = NameCache::fetch(client).await?;
-        let names = cache.newest_policy().await;
+        let names = cache.newest_policy().await?;
         let scid = zone_number(&names, &arguments.zone)?;
         let nodes = arguments.nodes.iter().map(|it| node_name(&cache, it));
         let nodes: BTreeSet<String> = nodes.collect::<Result<_, _>>()?;

@@ -117,7 +117,7 @@ impl Flows {
     async fn filter(&self, cache: &mut NameCache) -> Result<v1::FlowFilter, Failure> {
         let names = match [&self.zone, &self.from, &self.to].map(Vec::is_empty) {
             [true, true, true] => Names::default(),
-            _ => cache.newest_policy().await,
+            _ => cache.newest_policy().await?,
         };
         let node = |text: &String| {
             let snid = cache.node_number(text).or_else(|| text.parse().ok());
@@ -259,7 +259,7 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
         let hosts = HostNames::fetch(&session, &response.flows).await;
         let mut flows = Vec::new();
         for flow in response.flows.into_iter().filter(shows) {
-            flows.push(NamedFlow::new(flow, &mut cache, &hosts).await);
+            flows.push(NamedFlow::new(flow, &mut cache, &hosts).await?);
         }
         let legend = Legend::of(&flows, selection, &session, &cache).await;
         output.report(&History {
@@ -290,7 +290,7 @@ async fn follow(
         }
         let hosts = HostNames::fetch(session, &response.flows).await;
         for flow in response.flows.into_iter().filter(&shows) {
-            let flow = NamedFlow::new(flow, cache, &hosts).await;
+            let flow = NamedFlow::new(flow, cache, &hosts).await?;
             output.line(&Line::Flow(Box::new(flow)))?;
         }
     }

@@ -70,7 +70,7 @@ pub fn run(arguments: &AuditLevel, profile: &Path, output: &Output) -> Result<()
     let session = Session::open(profile)?;
     let settings = session.with_leader(async |client| {
         let mut cache = NameCache::fetch(client).await?;
-        let names = cache.newest_policy().await;
+        let names = cache.newest_policy().await?;
         let zone = arguments.zone.as_ref().map(|it| zone_number(&names, it));
         let node = arguments.node.as_ref().map(|it| node_name(&cache, it));
         let scid = zone.transpose()?.unwrap_or_default();

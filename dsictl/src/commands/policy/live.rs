@@ -116,7 +116,7 @@ impl Records {
             let zones = match by_version.entry(flow.policy_version) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    let recorded = names.policy(flow.policy_version).await;
+                    let recorded = names.policy(flow.policy_version).await?;
                     new.insert(Renumbering::between(recorded, policy.policy.names()))
                 }
             };
@@ -125,7 +125,7 @@ impl Records {
             let patterns = match known {
                 [] if flow.rule != 0 && flow.outside_server().is_some() => names
                     .policy(flow.policy_version)
-                    .await
+                    .await?
                     .hosts_of_rule(flow.rule),
                 _ => &[],
             };

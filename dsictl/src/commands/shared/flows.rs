@@ -134,10 +134,14 @@ pub struct NamedFlow {
 
 impl NamedFlow {
     /// Looks up the names of a flow's zones and nodes.
-    pub async fn new(flow: v1::Flow, cache: &mut NameCache, hosts: &HostNames) -> Self {
+    pub async fn new(
+        flow: v1::Flow,
+        cache: &mut NameCache,
+        hosts: &HostNames,
+    ) -> Result<Self, Failure> {
         let [source_node, target_node] =
             [flow.ssnid, flow.tsnid].map(|snid| cache.node(snid).map(str::to_owned));
-        let names = cache.policy(flow.policy_version).await;
+        let names = cache.policy(flow.policy_version).await?;
         let end = |scid, snid, node: Option<String>| FlowEnd {
             scid,
             zone: names.context(scid).map(str::to_owned),
@@ -147,7 +151,7 @@ impl NamedFlow {
         let mut target = end(flow.tscid, flow.tsnid, target_node);
         // As a flow's target, ScID 0 means that no socket was reached, and not the kernel.
         target.zone.take_if(|_| flow.tscid == 0);
-        Self {
+        Ok(Self {
             hosts: hosts.of(&flow).to_vec(),
             first: moment_ms(flow.first_unix_ms),
             last: moment_ms(flow.last_unix_ms),
@@ -165,7 +169,7 @@ impl NamedFlow {
             client_port: Some(flow.client_port).filter(|it| *it != 0),
             reply: flow.reply,
             multicast: flow.multicast,
-        }
+        })
     }
 }
 

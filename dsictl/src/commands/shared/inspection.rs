@@ -72,7 +72,7 @@ pub fn local_names(policy: Option<&Path>) -> Result<Names, Failure> {
 pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Result<Names, Failure> {
     match policy {
         Some(_) => local_names(policy),
-        None => Ok(cache.newest_policy().await),
+        None => cache.newest_policy().await,
     }
 }
 

@@ -187,7 +187,7 @@ pub async fn misplaced(
         ..ZoneFinding::default()
     };
     for (node, report) in nodes {
-        let names = naming.policy(report.policy_version).await;
+        let names = naming.policy(report.policy_version).await?;
         found.extend(
             report
                 .units
