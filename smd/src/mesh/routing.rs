@@ -156,31 +156,37 @@ pub(super) fn exclude(routes: &mut Routes, others: impl Iterator<Item = IpNet>) 
     }
 }
 
-/// Whether this machine would send to an address through another device than `device`.
-pub(super) fn avoids(channel: &mut Channel, to: IpAddr, device: u32) -> bool {
+/// Whether this machine would send to an address through `device`, or `None` if the address is not another machine's.
+pub(super) fn uses_device(
+    channel: &mut Channel,
+    to: IpAddr,
+    device: u32,
+) -> io::Result<Option<bool>> {
     let mut message = RouteMessage::default();
     message.header.address_family = family(to.is_ipv4());
     message.header.destination_prefix_length = IpNet::from(to).prefix_len();
     message
         .attributes
         .push(RouteAttribute::Destination(to.into()));
-    let mut avoids = false;
-    // An unreachable address is reported by its probes.
-    let _ = channel.request(Rtnl::GetRoute(message), NLM_F_ACK, |reply| {
-        avoids = matches!(reply, Rtnl::NewRoute(route) if route.header.kind == RouteType::Unicast
-            && !route.attributes.contains(&RouteAttribute::Oif(device)));
-    });
-    avoids
+    let mut uses = None;
+    channel.request(Rtnl::GetRoute(message), NLM_F_ACK, |reply| {
+        if let Rtnl::NewRoute(route) = reply
+            && route.header.kind == RouteType::Unicast
+        {
+            uses = Some(route.attributes.contains(&RouteAttribute::Oif(device)));
+        }
+    })?;
+    Ok(uses)
 }
 
-/// Whether this machine sends to a reachable address of another machine through DSI's tunnel. It needs no privilege.
+/// Whether this machine sends to an address through DSI's tunnel. It needs no privilege.
 ///
 /// # Errors
-/// The kernel cannot be asked.
+/// The kernel cannot be asked, or has no route.
 pub fn is_tunnelled(to: IpAddr) -> io::Result<bool> {
     match rustix::net::netdevice::name_to_index(UnixDatagram::unbound()?, DEVICE) {
         Err(Errno::NODEV) => Ok(false),
-        device => Ok(!avoids(&mut Channel::open(NETLINK_ROUTE)?, to, device?)),
+        device => Ok(uses_device(&mut Channel::open(NETLINK_ROUTE)?, to, device?)? == Some(true)),
     }
 }
 

@@ -242,8 +242,9 @@ impl Tunnel {
                 it.is_ipv4() == ipv4
                     && matches!(routes.get(&IpNet::from(*it)), Some(Route::Device(..)))
             });
+            // An unreachable address is reported by its probes.
             if let Some(to) = routed.next()
-                && routing::avoids(&mut self.routing, to, device.index)
+                && let Ok(Some(false)) = routing::uses_device(&mut self.routing, to, device.index)
             {
                 return Err(MeshError::Diverted(to));
             }
