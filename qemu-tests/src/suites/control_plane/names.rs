@@ -299,9 +299,9 @@ fn burst(cluster: &mut Cluster, count: u32) -> TestResult {
     expect(colby, APP, &step)
 }
 
-/// Opens a connection that keeps sending.
+/// Opens a connection that keeps sending. Each name has its own log, because [`goes_on`] counts the lines.
 fn hold(node: &Node, name: &str) -> Result<Process, Failure> {
-    let held = node.spawn("hold", &client(APP, &[&format!("hold/{name}/80")]))?;
+    let held = node.spawn(name, &client(APP, &[&format!("hold/{name}/80")]))?;
     held.wait_line("echo 0")?;
     Ok(held)
 }
