@@ -4,7 +4,7 @@ usage: client.py STEP...
 
   tcp/HOST/PORT, udp/HOST/PORT    exchanges a message over IPv4; tcp6 and udp6 use IPv6, and any the first address
   ask/NAME/SERVER                 sends a query to a server, and waits for its reply without reading it
-  find/NAME/PORT                  only looks a name up
+  ask-tcp/NAME/SERVER             the same over TCP
   burst/PATTERN/PORT/COUNT        looks up and connects to COUNT names; {} in PATTERN stands for C-D of an address
   hold/HOST/PORT                  prints `echo N` for each message on one connection, until that ends
 """
@@ -33,14 +33,21 @@ def echo(peer: socket.socket) -> None:
         raise ConnectionResetError
 
 
+def query(name: str) -> bytes:
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
+    return struct.pack("!6H", 7, 0x100, 1, 0, 0, 0) + labels + b"\0\0\1\0\1"
+
+
 def run(kind: str, host: str, place: str, count: str = "1") -> None:
     if kind == "ask":
-        labels = b"".join(bytes([len(label)]) + label.encode() for label in host.split("."))
         with connect("udp", place, "53") as server:
-            server.send(struct.pack("!6H", 7, 0x100, 1, 0, 0, 0) + labels + b"\0\0\1\0\1")
+            server.send(query(host))
             server.recv(2048)
-    elif kind == "find":
-        socket.getaddrinfo(host, int(place), socket.AF_INET, socket.SOCK_STREAM)
+    elif kind == "ask-tcp":
+        with connect("tcp", place, "53") as server, server.makefile("rb") as reply:
+            message = query(host)
+            server.sendall(struct.pack("!H", len(message)) + message)
+            reply.read(*struct.unpack("!H", reply.read(2)))
     elif kind == "burst":
         for n in range(int(count)):
             connect("tcp", host.format(f"{n // 250 + 20}-{n % 250 + 1}"), place).close()

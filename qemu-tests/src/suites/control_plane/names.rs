@@ -345,9 +345,11 @@ fn outlives(cluster: &mut Cluster) -> TestResult {
         .node("gateway")?
         .write("/run/exact", "198.18.200.2")?;
     expect(colby, APP, "tcp/exact.example.com/80 ok")?;
-    // These displace the connection's address, as its expiry would.
-    let flood =
-        (2..7).map(|n| format!("find/flood-198-19-{}-0.allowed.example.com/80 ok\n", n * 16));
+    // These displace the connection's address, as its expiry would. glibc would ask seven times for each,
+    // as its buffer grows, and an emulated manager takes seconds to read one such answer.
+    let server = cluster.node("gateway")?.ip;
+    let flood = [32, 48, 64, 80, 96]
+        .map(|n| format!("ask-tcp/flood-198-19-{n}-0.allowed.example.com/{server} ok\n"));
     expect(colby, APP, &String::from_iter(flood))?;
     until_ok(colby, "tcp/198.19.111.159/80")?;
     check_eq!(
@@ -356,7 +358,7 @@ fn outlives(cluster: &mut Cluster) -> TestResult {
         "the zone's quota"
     );
     // With `resolvers`, the manager does not look the name up again.
-    let listed = format!("resolvers='{}'", cluster.node("gateway")?.ip);
+    let listed = format!("resolvers='{server}'");
     let changed = policy(&listed, RULE);
     expect(
         enforce(cluster, &changed)?,
