@@ -12,7 +12,7 @@ use crate::support::verdicts::{
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
-use dsi_harness::node::{Node, Process};
+use dsi_harness::node::{Node, PATIENCE, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
 
@@ -285,7 +285,9 @@ fn many_sockets(cluster: &mut Cluster) -> TestResult {
     let sockets = || Ok::<_, Failure>(status(colby)?["sockets"].as_u64().unwrap_or(0));
     let env = format!("/srv/{DB}/env");
     let holder = colby.spawn("many-sockets", &[&env, "python3", "-c", MANY_SOCKETS])?;
-    holder.wait_line("open")?;
+    // A debug kernel records a stack trace for every allocation.
+    let patience = PATIENCE * 10;
+    holder.wait_line_for("open", patience)?;
     replace(colby)?;
     check!(sockets()? >= 12_000, "{} sockets are left", sockets()?);
     let before = Counters::of(colby)?;
@@ -298,6 +300,6 @@ fn many_sockets(cluster: &mut Cluster) -> TestResult {
         })
     })?;
     colby.write("/tmp/replaced", "")?;
-    check_eq!(holder.join()?, Some(0), "{}", holder.output()?);
+    check_eq!(holder.join_for(patience)?, Some(0), "{}", holder.output()?);
     until("the sockets to be freed", || Ok(sockets()? < 1000))
 }
