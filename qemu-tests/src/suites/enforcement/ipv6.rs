@@ -471,10 +471,10 @@ fn header(
     header
 }
 
-/// Whether a segment is an acknowledgement in the kernel's name: who has ended a connection has no socket of his any more
-/// that could answer what comes late.
+/// Whether a segment is an empty acknowledgement or a reset with ScID 0. The kernel sends those in answer to a late
+/// segment, after the zone's socket has closed.
 fn is_kernels_own(packet: &Ipv6) -> bool {
-    const SYN_FIN_RST: u8 = 7;
+    const SYN_FIN: u8 = 3;
     let (Some(offset), Some(flags)) = (packet.payload.get(12), packet.payload.get(13)) else {
         return false;
     };
@@ -485,7 +485,7 @@ fn is_kernels_own(packet: &Ipv6) -> bool {
         .find(|(kind, header)| *kind == DEST && header.len() == 24);
     packet.protocol == TCP
         && empty
-        && flags & SYN_FIN_RST == 0
+        && flags & SYN_FIN == 0
         && scid.is_some_and(|(_, header)| header[12..16] == [0; 4])
 }
 
