@@ -109,7 +109,7 @@ fn compare(arguments: &Run, output: &Output) -> Result<(), Failure> {
         move |source| BenchError::Exchange {
             what,
             server,
-            source,
+            source: measure::explain_timeout(source),
         }
     };
     let describe = || -> Result<_, Failure> {

@@ -43,6 +43,15 @@ pub fn finish(server: SocketAddr) -> io::Result<()> {
     answer(open(server, request::QUIT)?).map(drop)
 }
 
+/// Linux reports a socket's timeout as EAGAIN, whose text is "Resource temporarily unavailable".
+pub fn explain_timeout(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::WouldBlock {
+        return error;
+    }
+    let message = format!("no answer within {} s", PATIENCE.as_secs());
+    io::Error::new(io::ErrorKind::TimedOut, message)
+}
+
 fn open(server: SocketAddr, request: u8) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -155,6 +164,22 @@ fn connections(server: SocketAddr, time: Duration) -> io::Result<Vec<(Figure, f6
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_silent_server_is_a_timeout() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = || TcpStream::connect(server.local_addr().unwrap()).unwrap();
+        let message = |stream| explain_timeout(answer(stream).unwrap_err()).to_string();
+
+        let closed = connect();
+        drop(server.accept().unwrap());
+        assert!(message(closed).contains("was closed"));
+
+        let silent = connect();
+        let timeout = Duration::from_millis(1);
+        silent.set_read_timeout(Some(timeout)).unwrap();
+        assert!(message(silent).contains("no answer within"));
+    }
 
     #[test]
     fn lost_datagram_is_counted() {
