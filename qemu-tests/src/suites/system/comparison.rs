@@ -14,7 +14,7 @@ pub const SUITE: Suite = Suite {
     name: "comparison",
     proves: "the operator's benchmark compares two machines with and without DSI, and refuses a run that is neither",
     nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
-    needs: &[Need::Module, Need::Servers],
+    needs: &[Need::Module, Need::Servers, Need::Timers],
     setup: dsi_harness::suite::no_setup,
     tests: tests!["half-a-cluster-denied-before-and-after-ok" => compare,],
 };
