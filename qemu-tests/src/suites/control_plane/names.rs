@@ -352,11 +352,10 @@ fn outlives(cluster: &mut Cluster) -> TestResult {
         .map(|n| format!("ask-tcp/flood-198-19-{n}-0.allowed.example.com/{server} ok\n"));
     expect(colby, APP, &String::from_iter(flood))?;
     until_ok(colby, "tcp/198.19.111.159/80")?;
-    check_eq!(
-        metric(colby, "dsi_smd_host_addresses ")?,
-        16_384,
-        "the zone's quota"
-    );
+    // The manager sets the metric after it has loaded all addresses, in any order.
+    until("as many addresses as the zone's quota", || {
+        Ok(metric(colby, "dsi_smd_host_addresses ")? == 16_384)
+    })?;
     // With `resolvers`, the manager does not look the name up again.
     let listed = format!("resolvers='{server}'");
     let changed = policy(&listed, RULE);
