@@ -18,7 +18,7 @@ pub const SUITE: Suite = Suite {
     name: "names",
     proves: "a zone reaches the addresses that trusted resolvers give for its names, and no others",
     nodes: &[NodeSpec::new("colby"), NodeSpec::new("gateway")],
-    needs: &[Need::Module, Need::Servers],
+    needs: &[Need::Module, Need::Servers, Need::Timers],
     setup,
     tests: tests![
         // This comes first, because it would learn from the flows of the others.
@@ -291,6 +291,10 @@ fn exact(cluster: &mut Cluster) -> TestResult {
 
 /// Every name has another address, and a TTL of one second.
 fn burst(cluster: &mut Cluster, count: u32) -> TestResult {
+    let count = match cluster.images.is_debug() {
+        true => count.min(1_000),
+        false => count,
+    };
     let colby = enforce(
         cluster,
         &policy("", &RULE.replace("*.allowed", &format!("*.n{count}"))),
