@@ -3,6 +3,7 @@
 //! The private key never leaves the node. The CA in the token authenticates the server from the first packet.
 
 use std::net::IpAddr;
+use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use dsi_pki::{Identity as CertificateIdentity, PkiError, PrivateKey, Role};
 use dsi_storage::files::{self, FileError};
 use dsi_transport::servers::{self, Leader};
 use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
+use tokio::task::spawn_blocking;
 use tonic::{Code, Status};
 use uuid::Uuid;
 use zeroize::Zeroizing;
@@ -106,14 +108,17 @@ impl JoinOptions {
         }
     }
 
-    fn evidence(
+    async fn evidence(
         &self,
         wanted: &EvidenceWanted,
         challenge: &Challenge,
     ) -> Result<Evidence, JoinError> {
         if !wanted.pcrs.is_empty() {
-            let device = self.tpm.as_deref().unwrap_or(tpm::DEVICE);
-            return Ok(tpm::quote(device, &wanted.pcrs, &challenge.digest())?);
+            let device = self.tpm.as_deref().unwrap_or(tpm::DEVICE).to_owned();
+            let (pcrs, digest) = (wanted.pcrs.clone(), challenge.digest());
+            // The connection must answer the server's pings while a slow TPM works.
+            let quote = spawn_blocking(move || tpm::quote(&device, &pcrs, &digest)).await;
+            return Ok(quote.unwrap_or_else(|error| resume_unwind(error.into_panic()))?);
         }
         let (chain, key) = self.certificate.as_ref().ok_or(JoinError::NoCertificate)?;
         let read = |path| files::read(path, MAX_PEM).map_err(JoinError::CertificateFile);
@@ -217,7 +222,7 @@ pub(crate) async fn enrol(
     };
     if let Some(wanted) = &response.wanted {
         let challenge = Challenge::new(&token.secret, &request.csr_der);
-        request.evidence = Some(options.evidence(wanted, &challenge)?);
+        request.evidence = Some(options.evidence(wanted, &challenge).await?);
         response = ask(&leader, request.clone()).await?;
     }
     if response.waits {

@@ -383,3 +383,27 @@ async fn join_killed_at_any_point_is_resumed_by_the_same_command() {
     }
     assert_eq!(cluster.nodes().await.len(), nodes);
 }
+
+/// `smd join` has one thread, which must also answer the server's pings.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_tpm_does_not_block_the_joining_thread() {
+    let (cluster, own) = (Cluster::start().await, Swtpm::start().await);
+    let token = token_for(&cluster, Machine::Tpm(own.identity().to_string())).await;
+    // This TPM is busy until the file is removed, and then fails.
+    let busy = own.1.path().join("busy");
+    let path = busy.display();
+    let wait = format!("timeout 120 sh -c 'while [ -e {path} ]; do sleep 0.1; done'");
+    let slow = JoinOptions {
+        tpm: Some(format!("cmd:touch {path}; {wait}")),
+        ..at("192.0.2.1")
+    };
+    let mut joining = Box::pin(try_join(&cluster, &token, slow));
+    let release = async || std::fs::remove_file(&busy).ok();
+    tokio::select! {
+        biased;
+        result = &mut joining => panic!("nothing else ran while the TPM was busy: {result:?}"),
+        () = until("the TPM is busy", release) => {}
+    }
+    assert!(matches!(joining.await, Err(JoinError::Tpm(_))));
+    try_join(&cluster, &token, own.options()).await.unwrap();
+}
