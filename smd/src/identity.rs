@@ -5,5 +5,6 @@ pub mod join;
 pub mod membership;
 pub mod renewal;
 pub mod secondary;
+mod status;
 pub mod token_file;
 pub mod tpm;

@@ -16,11 +16,12 @@ use dsi_storage::files::{self, FileError};
 use dsi_transport::servers::{self, Leader};
 use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError, OwnCredentials};
 use tokio::task::spawn_blocking;
-use tonic::{Code, Status};
+use tonic::Status;
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
 use crate::identity::addresses::{own_addresses, with_both_families};
+use crate::identity::status::{describe, is_lost};
 use crate::identity::tpm::{self, TpmError};
 use crate::store::directory::{Directory, Identity, NodeDescription, PersistError};
 
@@ -51,8 +52,8 @@ pub enum JoinError {
         "cannot determine this node's address from its route to the server: {0}; specify it with --address"
     )]
     Address(std::io::Error),
-    /// The server refused the request.
-    #[error("the server refused the request: {}", .0.message())]
+    /// The server refused the request, or the connection was lost.
+    #[error("{}", describe(.0))]
     Refused(Box<tonic::Status>),
     /// The server's response is invalid.
     #[error("invalid response from the server: {0}")]
@@ -293,14 +294,6 @@ fn names_any(status: &Status, addresses: &[IpAddr]) -> bool {
     addresses
         .iter()
         .any(|it| status.message().contains(&it.to_string()))
-}
-
-/// Whether the status means that no server has answered.
-fn is_lost(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::Unavailable | Code::Unknown | Code::Cancelled
-    )
 }
 
 /// Connects to the leader, and retries until there is one.

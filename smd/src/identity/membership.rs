@@ -8,6 +8,7 @@ use dsi_transport::tls::ConnectError;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::identity::status::describe;
 use crate::store::directory::{Directory, PersistError};
 
 /// Why a server has given no answer.
@@ -23,8 +24,8 @@ pub enum MembershipError {
     /// The node is in no pool whose members may leave, or the machine is a copy.
     #[error("{0}")]
     MustStay(String),
-    /// The server has refused the request.
-    #[error("the server refused the request: {}", .0.message())]
+    /// The server has refused the request, or the connection was lost.
+    #[error("{}", describe(.0))]
     Refused(Box<Status>),
 }
 

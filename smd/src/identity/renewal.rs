@@ -16,6 +16,7 @@ use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError,
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::identity::status::describe;
 use crate::metrics::Metrics;
 use crate::store::directory::{Directory, PersistError};
 use crate::time::{Clock, Timing};
@@ -38,8 +39,8 @@ pub enum RenewalError {
     /// No server can be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The server refused the request.
-    #[error("the server refused the request: {}", .0.message())]
+    /// The server refused the request, or the connection was lost.
+    #[error("{}", describe(.0))]
     Refused(Box<tonic::Status>),
     /// The new certificate does not match its key.
     #[error("the new certificate cannot be used: {0}")]
