@@ -111,7 +111,7 @@ pub struct ServerStatus {
     pub away: bool,
     /// How many of the leader's Raft log entries the server has yet to acknowledge.
     pub behind: u64,
-    /// True until the server has acknowledged a Raft log entry to the leader.
+    /// True until the server has acknowledged a Raft log entry to the leader. False for a voter that is offline.
     pub empty: bool,
 }
 

@@ -59,20 +59,21 @@ impl GroupStore {
             > 1;
         let next = metrics.last_log_index.map_or(0, |last| last + 1) + u64::from(is_joint);
         let silent = self.network.silent_for(id);
+        let away = !own && silent.is_none_or(|silent| silent > AWAY);
+        let votes = metrics.membership_config.voter_ids().any(|it| it == id);
+        // Only a server that has caught up gets a vote, though perhaps under an earlier leader.
+        let has_entries = own || known.is_some() || (votes && away);
         ServerStatus {
             id,
             server: server.clone(),
             leads: own && *self.standing().borrow() == Standing::Leads,
-            votes: metrics
-                .membership_config
-                .voter_ids()
-                .any(|voter| voter == id),
-            away: !own && silent.is_none_or(|silent| silent > AWAY),
+            votes,
+            away,
             behind: match own {
                 true => 0,
                 false => next.saturating_sub(known.next_index()),
             },
-            empty: !own && known.is_none(),
+            empty: !has_entries,
         }
     }
 

@@ -31,6 +31,16 @@ async fn client_of_a_silent_leader_finds_its_successor() {
     within("the successor", leader.successor(credentials.into())).await;
     assert_eq!(nodes(&cluster).await, ["amsterdam"]);
     assert!(!cluster.is_led_by(old).await);
+
+    let credentials = cluster.profile().credentials;
+    let offline = until("the former leader is listed as offline", async || {
+        let leader = servers::connect(&cluster.known(), &credentials).await;
+        let mut admin = AdminClient::new(leader.ok()?.channel);
+        let listed = admin.list_servers(ListServersRequest {}).await.ok()?;
+        listed.into_inner().servers.into_iter().find(|it| it.away)
+    })
+    .await;
+    assert!(offline.votes && !offline.empty, "{offline:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
