@@ -19,19 +19,26 @@
       check_mode: true
       register: dsi_newer
 
+    # After an election, servers and nodes need a moment to reach the new leader.
     - name: List the servers  # noqa run-once
       ansible.builtin.command:
         argv: "{{ dsi_ctl + ['--json', 'server', 'ls'] }}"
       delegate_to: "{{ dsi_admin_host }}"
       run_once: true
       register: dsi_servers_listed
+      until: >-
+        dsi_servers_listed.rc == 0 and (dsi_servers_listed.stdout | from_json).servers
+        | rejectattr('state', 'in', dsi_online) | list | length == 0
+      retries: 15
+      delay: 2
+      ignore_errors: true
       changed_when: false
       check_mode: false
 
     - name: Check that no server is offline  # noqa run-once
       ansible.builtin.assert:
-        that: (dsi_servers_listed.stdout | from_json).servers | rejectattr('state', 'in', dsi_online) | list | length == 0
-        fail_msg: A server is offline, so restarting another could stop the cluster. See `dsictl server ls`.
+        that: dsi_servers_listed is succeeded
+        fail_msg: Not all servers are listed as online, so restarting one could stop the cluster. See `dsictl server ls`.
         quiet: true
       run_once: true
 
@@ -44,9 +51,26 @@
       changed_when: false
       check_mode: false
 
+    - name: Wait for this node to reconnect
+      ansible.builtin.command:
+        argv: "{{ dsi_ctl + ['--json', 'node', 'list'] }}"
+      delegate_to: "{{ dsi_admin_host }}"
+      register: dsi_reconnected
+      until: >-
+        dsi_reconnected.rc == 0
+        and dsi_name in (dsi_reconnected.stdout | from_json).nodes | selectattr('connected') | map(attribute='name') | list
+      retries: 15
+      delay: 2
+      ignore_errors: true
+      changed_when: false
+      check_mode: false
+      when:
+        - "'dsi_nodes' in group_names"
+        - dsi_name not in (dsi_nodes_listed.stdout | from_json).nodes | selectattr('connected') | map(attribute='name') | list
+
     - name: Check that this node is connected
       ansible.builtin.assert:
-        that: dsi_name in (dsi_nodes_listed.stdout | from_json).nodes | selectattr('connected') | map(attribute='name') | list
+        that: dsi_reconnected is not failed
         fail_msg: This node is not connected, perhaps because of an earlier upgrade. Fix it, or leave it out with --limit.
         quiet: true
       when: "'dsi_nodes' in group_names"
