@@ -172,32 +172,42 @@ fn failed(cluster: &mut Cluster) -> TestResult {
     })
 }
 
-/// Makes an io_uring whose SQPOLL thread polls for an hour before it sleeps.
-const BUSY_RING: &str = r#"
-import ctypes, os, time
+/// Joins the cgroup in its argument, and makes 64 io_urings whose SQPOLL threads poll for an hour before they sleep.
+const BUSY_RINGS: &str = r#"
+import ctypes, os, pathlib, sys, time
 SETUP, ENTER, SQPOLL, SQ_WAKEUP = 425, 426, 2, 2
+pathlib.Path(sys.argv[1], "cgroup.procs").write_text("0")
 syscall = ctypes.CDLL(None, use_errno=True).syscall
-params = (ctypes.c_uint32 * 30)(0, 0, SQPOLL, 0, 3600 * 1000)
-ring = syscall(SETUP, 4, params)
-assert ring >= 0, os.strerror(ctypes.get_errno())
-thread, = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
-def system_ticks():
-    with open(f"/proc/self/task/{thread}/stat") as stat:
-        return int(stat.read().split()[14])
-while system_ticks() < 20:
-    assert syscall(ENTER, ring, 0, 0, SQ_WAKEUP, None, ctypes.c_size_t(0)) == 0
-    time.sleep(0.2)
+rings = [syscall(SETUP, 4, (ctypes.c_uint32 * 30)(0, 0, SQPOLL, 0, 3600 * 1000)) for _ in range(64)]
+assert min(rings) >= 0, os.strerror(ctypes.get_errno())
+threads = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
+assert len(threads) == len(rings), threads
+# This thread alone, or the others would starve it.
+os.nice(-20)
+def system_ticks(thread):
+    return int(pathlib.Path("/proc/self/task", thread, "stat").read_text().split()[14])
+while min(map(system_ticks, threads)) < 5:
+    for ring in rings:
+        assert syscall(ENTER, ring, 0, 0, SQ_WAKEUP, None, ctypes.c_size_t(0)) == 0
+    time.sleep(1)
 print("polling", flush=True)
 time.sleep(3600)
 "#;
 
-/// Such a thread never ends a grace period of Tasks RCU.
+/// Such threads hold up a grace period of Tasks RCU. On some kernels, such as 6.12.123, a thread stops doing so whenever it runs,
+/// so a CPU limit leaves each of them waiting for minutes.
 fn beside_sqpoll(cluster: &mut Cluster) -> TestResult {
+    const CGROUP: &str = "/sys/fs/cgroup/busy-rings";
     enforce(cluster, "", RULE)?;
     let colby = cluster.node("colby")?;
     let _servers = Servers::start(cluster, Place::host("colby"))?;
-    let ring = colby.spawn("busy-ring", &["python3", "-c", BUSY_RING])?;
-    ring.wait_line("polling")?;
+    let sh = |script: &str| colby.sh(&format!("cd {CGROUP} && {script}"))?.ok();
+    colby.run(&["mkdir", CGROUP])?.ok()?;
+    sh("echo +cpu > ../cgroup.subtree_control")?;
+    let rings = colby.spawn("busy-rings", &["python3", "-c", BUSY_RINGS, CGROUP])?;
+    rings.wait_line("polling")?;
+    // A millisecond in each second.
+    sh("echo 1000 1000000 > cpu.max")?;
     let mark = colby.kernel_mark();
     if colby
         .run(&["grep", "-qw", "call_rcu_tasks", "/proc/kallsyms"])?
@@ -208,14 +218,15 @@ fn beside_sqpoll(cluster: &mut Cluster) -> TestResult {
         colby.wait_kernel_line(mark, "probably io_uring's SQPOLL")?;
         colby.wait_kernel_line(mark, "dsm keeps enforcing")?;
     } else {
-        // A kernel without preemption has no Tasks RCU for the thread to hold up.
+        // A kernel without preemption has no Tasks RCU for the threads to hold up.
         replace(colby)?;
     }
     // The running module still takes a policy, and enforces it.
     enforce(cluster, "", RULE)?;
     ROUTE.gives_both_verdicts(cluster)?;
-    check!(ring.is_running()?, "{}", ring.output()?);
-    ring.stop()?;
+    check!(rings.is_running()?, "{}", rings.output()?);
+    sh("echo max > cpu.max")?;
+    rings.stop()?;
     replace(colby)?;
     ROUTE.gives_both_verdicts(cluster)
 }
