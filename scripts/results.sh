@@ -22,12 +22,16 @@ read_sources() {
   touched_since=()
 }
 
+# shared_manifest SOURCES: Cargo.toml without its comments, and without what only optimized builds of dsictl read.
+shared_manifest() { git show "$1:Cargo.toml" 2>/dev/null | sed '/^#/d; /^\[profile\.release\.package]$/,/^\[/{/^dsictl\./d}'; }
+
 # touched SOURCES: what suites.map assigns to the paths that have changed since. Unknown sources touch everything.
 touched() {
   local paths
   git cat-file -e "$1" 2>/dev/null || { echo all; return; }
   mapfile -d '' -t paths < <(git diff -z --name-only --no-renames "$1" "$now" -- ":!$saved")
   wait $! || return
+  [ "$(shared_manifest "$1")" != "$(shared_manifest "$now")" ] || paths=("${paths[@]/#Cargo.toml/Cargo.toml#dsictl}")
   [ ${#paths[@]} -eq 0 ] || scripts/check-changed --list -- "${paths[@]}" | sed 's/.*: //' | tr ' ' '\n' | sort -u
 }
 
