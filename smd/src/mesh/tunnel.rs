@@ -231,10 +231,21 @@ impl Tunnel {
             .iter()
             .filter_map(|link| link.underlay.first().map(|it| it.2));
         let mtu = mtus.min().unwrap_or(DEFAULT_MTU).saturating_sub(OVERHEAD);
+        // The addresses come first. A peer may send as soon as the device is up, and until it has an IPv4 address the
+        // reverse path filter drops those packets.
+        let own: Vec<IpNet> = map.prefixes(self.own.into()).collect();
+        let addresses =
+            Addresses::read(&mut self.routing, device.index).map_err(MeshError::Routing)?;
+        let locals = [true, false].into_iter().filter_map(|ipv4| {
+            let direct = links.iter().flat_map(|link| &link.underlay).map(|it| it.1);
+            addresses.choose(ipv4, &own, direct)
+        });
+        let locals: Vec<IpAddr> = locals.collect();
+        let addressed = addresses.set(&mut self.routing, &locals);
         wireguard::bring_up(&mut self.routing, mtu.max(IPV6_MIN_MTU)).map_err(port_error)?;
         outcome.device = NonZeroU32::new(device.index);
-        let routes = self.set_routing(plan, &links, device.index);
-        let routes = peers.and(routes.map_err(MeshError::Routing))?;
+        let routes = self.set_routing(plan, &links, device.index, &locals);
+        let routes = peers.and(addressed.and(routes).map_err(MeshError::Routing))?;
         // One address of each family shows a rule that precedes DSI's for all peers, such as a VPN's.
         for ipv4 in [true, false] {
             let peers = links.iter().flat_map(|link| &link.underlay).map(|it| it.0);
@@ -312,17 +323,16 @@ impl Tunnel {
         changes
     }
 
-    /// Returns the routes to the peers.
-    fn set_routing(&mut self, plan: &Plan, links: &[Link], device: u32) -> std::io::Result<Routes> {
+    /// Returns the routes to the peers. `locals` are the device's addresses.
+    fn set_routing(
+        &mut self,
+        plan: &Plan,
+        links: &[Link],
+        device: u32,
+        locals: &[IpAddr],
+    ) -> std::io::Result<Routes> {
         let map = &plan.peers.map;
         let own: Vec<IpNet> = map.prefixes(self.own.into()).collect();
-        let addresses = Addresses::read(&mut self.routing, device)?;
-        let [local4, local6] = [true, false].map(|ipv4| {
-            let direct = links.iter().flat_map(|link| &link.underlay).map(|it| it.1);
-            addresses.choose(ipv4, &own, direct)
-        });
-        let locals: Vec<IpAddr> = local4.into_iter().chain(local6).collect();
-        let addressed = addresses.set(&mut self.routing, &locals);
         let mut routes = Routes::new();
         for link in links.iter().filter(|link| link.setup.routed) {
             let is_routed = |it: &IpNet| link.setup.direct_family != Some(Family::of(it.addr()));
@@ -335,7 +345,8 @@ impl Tunnel {
                 let source = sources
                     .find(|it| it.is_ipv4() == ipv4 && own.iter().any(|own| own.contains(it)));
                 // Without an address of this family in the map, the peer would drop this node's packets.
-                if let Some(source) = source.or(if ipv4 { local4 } else { local6 }) {
+                let local = locals.iter().copied().find(|it| it.is_ipv4() == ipv4);
+                if let Some(source) = source.or(local) {
                     routes.insert(prefix, Route::Device(device, Some(source)));
                 }
             }
@@ -363,7 +374,7 @@ impl Tunnel {
             strict: rules::is_rp_filter_strict(),
         };
         let (mut probe_routes, mut wanted) = (Routes::new(), Vec::new());
-        for source in locals {
+        for &source in locals {
             let default = IpNet::new_assert(routing::any(source.is_ipv4()), 0);
             probe_routes.insert(default, Route::Device(device, Some(source)));
             wanted.extend(rules::rules(source.is_ipv4(), &selection));
@@ -371,7 +382,7 @@ impl Tunnel {
         rules::set_rules(&mut self.routing, &wanted)?;
         let probes = routing::set_routes(&mut self.routing, PROBE_TABLE, &probe_routes);
         let routed = routing::set_routes(&mut self.routing, TABLE, &routes);
-        addressed.and(routed).and(probes).map(|()| routes)
+        routed.and(probes).map(|()| routes)
     }
 
     fn remove(&mut self) -> Result<(), MeshError> {

@@ -83,6 +83,16 @@ pub(super) fn set_transport(cluster: &Cluster, transport: &str) -> TestResult {
     dsictl(cluster, &set)?.ok().map(drop)
 }
 
+/// Logs a node's changes of devices and addresses, in the kernel's order.
+fn monitor_devices(node: &Node) -> Result<Process, Failure> {
+    let monitor = node.spawn("monitor", &["ip", "monitor", "link", "address"])?;
+    until("the monitor to listen", || {
+        node.sh("ip link set lo alias monitored")?.ok()?;
+        Ok(monitor.output()?.contains("lo: <"))
+    })?;
+    Ok(monitor)
+}
+
 pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
     join_limerick(cluster)?;
     detour(cluster, false)?;
@@ -100,8 +110,17 @@ pub(super) fn transports(cluster: &mut Cluster) -> TestResult {
         Ok(frames.iter().any(|it| has_marker(it) && has_label(it)))
     })?;
 
+    let monitor = monitor_devices(munster)?;
     set_transport(cluster, "wireguard")?;
     routes_via(munster, COLBY, "dsi0")?;
+    // A device that is up without an IPv4 address drops what an earlier peer sends.
+    let up = monitor.wait_line("dsi0: <POINTOPOINT,NOARP,UP")?;
+    let events = monitor.output()?;
+    let before = events.split(up.trim()).next().unwrap_or_default();
+    check!(
+        before.contains(&format!("inet {}/32", MUNSTER[0])),
+        "dsi0 was up before it had its address: {events}"
+    );
     routes_via(colby, MUNSTER, "dsi0")?;
     routes_via(cluster.node("limerick")?, COLBY, "dsi0")?;
     let mark = cluster.switch.mark();
