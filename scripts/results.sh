@@ -6,6 +6,8 @@
 saved=qemu-tests/passed.txt
 recent=$cache/results.txt
 declare -A touched_since=()
+# The suites whose verdicts depend on two nodes' kernels.
+between_nodes=twins/,label/,ipv6/,handshake/,forgery/,two-operators/
 
 # The commit, or the hash of the working tree if that has uncommitted changes.
 sources() {
@@ -42,7 +44,11 @@ subjects() {
     upgrade/* | kernels/upgrade) echo upgrade ;;
     faults/*) echo failover upgrade ;;
     kernels/rust) echo standard "${standard[@]}" ;;
-    kernels/* | arm64/*) echo module ;;
+    kernels/mixed) echo module "${between_nodes//[,\/]/ }" ;;
+    # The suites that scripts/check-arm64 runs.
+    */32-bit) echo module escape files sockets ;;
+    arm64/suites) echo "$(subjects arm64/32-bit)" label forgery revoke replacement ;;
+    kernels/*) echo module ;;
     posix | selftests | soak) ;;
     *) if [[ " ${standard[*]} " == *" $1 "* ]]; then echo standard; else echo machines; fi ;;
   esac
