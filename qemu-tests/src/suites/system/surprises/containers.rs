@@ -20,6 +20,8 @@ pub fn published(cluster: &mut Cluster) -> TestResult {
         "systemctl start docker; docker import /srv/image.tar shop
          docker run --detach --name shop --stop-signal KILL --publish 8080:80 shop httpd -f -h /www",
     )?;
+    // Until httpd listens, a request is reset and not denied.
+    poll(munster, "curl -sS -m 5 colby:8080", CONTAINER_PAGE)?;
     for address in PUBLISHED {
         let mark = colby.kernel_mark();
         let fetched = gateway.sh(&format!("curl -sS -m 5 {address}"))?;
