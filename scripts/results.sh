@@ -45,9 +45,7 @@ subjects() {
     faults/*) echo failover upgrade ;;
     kernels/rust) echo standard "${standard[@]}" ;;
     kernels/mixed) echo module "${between_nodes//[,\/]/ }" ;;
-    # The suites that scripts/check-arm64 runs.
-    */32-bit) echo module escape files sockets ;;
-    arm64/suites) echo "$(subjects arm64/32-bit)" label forgery revoke replacement ;;
+    */32-bit | arm64/suites) echo module "$("$repo_root/scripts/check-arm64" --list "${1#*/}")" ;;
     kernels/*) echo module ;;
     posix | selftests | soak) ;;
     *) if [[ " ${standard[*]} " == *" $1 "* ]]; then echo standard; else echo machines; fi ;;
