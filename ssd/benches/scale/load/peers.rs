@@ -131,6 +131,9 @@ pub struct View {
     nodes: Set,
     keyed: Set,
     has_own_tunnel: bool,
+    /// The contacts whose request was unanswered when a connection ended. The server may have introduced the two nodes
+    /// already, so the key can arrive before the request is repeated.
+    interrupted: Vec<u32>,
     /// The contacts that the manager has requested. `later` has those that it has not requested yet.
     contacts: Vec<u32>,
     later: Vec<u32>,
@@ -154,7 +157,10 @@ impl View {
     /// The nodes for which the manager has label keys, to send at the start of a connection.
     pub fn hello(&mut self) -> v1::Contacts {
         let unanswered = self.contacts.extract_if(.., |snid| !self.keyed.has(*snid));
-        self.later.extend(unanswered);
+        for snid in unanswered {
+            self.later.push(snid);
+            self.interrupted.push(snid);
+        }
         let snids = self.all_keyed();
         v1::Contacts { snids }
     }
@@ -219,7 +225,8 @@ impl View {
         for keys in peers.keys {
             for key in keys.send {
                 let has_asked = || Self::new(key.snid, self.choices).later.contains(&self.own);
-                if self.on_demand && !self.contacts.contains(&key.snid) && !has_asked() {
+                let mut requested = self.contacts.iter().chain(&self.interrupted);
+                if self.on_demand && !requested.any(|snid| *snid == key.snid) && !has_asked() {
                     return Err("a key for a node that is no contact".into());
                 }
                 self.keyed.set(key.snid, true);
