@@ -77,6 +77,14 @@ attribute-sets:
       - {name: phase, type: u32, enum: phase}
       - {name: signers-version, type: u64, doc: "Number of signer changes since the anchor"}
       - {name: image-format, type: u32, doc: "Newest policy image version that the module supports; absent means 5"}
+      - name: lapses
+        type: binary
+        doc: >-
+          Listed paths that the module cannot follow to their files; at most 4096 bytes. Each record is a letter and three
+          paths, each ended by a zero byte: the listed path, the obstacle, and the last trusted target, which is empty if
+          there is none. The obstacle is a symbolic link that a confined zone has made (m), that lies where one can write
+          and leads elsewhere (w), that is not root's and leads to a closed path or to another zone's private one (f), or
+          that cannot be resolved (u). For l, the paths are the mount point of an overlay and a layer that cannot be found.
   -
     name: counter
     attributes:

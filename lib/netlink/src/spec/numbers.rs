@@ -90,6 +90,7 @@ pub(crate) mod status {
     pub(crate) const PHASE: u16 = 15;
     pub(crate) const SIGNERS_VERSION: u16 = 16;
     pub(crate) const IMAGE_FORMAT: u16 = 17;
+    pub(crate) const LAPSES: u16 = 18;
 }
 
 pub(crate) mod counter {
