@@ -18,7 +18,8 @@ const FILES: [&str; 12] = [
 ];
 
 /// The types of zones.proto, which later releases may extend, as they may all of pools.proto.
-const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts ReportHostsResponse RestartOrder RestartResult \
+const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts PathLapse PathLapseCause \
+    ReportHostsResponse RestartOrder RestartResult \
     RestartUnitsRequest RestartUnitsResponse ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

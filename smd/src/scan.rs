@@ -9,6 +9,7 @@ mod containers;
 mod daemons;
 mod plan;
 mod process;
+mod publisher;
 mod restarts;
 mod scanner;
 mod stranded;

@@ -69,7 +69,7 @@ pub(super) struct ClusterStatus {
     /// By node, the processes that run outside their zones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfined: Vec<Unconfined>,
-    /// Workloads that select nothing, stranded processes, and daemons outside their units.
+    /// Workloads that select nothing, and what the zones do not cover on each node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub zone_findings: Vec<ZoneFinding>,
     /// By node, refused addresses, tunnel errors, and paths that are tunnelled under `auto` or have failed.
@@ -201,7 +201,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
             let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
             let reports =
                 zones::fetch(session, status.policy_version, status.mode == "enforcing").await?;
-            let mut found = zones::misplaced(&client, &reports).await?;
+            let mut found = zones::on_nodes(&client, &reports).await?;
             found
                 .extend(zones::idle_workloads(&mut client, &reports, status.policy_version).await?);
             let permissive =

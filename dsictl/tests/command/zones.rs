@@ -21,6 +21,15 @@ use crate::common::{
 const WEB: &str = r#"<zone name="web" ScID="10"><workload unit="nginx.service"/></zone>"#;
 const DB: &str = r#"<zone name="db" ScID="20"><workload unit="sql.service"/></zone>"#;
 
+/// The arguments of `doctor` on a machine that is neither a node nor a server.
+const DOCTOR: [&str; 5] = [
+    "doctor",
+    "--node-dir",
+    "/nonexistent",
+    "--data-dir",
+    "/nonexistent",
+];
+
 /// Writes a policy with these zones, and returns its file.
 fn write(world: &World, zones: &str) -> String {
     let file = world.cluster.file("zones.xml").display().to_string();
@@ -111,14 +120,7 @@ fn apply_status_and_doctor_name_the_findings() {
     );
     let applied = apply(&world, &zones, &[]).ends(0).stderr;
     let status = world.dsictl(&["status"]).ends(0).stdout;
-    let doctor = [
-        "doctor",
-        "--node-dir",
-        "/nonexistent",
-        "--data-dir",
-        "/nonexistent",
-    ];
-    let doctor = world.dsictl(&doctor).ends(1).stdout;
+    let doctor = world.dsictl(&DOCTOR).ends(1).stdout;
     for text in [&applied, &status, &doctor] {
         let parts = [
             r#"unit="postfix@*.service" of zone mail selects nothing on any node that has reported (1 of 2)"#,
@@ -153,6 +155,62 @@ fn apply_status_and_doctor_name_the_findings() {
     });
     let found = world.dsictl(&["--json", "status"]).json();
     assert_eq!(found.get("zone_findings"), None);
+}
+
+#[test]
+fn status_and_doctor_name_a_lapsed_path_until_it_is_fixed() {
+    use v1::PathLapseCause::{Foreign, Layer, Unresolved, Writable};
+
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    apply(&world, WEB, &[]).ends(0);
+    let lapse = |(cause, target): (_, &str)| {
+        let mut lapse = v1::PathLapse::default();
+        lapse.set_cause(cause);
+        (lapse.path, lapse.obstacle) = ("/a/b".into(), "/a".into());
+        lapse.target = target.into();
+        lapse
+    };
+    let lapses = [
+        (Writable, "/c"),
+        (Foreign, "/d\nFORGED"),
+        (Unresolved, ""),
+        (Layer, ""),
+    ];
+    report(&world, &colby, (1, 1), |it| {
+        it.lapses = lapses.map(lapse).into()
+    });
+    let status = world.dsictl(&["status"]).ends(0).stdout;
+    let doctor = world.dsictl(&DOCTOR).ends(1).stdout;
+    for text in [&status, &doctor] {
+        let parts = [
+            "the link /a lies where a confined zone can write, and leads elsewhere; /c stays protected",
+            "list the link's target in the policy instead, or remove the link",
+            "the link /a is not root's",
+            "list the real path, or make root the link's owner",
+            "the link /a cannot be resolved; no target is protected",
+            "repair the link, or list the real path",
+            "cannot find the layer /a of the overlay at /a/b",
+            "mount the overlay with absolute paths",
+        ];
+        says(text, &parts);
+        assert!(!text.contains("\nFORGED"), "{text}");
+    }
+    says(
+        &status,
+        &["colby: PATH-LAPSED: cannot follow the listed path /a/b: "],
+    );
+    says(
+        &doctor,
+        &["problem[path-lapsed]: node colby: cannot follow"],
+    );
+    let found = world.dsictl(&["--json", "status"]).json();
+    assert_eq!(found["zone_findings"][0]["code"], "path-lapsed");
+
+    report(&world, &colby, (1, 2), |_| {});
+    let found = world.dsictl(&["--json", "status"]).json();
+    assert_eq!(found.get("zone_findings"), None);
+    assert!(!world.dsictl(&DOCTOR).stdout.contains("path-lapsed"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ pub mod audit_level;
 mod codec;
 mod container;
 pub mod inspection;
+mod lapse;
 pub mod network;
 mod node_map;
 pub mod revocation;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::v1::{Flow, Host, Hosts, ZoneReport, ZoneUnit, ZoneUnitKind};
 
-/// The maximum number of units, of restarts and of similar names in one report.
+/// The maximum number of units, of restarts, of lapsed paths and of similar names in one report.
 pub const MAX_LISTED: usize = 128;
 
 /// The maximum number of workloads that one report lists as selecting something.

@@ -14,6 +14,7 @@ use crate::{
     capture::Capture,
     channel::{Channel, Family, across_replacement},
     error::NetlinkError,
+    lapses::{Lapse, read_lapses},
     message::{Attributes, Payload},
     records::{Level, Records, SocketEntry, read_records, read_sockets},
     reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
@@ -98,6 +99,16 @@ impl Netlink {
         self.one(Payload::new(operation::STATUS_GET), |a| {
             Ok(a.u32(status::IMAGE_FORMAT)?
                 .unwrap_or(UNREPORTED_IMAGE_FORMAT))
+        })
+    }
+
+    /// The listed paths that the module cannot follow to their files. An older module reports none. Needs `CAP_MAC_ADMIN`.
+    ///
+    /// # Errors
+    /// See [`NetlinkError`].
+    pub fn lapses(&mut self) -> Result<Vec<Lapse>, NetlinkError> {
+        self.one(Payload::new(operation::STATUS_GET), |a| {
+            Ok(read_lapses(a.bytes(status::LAPSES).unwrap_or_default()))
         })
     }
 

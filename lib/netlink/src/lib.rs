@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod hosts;
 mod keys;
+mod lapses;
 mod message;
 mod records;
 mod reply;
@@ -29,6 +30,7 @@ pub use self::{
     error::NetlinkError,
     hosts::{DnsReply, HostEvent, HostEvents, Segment},
     keys::KeyRequests,
+    lapses::Lapse,
     records::{
         FlowRecord, Level, MAX_ZONE_LEVELS, PortRecord, ProcessRecord, Records, SocketEntry,
         Verdict,

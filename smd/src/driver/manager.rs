@@ -190,7 +190,9 @@ impl Manager {
         let recording = hosts.clone().map(|it| (snid, it, announce("flows")));
         let access = self.access.clone();
         let open = Box::new(move || access.processes());
-        let scanner = Scanner::start(open, snid, timing.poll, announce("process-scan"))?;
+        let access = self.access.clone();
+        let lapses = Box::new(move || access.lapses());
+        let scanner = Scanner::start(open, lapses, snid, timing.poll, announce("process-scan"))?;
         let links = ServiceLinks::default();
         if self.access.is_local() {
             crate::containers::start(snid, links.link("containers"), &metrics, &self.watchdog)?;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use dsi_api::v1::PathLapse;
 use dsi_daemon::label::MANAGEMENT;
 use dsi_netlink::{
     AuditSubscription, Netlink, NetlinkError, NodeEntry, Notice, Phase, Status, TxKey,
@@ -119,6 +120,10 @@ pub trait KernelAccess: Send + Sync + 'static {
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(None)
     }
+    /// The listed paths that the module cannot follow to their files.
+    fn lapses(&self) -> Result<Vec<PathLapse>, NetlinkError> {
+        Ok(Vec::new())
+    }
     /// Connects to the module for the inspection service.
     fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
         Err(unsupported("socket-get"))
@@ -144,6 +149,10 @@ impl KernelAccess for RunningKernel {
 
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {
         Ok(Some(Box::new(ProcFs(Netlink::open()?))))
+    }
+
+    fn lapses(&self) -> Result<Vec<PathLapse>, NetlinkError> {
+        Ok(Netlink::open()?.lapses()?.iter().map(Into::into).collect())
     }
 
     fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {

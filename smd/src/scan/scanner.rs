@@ -1,13 +1,14 @@
 //! The driver's handle to the scan thread: starts a scan when the policy changes, and waits for its result.
 
 use std::io;
-use std::sync::mpsc as blocking;
+use std::sync::{Arc, mpsc as blocking};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use dsi_api::v1::{RestartOrder, ZoneReport};
 use tokio::sync::{mpsc, watch};
 
+use super::publisher::{Publisher, ReadLapses};
 use super::worker::{OpenProcesses, Request, ScanTarget, Scanned, Worker, failed};
 use crate::supervisor::Service;
 
@@ -48,13 +49,16 @@ impl Scanner {
     /// Starts the thread. `poll` scales the pause between periodic scans.
     pub fn start(
         open: OpenProcesses,
+        lapses: ReadLapses,
         snid: u32,
         poll: Duration,
         service: Service,
     ) -> io::Result<Self> {
         let (subjects, waiting) = blocking::channel();
         let (done, results) = mpsc::channel(1);
-        let (publisher, reports) = watch::channel(ZoneReport::default());
+        let (sender, reports) = watch::channel(ZoneReport::default());
+        let service = Arc::new(service);
+        let publisher = Publisher::start(lapses, sender, poll, service.clone())?;
         let worker = Worker::new(open, snid, poll, publisher);
         thread::Builder::new()
             .name("scan".into())

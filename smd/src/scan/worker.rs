@@ -13,11 +13,13 @@ use dsi_api::{MAX_UNCONFINED_UNITS, v1};
 use dsi_bundle::policy::VerifiedPolicy;
 use dsi_engine::Image;
 use dsi_netlink::NetlinkError;
-use tokio::sync::{mpsc, watch};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use super::containers::Containers;
 use super::plan::{Misplaced, Selectors};
 use super::process::{Process, Processes, ScanError};
+use super::publisher::Publisher;
 use super::stranded::unnamed;
 use super::survey::{Pass, Survey};
 use crate::supervisor::Service;
@@ -104,7 +106,7 @@ pub(super) struct Worker {
     since: Option<((u64, u64), u64)>,
     containers: Containers,
     survey: Survey,
-    reports: watch::Sender<ZoneReport>,
+    publisher: Arc<Mutex<Publisher>>,
 }
 
 impl Worker {
@@ -112,7 +114,7 @@ impl Worker {
         open: OpenProcesses,
         snid: u32,
         poll: Duration,
-        reports: watch::Sender<ZoneReport>,
+        publisher: Arc<Mutex<Publisher>>,
     ) -> Self {
         Self {
             open,
@@ -122,7 +124,7 @@ impl Worker {
             since: None,
             containers: Containers::default(),
             survey: Survey::default(),
-            reports,
+            publisher,
         }
     }
 
@@ -190,9 +192,7 @@ impl Worker {
     }
 
     fn publish(&self, report: ZoneReport) {
-        if *self.reports.borrow() != report {
-            self.reports.send_replace(report);
-        }
+        self.publisher.lock().publish(Some(report));
     }
 
     /// Scans the processes, and replaces `zones` if that succeeds.

@@ -244,3 +244,30 @@ async fn node_that_rolls_back_alone_restarts_only_what_the_rollback_strands() {
     await_alarm(&cluster, "stranded").await;
     assert_eq!(restarted(&node), ["nginx.service"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lapsed_path_is_reported_without_a_new_policy_or_a_workload_until_it_is_fixed() {
+    let (cluster, node) = started().await;
+    let zone = r#"<zone name="web" ScID="10"/>"#;
+    cluster.apply(policy(&cluster, 1, zone)).await.unwrap();
+    let found = findings(&cluster, 1, |it| it.checked == 1).await;
+    assert!(found.nodes.is_empty(), "{found:?}");
+
+    let mut lapse = v1::PathLapse::default();
+    lapse.set_cause(v1::PathLapseCause::MadeByZone);
+    (lapse.path, lapse.obstacle) = ("/srv/current/var".into(), "/srv/current".into());
+    lapse.target = "/srv/1/var".into();
+    node.kernel.with_system(|it| it.lapses.push(lapse.clone()));
+    let found = findings(&cluster, 1, |it| !it.nodes.is_empty()).await;
+    assert_eq!(found.nodes["munster"].lapses, [lapse]);
+    let alarm = await_alarm(&cluster, "path-lapsed").await;
+    assert_eq!(alarm.severity(), v1::Severity::High);
+    assert_eq!(
+        alarm.summary,
+        "node munster cannot follow the listed path /srv/current/var: the link /srv/current was made by a confined \
+         zone; /srv/1/var stays protected; list the link's target in the policy instead, or remove the link"
+    );
+
+    node.kernel.with_system(|it| it.lapses.clear());
+    findings(&cluster, 1, |it| it.nodes.is_empty()).await;
+}

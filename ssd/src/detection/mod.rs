@@ -115,6 +115,8 @@ pub async fn run(
                     alarms.raise(finding.into_alarm(&context.store.state(), names.as_deref()));
                 }
             }
+            let lapses = context.zones.take_new_lapses();
+            raise(lapses.into_iter().map(zones::lapsed).collect()).await;
             is_failing = store(alarms, is_failing).await;
             alarms.update_metrics();
             sleep(TICK).await;

@@ -1,12 +1,13 @@
 //! Turns the lasting findings of the nodes' zone reports into alarms.
 
-use dsi_api::v1::{Severity, ZoneUnitKind};
+use dsi_api::v1::{PathLapse, Severity, ZoneUnitKind};
 use dsp_schema::Names;
 
 use super::finding::{Finding, OUTSIDE_UNIT, STRANDED, Subject};
 use crate::distribution::zone_reports::Lasting;
+use crate::state::SnId;
 
-/// The most units that one alarm names.
+/// The most units or paths that one alarm names.
 const NAMED: usize = 5;
 
 /// The alarm for a finding, if it needs one. `names` are those of the policy under which it was found.
@@ -42,4 +43,22 @@ pub fn finding(found: &Lasting, names: Option<&Names>) -> Option<Finding> {
         reporter: None,
         predicate,
     })
+}
+
+/// The alarm for the listed paths that a node has newly reported as lapsed.
+pub fn lapsed((snid, lapses): (SnId, Vec<PathLapse>)) -> Finding {
+    let named = lapses.iter().take(NAMED);
+    let named = named.map(|it| format!("{}; {}", it.message(), it.fix()));
+    let mut predicate = named.collect::<Vec<_>>().join(". It also ");
+    if lapses.len() > NAMED {
+        predicate += &format!(". `dsictl status` lists {} more", lapses.len() - NAMED);
+    }
+    Finding {
+        kind: PathLapse::CODE,
+        severity: Severity::High,
+        subject: Subject::Node(snid),
+        authenticated: true,
+        reporter: None,
+        predicate,
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use dsi_api::v1::{RestartOrder, ZoneFindings, ZoneReport, ZoneUnit, ZoneUnitKind};
+use dsi_api::v1::{PathLapse, RestartOrder, ZoneFindings, ZoneReport, ZoneUnit, ZoneUnitKind};
 use dsi_api::zones::{MAX_LISTED, MAX_SELECTING};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -14,6 +14,9 @@ use crate::state::{SnId, State};
 
 /// The maximum length of a text in a report.
 const MAX_TEXT: usize = 256;
+
+/// The maximum length of a path in a report.
+const MAX_PATH: usize = 1024;
 
 /// The most bytes of the nodes' units in one answer to an administrator.
 const MAX_ANSWER: usize = 3 << 20;
@@ -32,6 +35,8 @@ struct Entry {
     order: watch::Sender<RestartOrder>,
     /// The kinds and ScIDs of the units that have become lasting since [`ZoneReports::take_new`].
     new: BTreeSet<(i32, u32)>,
+    /// The report's lapses that have appeared since [`ZoneReports::take_new_lapses`].
+    new_lapses: Vec<PathLapse>,
 }
 
 /// The lasting units of one kind and ScID on a node, of which at least one is new.
@@ -81,6 +86,10 @@ impl ZoneReports {
             entry
                 .new
                 .extend(now.difference(&before).map(|it| (it.0, it.1)));
+            let is_new = |it: &&PathLapse| {
+                entry.new_lapses.contains(it) || !entry.report.lapses.contains(it)
+            };
+            entry.new_lapses = report.lapses.iter().filter(is_new).cloned().collect();
             (entry.report, entry.is_current) = (report, true);
         }
         Some(entry.order.subscribe())
@@ -118,6 +127,14 @@ impl ZoneReports {
         found
     }
 
+    /// By node, the lapses that have appeared since the last call.
+    pub(crate) fn take_new_lapses(&self) -> Vec<(SnId, Vec<PathLapse>)> {
+        let mut all = self.0.lock();
+        let found = all.iter_mut().filter(|(_, it)| !it.new_lapses.is_empty());
+        let found = found.map(|(snid, it)| (*snid, std::mem::take(&mut it.new_lapses)));
+        found.collect()
+    }
+
     /// Combines the reports, with the workloads of the policy `version`.
     pub fn findings(
         &self,
@@ -150,12 +167,13 @@ impl ZoneReports {
             };
             found.pending +=
                 u32::from(manager.policy_version == version && report.policy_version < version);
-            if report.units.is_empty() && report.restarts.is_empty() {
+            if report.units.is_empty() && report.restarts.is_empty() && report.lapses.is_empty() {
                 continue;
             }
             let mut listed = ZoneReport::default();
             (listed.policy_version, listed.unlisted) = (report.policy_version, report.unlisted);
             (listed.units, listed.restarts) = (report.units.clone(), report.restarts.clone());
+            listed.lapses.clone_from(&report.lapses);
             bytes += listed.encoded_len();
             match bytes <= MAX_ANSWER {
                 true => drop(found.nodes.insert(node.name.clone(), listed)),
@@ -175,6 +193,12 @@ fn bounded(mut report: ZoneReport) -> ZoneReport {
     report.nearest = report.nearest.drain().take(MAX_LISTED).collect();
     report.units.truncate(MAX_LISTED);
     report.restarts.truncate(MAX_LISTED);
+    report.lapses.truncate(MAX_LISTED);
+    for it in &mut report.lapses {
+        for path in [&mut it.path, &mut it.obstacle, &mut it.target] {
+            *path = one_line(path, MAX_PATH);
+        }
+    }
     let mut texts: Vec<&mut String> = report.nearest.values_mut().collect();
     for it in &mut report.units {
         texts.extend([&mut it.unit, &mut it.comm, &mut it.obstacle]);
@@ -212,5 +236,26 @@ mod tests {
         let stored = reports.0.lock()[&1].report.clone();
         assert_eq!((stored.sequence, stored.units.len()), (3, MAX_LISTED));
         assert_eq!(stored.units[0].comm, "a\u{fffd}".repeat(MAX_TEXT / 2));
+    }
+
+    #[test]
+    fn a_lapse_is_new_once_and_again_after_it_was_fixed() {
+        let (reports, peer) = (ZoneReports::default(), "192.0.2.1:1".parse().unwrap());
+        reports.connect(1, Some(peer));
+        let store = |sequence, count| {
+            let (mut report, mut lapse) = (ZoneReport::default(), PathLapse::default());
+            lapse.obstacle = "/a\n".to_owned();
+            (report.sequence, report.lapses) = (sequence, vec![lapse; count]);
+            reports.store(1, peer, report).unwrap();
+        };
+        store(1, MAX_LISTED + 1);
+        store(2, MAX_LISTED + 1);
+        let (_, new) = reports.take_new_lapses().remove(0);
+        assert_eq!((new.len(), &*new[0].obstacle), (MAX_LISTED, "/a\u{fffd}"));
+        store(3, 1);
+        assert_eq!(reports.take_new_lapses(), []);
+        store(4, 0);
+        store(5, 1);
+        assert_eq!(reports.take_new_lapses().len(), 1);
     }
 }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use dsi_api::v1::PathLapse;
 use dsi_netlink::{Mode, Netlink, NetlinkError};
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
@@ -81,10 +82,13 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
             "run `systemctl start smd`; if it fails, see `journalctl -u smd`",
         );
     }
-    match Netlink::open().and_then(|mut module| module.status()) {
-        Ok(status) => {
+    match Netlink::open().and_then(|mut module| Ok((module.status()?, module.lapses()?))) {
+        Ok((status, lapses)) => {
             let is_foreign = status.cluster.is_some_and(|it| (&it, status.snid) != (node.cluster.as_bytes(), node.snid));
             check_module(status.mode, is_foreign, &mut this);
+            for lapse in lapses.iter().map(PathLapse::from) {
+                this.problem(PathLapse::CODE, lapse.message(), lapse.fix());
+            }
         }
         Err(NetlinkError::ModuleNotLoaded) => this.problem(
             "module-missing",

@@ -28,10 +28,10 @@ pub const SELECTS_NOTHING: &str = "selects-nothing";
 /// The most workloads that a text report lists.
 const LISTED: usize = 10;
 
-/// A workload that selects nothing, a stranded process, or a daemon outside its unit.
+/// A workload that selects nothing, or something on a node that its zones do not cover.
 #[derive(Clone, Default, Serialize)]
 pub struct ZoneFinding {
-    /// `selects-nothing`, `stranded` or `outside-unit`.
+    /// `selects-nothing`, `stranded`, `outside-unit` or `path-lapsed`.
     pub code: &'static str,
     /// Absent for a workload, which concerns all nodes.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -168,8 +168,28 @@ fn attributes(all: &[(&str, &String)]) -> String {
     given.join(" ")
 }
 
+/// All findings about nodes.
+pub async fn on_nodes(
+    client: &Client,
+    reports: &v1::ZoneFindings,
+) -> Result<Vec<ZoneFinding>, Failure> {
+    let mut found = misplaced(client, reports).await?;
+    for (node, report) in BTreeMap::from_iter(&reports.nodes) {
+        let finding = |code, message, fix: &str| ZoneFinding {
+            code,
+            node: node.clone(),
+            message,
+            fix: fix.to_owned(),
+            ..ZoneFinding::default()
+        };
+        let lapses = report.lapses.iter();
+        found.extend(lapses.map(|it| finding(v1::PathLapse::CODE, it.message(), it.fix())));
+    }
+    Ok(found)
+}
+
 /// The stranded processes, and the daemons outside their units, in the order of their nodes' names.
-pub async fn misplaced(
+async fn misplaced(
     client: &Client,
     reports: &v1::ZoneFindings,
 ) -> Result<Vec<ZoneFinding>, Failure> {

@@ -113,6 +113,8 @@ pub struct FakeSystem {
     pub listening: Vec<u32>,
     /// The units that the manager has restarted, which ends their processes.
     pub restarted: Vec<String>,
+    /// The listed paths that its module cannot follow.
+    pub lapses: Vec<dsi_api::v1::PathLapse>,
 }
 
 #[derive(Default)]
@@ -288,6 +290,10 @@ impl KernelAccess for FakeKernel {
 
     fn inspect(&self) -> Result<Box<dyn Inspect>, NetlinkError> {
         Ok(Box::new(self.inspection.clone()))
+    }
+
+    fn lapses(&self) -> Result<Vec<dsi_api::v1::PathLapse>, NetlinkError> {
+        Ok(self.with_system(|it| it.lapses.clone()))
     }
 
     fn processes(&self) -> Result<Option<Box<dyn Processes>>, NetlinkError> {

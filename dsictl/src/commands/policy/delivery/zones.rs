@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::stranding::Stranded;
 use crate::{
     client::session::{Client, Session},
-    commands::shared::zones::{fetch, idle_workloads, misplaced, shortened},
+    commands::shared::zones::{fetch, idle_workloads, on_nodes, shortened},
     failure::Failure,
     output::{Output, Report},
 };
@@ -174,7 +174,7 @@ impl ZoneSteps<'_> {
                 is_failure,
             });
         }
-        let mut found = misplaced(client, &reports).await?;
+        let mut found = on_nodes(client, &reports).await?;
         if !is_canary {
             found.extend(idle_workloads(client, &reports, version).await?);
         }
