@@ -40,7 +40,7 @@ use dsp_schema::analysis::Compiled;
 use self::{
     existing::Existing, packages::Packages, recipe_rules::Extras, root::Root, units::Service,
 };
-use crate::{system_units::stem, text::replace_unprintable};
+use crate::text::replace_unprintable;
 
 pub use self::{
     containers::Describe,
@@ -102,7 +102,8 @@ pub fn inspect(
 ) -> Result<Inference, InferError> {
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
-    let installed = units::services(&root, &packages)?;
+    let installed = units::services(&root, &packages, chosen)?;
+    let names = |name: &str, service: &Service| units::is_called(&service.unit, name);
     let is_chosen = |it: &&Service| chosen.is_empty() || chosen.iter().any(|name| names(name, it));
     let services: Vec<&Service> = installed.iter().filter(is_chosen).collect();
     let unknown_unit = chosen
@@ -127,13 +128,6 @@ pub fn inspect(
         unknown_unit: unknown_unit.cloned(),
         extras,
     })
-}
-
-/// Whether a name is that of a service's unit, with or without its suffix, or of an instance of it.
-fn names(name: &str, service: &Service) -> bool {
-    let unit = format!("{}.service", name.trim_end_matches(".service"));
-    // `postgresql.service` only starts the instances of `postgresql@.service`.
-    ports::template(&unit) == service.unit || unit == format!("{}.service", stem(&service.unit))
 }
 
 /// Names the services that unexpectedly get no zone, and those whose zone may be a mistake.

@@ -169,9 +169,50 @@ fn a_running_service_overrides_the_address_of_its_socket_unit() {
 }
 
 #[test]
+fn a_one_shot_unit_gets_a_zone_only_if_it_is_named() {
+    let system = System::new();
+    system.service("report", "Type=oneshot\nStateDirectory=report\n");
+    system.service("dump@", "Type=oneshot\n");
+    system.service("setup", "RemainAfterExit=yes\n");
+    system.service("shell", "Type=oneshot\nPAMName=login\n");
+    let local = "[Service]\nType=oneshot\nExecStart=/usr/sbin/report\n";
+    system.write("etc/systemd/system/backup.service", local);
+    assert!(!system.document().text.contains("<workload"));
+    let run = system.infer(&[
+        "--unit",
+        "report",
+        "dump@daily",
+        "setup",
+        "shell",
+        "backup.service",
+    ]);
+    let run = run.ends(0);
+    assert!(
+        run.stderr
+            .contains("shell.service stays in the default zone: it is a login"),
+        "{run:?}"
+    );
+    let document = Document::of(run.stdout);
+    for (zone, unit) in [
+        ("report", "report"),
+        ("dump", "dump@*"),
+        ("setup", "setup"),
+        ("backup", "backup"),
+    ] {
+        assert!(
+            document.selects(zone, &format!("{unit}.service")),
+            "{}",
+            document.text
+        );
+    }
+    assert!(document.text.contains(r#"private="/var/lib/report""#));
+}
+
+#[test]
 fn chosen_units_get_a_zone_or_a_reason() {
     let system = System::new();
-    system.service("db", "Type=oneshot\n");
+    system.write("bin/true", "");
+    system.service("db", "Type=oneshot\nExecStart=\nExecStart=/bin/true\n");
     system.service("db@", "");
     system.service("other", "");
     for name in ["db", "db.service", "db@main", "db@*.service"] {

@@ -18,7 +18,7 @@ use super::{
     recipe::Match,
     root::Root,
 };
-use crate::system_units::{DHCP_CLIENTS, is_login_unit};
+use crate::system_units::{DHCP_CLIENTS, is_login_unit, stem};
 
 /// The unit directories, in order of precedence. /run is left out, because units made at run time are not installed.
 const DIRECTORIES: [&str; 4] = [
@@ -53,7 +53,9 @@ const INFRASTRUCTURE: [&str; 16] = [
 /// Programs that start containers. Only a runtime in `default` can put a container into its own zone.
 const CONTAINER_PROGRAMS: &str = "containerd ctr docker docker-compose dockerd k0s k3s kubelet nerdctl podman podman-compose rke2";
 
-const ONE_SHOT: &str = "it is a one-shot service";
+const ONE_SHOT: &str = "it is a one-shot service; name it with --unit to give it a zone";
+
+const UMBRELLA: &str = "it is a one-shot service that only starts the instances of its template";
 
 /// Why a login service, a guest agent or a configuration agent stays in `default`.
 pub const LOGIN: &str =
@@ -174,8 +176,19 @@ impl Service {
     }
 }
 
-/// All services, by the name of their units.
-pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferError> {
+/// Whether a name is that of a service's unit, with or without its suffix, or of an instance of it.
+pub fn is_called(unit: &str, name: &str) -> bool {
+    let name = format!("{}.service", name.trim_end_matches(".service"));
+    // `postgresql.service` only starts the instances of `postgresql@.service`.
+    template(&name) == unit || name == format!("{}.service", stem(unit))
+}
+
+/// All services, by the name of their units. A one-shot service can have a zone only if it is among the `chosen`.
+pub fn services(
+    root: &Root,
+    packages: &Packages,
+    chosen: &[String],
+) -> Result<Vec<Service>, InferError> {
     let mut named: BTreeMap<String, Option<&Package>> = BTreeMap::new();
     for package in packages.iter() {
         for file in &package.files {
@@ -198,14 +211,14 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
     let passwd = root.read(Path::new("/etc/passwd"))?.unwrap_or_default();
     let own = own_unit(root);
     let mut services = Vec::new();
-    for (name, package) in named {
+    for (name, &package) in &named {
         if !name.ends_with(".service") {
             continue;
         }
-        let Some(unit) = effective(root, &name)? else {
+        let Some(unit) = effective(root, name)? else {
             continue;
         };
-        let (socket_units, listeners) = sockets.get(&name).cloned().unwrap_or_default();
+        let (socket_units, listeners) = sockets.get(name).cloned().unwrap_or_default();
         let program = program(root, &unit)?;
         let reason = match &program {
             Ok(path) if CONTAINER_PROGRAMS.split(' ').any(|it| path.ends_with(it)) => {
@@ -213,19 +226,26 @@ pub fn services(root: &Root, packages: &Packages) -> Result<Vec<Service>, InferE
             }
             other => other.clone().err(),
         };
-        let reason = reason.or_else(|| (own.as_ref() == Some(&name)).then(|| OWN_UNIT.to_owned()));
-        let recipe = Match::of(&name);
+        let reason = reason.or_else(|| (own.as_ref() == Some(name)).then(|| OWN_UNIT.to_owned()));
+        let recipe = Match::of(name);
+        let has_template = named.contains_key(&format!("{}@.service", stem(name)));
+        let one_shot = match is_one_shot(&unit, package.is_some()) {
+            true if has_template && !name.contains('@') && does_nothing(&unit) => Some(UMBRELLA),
+            true if !chosen.iter().any(|it| is_called(name, it)) => Some(ONE_SHOT),
+            _ => None,
+        };
+        let reason = reason.or(one_shot.map(str::to_owned));
         services.push(Service {
-            stays: stays(root, &name, &unit, package, recipe.is_some())?.or(reason),
+            stays: stays(root, name, &unit, package, recipe.is_some())?.or(reason),
             recipe,
             program: program.unwrap_or_default(),
-            cgroup: cgroup(&name, &unit),
+            cgroup: cgroup(name, &unit),
             user: user(&unit, &passwd),
             capabilities: capabilities(&unit),
             package: package.map(|package| package.name.clone()),
             socket_units,
             listeners,
-            unit: name,
+            unit: name.clone(),
             settings: unit,
         });
     }
@@ -422,7 +442,7 @@ fn stays(
         return Ok(Some("systemd does not accept its name".into()));
     }
     let Some(package) = package else {
-        return Ok(oneshot(unit));
+        return Ok(None);
     };
     if package.base
         || INFRASTRUCTURE.contains(&package.name.as_str())
@@ -432,12 +452,6 @@ fn stays(
         return Ok(Some(format!(
             "the package {name} is part of the operating system"
         )));
-    }
-    if let Some(reason) = oneshot(unit) {
-        return Ok(Some(reason));
-    }
-    if unit.on("Service", "RemainAfterExit") && unit.last("Service", "Type").is_none() {
-        return Ok(Some(ONE_SHOT.into()));
     }
     // Dovecot, for one, has a PAM configuration with sessions, but only checks passwords.
     if has_recipe {
@@ -459,8 +473,20 @@ fn stays(
     Ok(None)
 }
 
-fn oneshot(unit: &Unit) -> Option<String> {
-    (unit.last("Service", "Type") == Some("oneshot")).then(|| ONE_SHOT.into())
+fn is_one_shot(unit: &Unit, is_packaged: bool) -> bool {
+    match unit.last("Service", "Type") {
+        Some(kind) => kind == "oneshot",
+        None => is_packaged && unit.on("Service", "RemainAfterExit"),
+    }
+}
+
+/// Whether all of a service's commands are `true`.
+fn does_nothing(unit: &Unit) -> bool {
+    let mut programs = unit
+        .list("Service", "ExecStart")
+        .into_iter()
+        .map(first_word);
+    programs.all(|it| it.is_some_and(|it| Path::new(&it).ends_with("true")))
 }
 
 /// Whether a PAM configuration sets up sessions.
