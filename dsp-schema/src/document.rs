@@ -2,7 +2,7 @@
 //! A whole policy. [`Dsp`] is released and cannot grow, so what the language has gained since is kept beside it.
 
 use crate::compile::{self, CompileError, CompileInput};
-use crate::diagnostics::Diagnostics;
+use crate::diagnostics::{Collector, Diagnostics};
 use crate::model::names::Names;
 use crate::model::short_form::Peers;
 use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets, View};
@@ -61,6 +61,22 @@ impl Document {
     /// seconds since 1970.
     pub fn warnings(&self, name: &str, bytes: &[u8], now: u64) -> Option<Diagnostics> {
         crate::check::all_warnings(name, bytes, self, now)
+    }
+
+    /// Rejects paths that look like several paths with a `:` or `;` between them, unless the `active` policy has them too.
+    /// [`Self::parse`] accepts them, because stored policies may have some. The document was parsed from `bytes` under `name`.
+    pub fn check_separators(
+        &self,
+        name: &str,
+        bytes: &[u8],
+        active: Option<&Self>,
+    ) -> Result<(), Diagnostics> {
+        let mut found = Collector::default();
+        crate::check::files::separators(&self.files, active.map(|it| &it.files), &mut found);
+        match found.is_empty() {
+            true => Ok(()),
+            false => Err(Diagnostics::new(crate::check::source(name, bytes), found)),
+        }
     }
 
     /// The names of its zones, nodes and rules.

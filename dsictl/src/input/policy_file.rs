@@ -75,6 +75,18 @@ pub fn parse(file: &Path, source: &[u8]) -> Result<Document, Failure> {
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))
 }
 
+/// Rejects paths with a `:` or `;` between them, unless the `active` policy has them too.
+pub fn check_separators(
+    file: &Path,
+    source: &[u8],
+    document: &Document,
+    active: Option<&Document>,
+) -> Result<(), Failure> {
+    document
+        .check_separators(&input::name(file), source, active)
+        .map_err(|faults| Failure::Diagnostics(Box::new(faults)))
+}
+
 /// Compiles a policy to the image of a version and a cluster.
 pub fn image(
     file: &Path,

@@ -39,6 +39,7 @@ mod release;
 mod released;
 mod retry;
 mod rollback;
+mod separators;
 mod sets;
 mod signer;
 mod text;

@@ -8,7 +8,8 @@ use crate::text::rfc3339;
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};
 use dsi_engine::image::{FileEntry, FileRole};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 /// Paths that every program needs to read.
 const SYSTEM: &[&str] = &[
@@ -138,6 +139,33 @@ fn delegation(
     }
 }
 
+/// The report on a `:` or `;` between paths.
+pub(crate) fn separator_report(
+    code: &'static str,
+    (separator, span): (char, Range<usize>),
+) -> Report {
+    let help = format!(
+        "separate paths with spaces; if a name really ends in '{separator}', write \\x{:02x}",
+        u32::from(separator)
+    );
+    Report::new(
+        code,
+        format!("'{separator}' does not separate paths"),
+        help,
+        span,
+    )
+}
+
+/// Reports the paths that look like several paths with a `:` or `;` between them, except those that `accepted` lists too.
+pub(crate) fn separators(files: &Files, accepted: Option<&Files>, found: &mut Collector) {
+    let accepted = accepted.into_iter().flat_map(Files::paths);
+    let accepted: HashSet<&FilePath> = accepted.map(|(_, it)| &it.path).collect();
+    let new = files.paths().filter(|(_, it)| !accepted.contains(&it.path));
+    for separator in new.filter_map(|(_, it)| it.separator.clone()) {
+        found.report(separator_report("path-separator", separator));
+    }
+}
+
 /// Warns of expired rules, of paths that lead out of a zone, and once of the zones that nobody has confined.
 pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector) {
     for rule in files.rules.iter().filter(|it| it.condition.until <= now) {
@@ -147,8 +175,15 @@ pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector
             rule.span.clone(),
         ));
     }
+    separators(files, None, found);
     let names = Names::of(dsp);
-    for (rule, ListedPath { role, path, span }) in files.paths() {
+    for (
+        rule,
+        ListedPath {
+            role, path, span, ..
+        },
+    ) in files.paths()
+    {
         if let Some(reason) = path.hazard(*role) {
             let verb = if *role == FileRole::Read {
                 "read"

@@ -19,5 +19,5 @@ pub(crate) use consent::Sides;
 pub(crate) use containers::{MAX_SELECTORS, exclude_each_other};
 pub(crate) use policy::{expanded, policy};
 pub(crate) use size::Size;
-pub(crate) use warnings::all_warnings;
 pub use warnings::warnings;
+pub(crate) use warnings::{all_warnings, source};

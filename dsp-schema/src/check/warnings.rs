@@ -67,16 +67,18 @@ fn of_rules(
     if found.is_empty() {
         return None;
     }
+    Some(Diagnostics::warnings(source(name, bytes), found))
+}
+
+/// The text of a document that has been parsed.
+pub(crate) fn source(name: &str, bytes: &[u8]) -> Source {
     let files = files::unpack(name, bytes).unwrap_or_default();
     let texts = files
         .iter()
         .map(|file| encoding::decode(name, &file.bytes).unwrap_or_default());
     let texts: Vec<_> = texts.collect();
     let texts = texts.iter().map(|text| &**text);
-    Some(Diagnostics::warnings(
-        Source::of(files::labels(name, &files).zip(texts)),
-        found,
-    ))
+    Source::of(files::labels(name, &files).zip(texts))
 }
 
 /// Warns of expired rules.

@@ -106,6 +106,16 @@ pub struct ListedPath {
     pub path: FilePath,
     /// Its location, as a range of the document's bytes.
     pub span: Range<usize>,
+    /// The first unescaped `:` or `;` that ends one of its names, and its location.
+    pub(crate) separator: Option<(char, Range<usize>)>,
+}
+
+/// What other tools put between paths. A name that ends in one of them is written with an escape.
+pub(crate) const FOREIGN_SEPARATORS: [char; 2] = [':', ';'];
+
+/// Whether the character at this offset of a path looks like a separator between two paths.
+pub(crate) fn is_foreign_separator(path: &[u8], at: usize) -> bool {
+    FOREIGN_SEPARATORS.contains(&path[at].into()) && matches!(path.get(at + 1), None | Some(b'/'))
 }
 
 /// Why a text is not a path that a rule can name.
@@ -240,14 +250,17 @@ impl fmt::Display for FilePath {
         let escape = |f: &mut fmt::Formatter<'_>, bytes: &[u8]| {
             bytes.iter().try_for_each(|byte| write!(f, "\\x{byte:02x}"))
         };
+        let mut start = 0;
         for chunk in self.0.utf8_chunks() {
-            for c in chunk.valid().chars() {
-                match is_separator(c) || is_unprintable(c) || "\\*?[\"&<>".contains(c) {
+            for (at, c) in chunk.valid().char_indices() {
+                let separates = is_separator(c) || is_foreign_separator(&self.0, start + at);
+                match separates || is_unprintable(c) || "\\*?[\"&<>".contains(c) {
                     true => escape(f, c.encode_utf8(&mut [0; 4]).as_bytes())?,
                     false => write!(f, "{c}")?,
                 }
             }
             escape(f, chunk.invalid())?;
+            start += chunk.valid().len() + chunk.invalid().len();
         }
         Ok(())
     }

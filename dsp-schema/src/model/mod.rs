@@ -4,7 +4,7 @@
 
 mod container;
 pub(crate) mod expand;
-mod files;
+pub(crate) mod files;
 mod hazard;
 mod hosts;
 pub(crate) mod lower;

@@ -3,7 +3,9 @@
 
 use super::elements::Value;
 use super::reader::Reader;
+use crate::check::files::separator_report;
 use crate::diagnostics::{Report, shown};
+use crate::model::files::{FOREIGN_SEPARATORS, is_foreign_separator};
 use crate::model::{FilePath, FileRule, ListedPath};
 use dsi_engine::ScId;
 use dsi_engine::files::FileMode;
@@ -70,7 +72,15 @@ impl Reader<'_> {
         for (role, name, list) in lists.into_iter().flatten() {
             let items = self.items(name, &list, |reader, item| {
                 let (path, span) = (reader.file_path(item)?, item.span.clone());
-                Some(ListedPath { role, path, span })
+                let bytes = item.text.as_bytes();
+                let at = (0..bytes.len()).find(|at| is_foreign_separator(bytes, *at));
+                let separator = at.map(|at| character(item, at));
+                Some(ListedPath {
+                    role,
+                    path,
+                    span,
+                    separator,
+                })
             });
             paths.extend(items.into_iter().flatten());
         }
@@ -97,6 +107,11 @@ impl Reader<'_> {
 
     /// Reads one path, and reports what is wrong with it.
     pub(crate) fn file_path(&mut self, value: &Value) -> Option<FilePath> {
+        if value.text.starts_with(FOREIGN_SEPARATORS) {
+            self.faults
+                .report(separator_report("bad-path", character(value, 0)));
+            return None;
+        }
         let path = FilePath::parse(&value.text);
         if let Err(error) = path {
             let message = format!("invalid path '{}': {error}", shown(&value.text));
@@ -109,4 +124,13 @@ impl Reader<'_> {
         }
         path.ok()
     }
+}
+
+/// The ASCII character at an offset of a value, and its location. That is the whole value if it has character references.
+fn character(value: &Value, at: usize) -> (char, Range<usize>) {
+    let span = match value.span.len() == value.text.len() {
+        true => value.span.start + at..value.span.start + at + 1,
+        false => value.span.clone(),
+    };
+    (value.text.as_bytes()[at].into(), span)
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dsi_advisor::policy::NamedPolicy;
 use dsi_bundle::policy::MAX_CONFIRM;
+use dsp_schema::Document;
 
 use super::{
     delivery::{ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version},
@@ -14,14 +15,14 @@ use super::{
 };
 use crate::{
     client::{
-        policies::{fetch_from, status},
+        policies::{fetch_former, fetch_from, status},
         session::Session,
     },
     commands::shared::flows::parse_time,
     failure::Failure,
     input::{
         self,
-        policy_file::{parse, read},
+        policy_file::{check_separators, parse, read},
     },
     output::Output,
 };
@@ -74,6 +75,10 @@ pub struct PolicyApply {
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
     let source = read(&arguments.file)?;
     let document = parse(&arguments.file, &source)?;
+    check_separators(&arguments.file, &source, &document, None).or_else(|_| {
+        let active = active_document(profile)?;
+        check_separators(&arguments.file, &source, &document, active.as_ref())
+    })?;
     // In JSON, the policy's warnings are part of the `stored` progress line instead.
     warn(&arguments.file, &source, &document, output);
     let content = Content {
@@ -133,5 +138,22 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             output,
         };
         delivery.run(&session, &mut client).await
+    })
+}
+
+/// The active policy; `None` if there is none.
+fn active_document(profile: &Path) -> Result<Option<Document>, Failure> {
+    let session = Session::open(profile)?;
+    session.with_leader(async |mut client| {
+        let version = status(&mut client).await?.policy_version;
+        if version == 0 {
+            return Ok(None);
+        }
+        let (_, active) = fetch_former(&session, &mut client, Some(version)).await?;
+        parse(
+            Path::new(&format!("policy {version}")),
+            &active.bundle().source,
+        )
+        .map(Some)
     })
 }

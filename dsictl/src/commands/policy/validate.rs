@@ -16,7 +16,7 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        policy_file::{image, mode_name, parse, read},
+        policy_file::{check_separators, image, mode_name, parse, read},
     },
     output::{Output, Report},
 };
@@ -63,6 +63,7 @@ impl Report for Valid {
 pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failure> {
     let source = read(&arguments.file)?;
     let document = parse(&arguments.file, &source)?;
+    check_separators(&arguments.file, &source, &document, None)?;
     // A valid document can still fail to compile. Reporting that here is better than at `policy apply`.
     image(&arguments.file, &document, 1, Uuid::nil())?;
     let warnings = warn(&arguments.file, &source, &document, output);
