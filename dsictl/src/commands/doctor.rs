@@ -3,7 +3,7 @@
 
 mod cluster;
 mod findings;
-mod hard_links;
+mod links;
 mod machine;
 mod units;
 

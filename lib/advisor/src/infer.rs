@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Running containers get their zones after those of the services (`containers`). The paths that each zone writes are found
-//! by `installed` and `in_use`, and become `<files>` in `files`. What the machine cannot show about a well-known service comes
+//! by `installed`, `in_use` and `links`, and become `<files>` in `files`. What the machine cannot show about a well-known service comes
 //! from its `recipe`.
 //!
 //! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
@@ -22,6 +22,7 @@ mod files;
 mod in_use;
 mod installed;
 mod labels;
+mod links;
 mod package;
 mod packages;
 mod ports;

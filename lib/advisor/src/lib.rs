@@ -9,6 +9,7 @@
 //! | [`explain`] | `dsictl explain` |
 //! | [`impact`] | `dsictl policy diff --recorded` |
 //! | [`flows`] | the live flows in `dsictl policy diff`, `apply` and `learn` |
+//! | [`file_scan`] | the links that `dsictl policy infer` and `dsictl doctor` find |
 //! | [`unused`] | `dsictl policy unused` |
 //! | [`lockout`] | the checks before a policy is signed |
 //!
@@ -18,6 +19,7 @@ pub mod container;
 mod directories;
 pub mod event;
 pub mod explain;
+pub mod file_scan;
 pub mod flows;
 pub mod impact;
 pub mod import;

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::{
     findings::{Findings, Subject},
-    hard_links, units,
+    links, units,
 };
 use crate::{pkcs11::is_token, signing_key::SIGNER_KEY};
 
@@ -54,7 +54,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
     if !has_role("node", &directory.join("node.json"), found) {
         return Vec::new();
     }
-    hard_links::check(&Directory::new(directory), found);
+    links::check(&Directory::new(directory), found);
     let mut this = found.about("this node");
     units::check(&Directory::new(directory), &mut this);
     check_signing_key(profile, &mut this);

@@ -181,3 +181,51 @@ fn an_existing_policy_keeps_its_modes_and_its_file_rules() {
         "{confined}"
     );
 }
+
+#[test]
+fn links_in_a_private_directory_add_only_targets_that_nothing_else_claims() {
+    let system = System::new();
+    system.service("db", "StateDirectory=db\nLogsDirectory=db\n");
+    system.service("shop", "ReadWritePaths=/srv/shop\n");
+    system.package("cache", "", &[("var/lib/cache/file", "")]);
+    let left_out = [
+        ("/etc/db", "it is the system's configuration"),
+        ("/etc/cron.d", "it is a way out"),
+        ("/home/anne/mail", "it is in a user's home"),
+        ("/var/lib/cache", "it is another package's"),
+        ("/srv/shop/orders", "another service uses it"),
+        ("/srv", "the whole system shares it"),
+    ];
+    let others = [
+        "/mnt/fast/wal",
+        "/mnt/a:/space",
+        "/var/log/db",
+        "/usr/share/db",
+    ];
+    let targets = left_out.iter().map(|it| it.0).chain(others);
+    for (number, target) in targets.enumerate() {
+        system.write(&format!("{}/file", &target[1..]), "");
+        system.link(target, &format!("var/lib/db/main/{number}"));
+    }
+    system.link("/mnt/missing", "var/lib/db/dangling");
+    system.link("/mnt/fast", "var/log/db/not-private");
+    let rule =
+        r#"<files private="/mnt/a\x3a/space /mnt/fast/wal /var/lib/db" write="/var/log/db"/>"#;
+    assert!(
+        system.document().text.contains(rule),
+        "{}",
+        system.document().text
+    );
+    let notes = system.infer(&[]).ends(0).stderr;
+    for (number, (target, reason)) in left_out.iter().enumerate() {
+        let note = format!(
+            "db: left out {target}, which the link /var/lib/db/main/{number} leads to: {reason}"
+        );
+        assert!(notes.contains(&note), "{note}: {notes}");
+    }
+    let listed = "db: listed /mnt/fast/wal, which the link /var/lib/db/main/6 leads to";
+    assert!(
+        notes.contains(listed) && !notes.contains("/usr/share"),
+        "{notes}"
+    );
+}

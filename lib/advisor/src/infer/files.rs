@@ -18,6 +18,7 @@ use super::{
     existing::{Entered, Existing},
     in_use,
     installed::Installed,
+    links::{self, Link},
     packages::Packages,
     ports::{Listeners, template},
     propose::Proposal,
@@ -27,6 +28,7 @@ use super::{
 };
 use crate::{
     directories::{area, file_name, hazard, is_shared, move_advice},
+    file_scan::FileScan,
     text::replace_unprintable,
 };
 
@@ -37,6 +39,23 @@ pub struct Needs {
     pub paths: Vec<(FilePath, FileRole)>,
     /// The shared directories in which it has bound a socket under a temporary name.
     pub replaces_in: BTreeSet<FilePath>,
+    /// The symbolic links that lead out of its private paths, by their targets.
+    pub links: BTreeMap<FilePath, Link>,
+    /// What could not be examined.
+    pub notes: Vec<String>,
+}
+
+impl Needs {
+    /// Whether it uses something at, above or below a path.
+    fn overlaps(&self, path: &FilePath) -> bool {
+        let own = self.paths.iter().map(|(it, _)| it);
+        own.chain(self.links.keys()).any(|it| overlap(it, path))
+    }
+}
+
+/// Whether a path is at, above or below one that is used. A directory that the system shares is no service's.
+fn overlap(used: &FilePath, path: &FilePath) -> bool {
+    !is_shared(used) && (used.is_within(path) || path.is_within(used))
 }
 
 /// The file rules of a [`Proposal`].
@@ -83,7 +102,7 @@ pub fn of_services(
     let mut known: BTreeSet<String> = units::enabled(root)?.into_iter().collect();
     known.extend(processes.iter().map(|(unit, _)| unit.clone()));
     let homes = installed.users_homes();
-    let mut all = BTreeMap::new();
+    let (mut all, scan) = (BTreeMap::new(), FileScan::new(root.path()));
     for service in services {
         match existing.and_then(|policy| policy.selects(service)) {
             // The zone has one instance of a template, and must not take the directories of the others.
@@ -121,6 +140,7 @@ pub fn of_services(
             needs.paths.retain(|(path, _)| !is_shared(path));
             needs.paths.extend(found.paths(found.recipe.name, &homes));
         }
+        links::find(&scan, &installed, service, &mut needs);
         all.insert(service.unit.clone(), needs);
     }
     Ok(all)
@@ -150,7 +170,29 @@ pub fn propose(
             .units
             .iter()
             .chain(zone.containers.iter().map(|it| &it.id));
-        for needs in members.filter_map(|member| needs.get(member)) {
+        let members: BTreeSet<&String> = members.collect();
+        let is_others = |path| {
+            let mut others = needs.iter().filter(|(it, _)| !members.contains(it));
+            others.any(|(_, it)| it.overlaps(path))
+                || files
+                    .paths()
+                    .any(|(_, it)| it.role != FileRole::Read && overlap(&it.path, path))
+        };
+        for needs in members.iter().filter_map(|member| needs.get(*member)) {
+            for (target, link) in &needs.links {
+                let reason = obstacle(target, files)
+                    .or(link.obstacle.map(str::to_owned))
+                    .or_else(|| is_others(target).then(|| "another service uses it".to_owned()));
+                let link = &link.path;
+                notes.insert(match reason {
+                    Some(reason) => format!("{name}: left out {target}, which the link {link} leads to: {reason}"),
+                    None => {
+                        wanted.insert((target, FileRole::Private, false, name));
+                        format!("{name}: listed {target}, which the link {link} leads to; check that it is the service's own")
+                    }
+                });
+            }
+            notes.extend(needs.notes.iter().map(|it| format!("{name}: {it}")));
             let paths = needs.paths.iter();
             wanted.extend(
                 paths.map(|(path, role)| (path, *role, !name.starts_with(&file_name(path)), name)),

@@ -118,7 +118,8 @@ impl<'a> Installed<'a> {
             && own_directory(path).is_some_and(|own| !self.is_foreign(&own, service))
     }
 
-    fn is_foreign(&self, own: &FilePath, service: &Service) -> bool {
+    /// Whether an entry of /var/lib, /run or the like is another package's.
+    pub fn is_foreign(&self, own: &FilePath, service: &Service) -> bool {
         let kin = service.package.as_deref().map(family);
         self.owners
             .get(own)
