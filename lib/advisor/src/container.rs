@@ -25,6 +25,9 @@ const WORKLOAD_LABELS: [&str; 9] = [
     "tier",
 ];
 
+/// The labels that name a container's Compose project and service. An image can set them too.
+pub const COMPOSE_LABELS: [&str; 2] = ["com.docker.compose.project", "com.docker.compose.service"];
+
 /// The words that Docker and podman put before the underscore of a generated container name.
 const ADJECTIVES: &str = "admiring adoring affectionate agitated amazing angry awesome beautiful blissful bold boring brave \
     busy charming clever compassionate competent condescending confident cool cranky crazy dazzling determined distracted \
@@ -42,7 +45,7 @@ pub struct Container {
     pub names: v1::Container,
     /// The image's ID and digests. Audit events do not include them.
     pub digests: Vec<String>,
-    /// The pod's labels. Audit events do not include them.
+    /// The pod's labels, or else [`COMPOSE_LABELS`]. Audit events do not include them.
     pub labels: BTreeMap<String, String>,
     /// Whether the container is known to be in no Compose project, whatever its name suggests.
     pub is_standalone: bool,
@@ -152,6 +155,15 @@ impl Container {
             let name = format!("image-{}", &id[..12]);
             made(&name, format!("image=\"sha256:{id}\""))
         })
+    }
+
+    /// How the names begin that `compose run` gives to the containers of this one's service, whatever its `container_name`.
+    /// Older releases of Compose use underscores.
+    pub(crate) fn one_off_prefixes(&self) -> Option<[String; 2]> {
+        let label = |key| self.labels.get(key).filter(|it| is_plain(it, ""));
+        let (project, service) = (label(COMPOSE_LABELS[0])?, label(COMPOSE_LABELS[1])?);
+        let prefixes = ["-", "_"].map(|it| [project, service, "run", ""].join(it));
+        (!self.is_pod() && is_plain(&prefixes[0], "")).then_some(prefixes)
     }
 
     /// Whether the runtime generated the container's name, which then differs each time the container is created.

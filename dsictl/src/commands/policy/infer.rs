@@ -9,7 +9,7 @@ use std::{
 
 use clap::{Args, builder::PossibleValuesParser};
 use dsi_advisor::{
-    container::Container,
+    container::{COMPOSE_LABELS, Container},
     infer::{self, Left, Zone},
 };
 use dsi_storage::files;
@@ -90,10 +90,15 @@ impl Report for Inferred {
 fn container(pid: u32, cgroup: &str) -> Option<Container> {
     let found = smd::containers::describe(pid, cgroup)?;
     let labels = found.pod.as_ref().map(|pod| pod.labels.clone());
+    let compose = found.compose.clone().map(<[String; 2]>::from);
+    let compose = COMPOSE_LABELS
+        .map(str::to_owned)
+        .into_iter()
+        .zip(compose.into_iter().flatten());
     Some(Container {
         names: (&*found).into(),
         digests: found.digests.clone(),
-        labels: labels.unwrap_or_default(),
+        labels: labels.unwrap_or_else(|| compose.collect()),
         // Compose labels are read only from Docker, so only a Docker container is known to be standalone.
         is_standalone: found.runtime == Runtime::Docker && found.compose.is_none(),
     })

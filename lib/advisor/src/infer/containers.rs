@@ -47,6 +47,12 @@ pub struct Running {
 }
 
 impl Running {
+    /// Whether `compose run` has started the container.
+    fn is_one_off(&self) -> bool {
+        let mut prefixes = self.container.one_off_prefixes().into_iter().flatten();
+        prefixes.any(|it| self.container.names.name.starts_with(&it))
+    }
+
     /// The container's ID, and the host's paths that it has mounted for writing.
     pub fn mounts(&self, root: &Root) -> (String, Needs) {
         let id = &self.container.names.id;
@@ -105,9 +111,12 @@ enum Group {
     New(Workload),
 }
 
-/// A container's zone, or why it stays in `default`.
-fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'static str> {
-    let container = &running.container;
+/// The zone of a container with the cgroup and user of `running`, or why it stays in `default`.
+fn group(
+    container: &Container,
+    running: &Running,
+    existing: Option<&Existing<'_>>,
+) -> Result<Group, &'static str> {
     // The zone of a catch-all selector is for unknown containers, so it must not get this container's ports.
     let catch_all = existing.and_then(|it| container.catch_all(it.compiled()));
     if let Some(existing) = existing.filter(|_| catch_all.is_none()) {
@@ -144,6 +153,35 @@ fn group(running: &Running, existing: Option<&Existing<'_>>) -> Result<Group, &'
     Ok(Group::New(workload))
 }
 
+/// The Compose services whose one-off containers need selectors of their own, by the prefixes of those containers' names,
+/// each with its new zone. An image can imitate a service's labels, so a service that another zone has or claims gets none.
+fn one_off_owners(
+    running: &[Running],
+    existing: Option<&Existing<'_>>,
+) -> BTreeMap<[String; 2], Workload> {
+    let lasting = running.iter().filter(|it| !it.is_one_off());
+    let lasting = lasting.filter_map(|it| Some((it, group(&it.container, it, existing).ok()?)));
+    let lasting: Vec<_> = lasting.collect();
+    let owner = |(running, own): &(&Running, Group)| {
+        let (Group::New(workload), Some(prefixes)) = (own, running.container.one_off_prefixes())
+        else {
+            return None;
+        };
+        let is_selected = |prefix: &String| {
+            let mut one_off = running.container.clone();
+            one_off.names.name = format!("{prefix}{:012}", 0);
+            group(&one_off, running, existing).is_ok_and(|found| {
+                matches!(found, Group::Known(_)) || lasting.iter().any(|(_, it)| *it == found)
+            })
+        };
+        let mut others = lasting.iter().filter(|(_, it)| it != own);
+        let is_disputed =
+            others.any(|(it, _)| it.container.one_off_prefixes().as_ref() == Some(&prefixes));
+        (!is_disputed && !prefixes.iter().any(is_selected)).then(|| (prefixes, workload.clone()))
+    };
+    lasting.iter().filter_map(owner).collect()
+}
+
 impl Proposal {
     /// A note for the user if the proposal adds container selectors.
     pub fn container_note(&self) -> Option<&'static str> {
@@ -165,9 +203,13 @@ pub fn propose(
 ) -> Result<(), InferError> {
     let mut groups = BTreeMap::<Group, Vec<Running>>::new();
     let mut left = BTreeSet::new();
+    let owners = one_off_owners(&running, existing);
     for running in running {
-        let names = &running.container.names;
-        match group(&running, existing) {
+        let container = &running.container;
+        let names = &container.names;
+        let owner = container.one_off_prefixes().and_then(|it| owners.get(&it));
+        let owner = owner.map(|it| Ok(Group::New(it.clone())));
+        match owner.unwrap_or_else(|| group(container, &running, existing)) {
             Ok(group) => groups.entry(group).or_default().push(running),
             Err(reason) if SYSTEM_NAMESPACES.contains(&&*names.namespace) => {
                 left.insert((format!("pods in {}", names.namespace), reason));
@@ -191,7 +233,15 @@ pub fn propose(
                 zone
             }
             (Group::Known(_), None) => continue,
-            (Group::New(workload), _) => new_zone(proposal, workload, listeners, existing, base)?,
+            (Group::New(mut workload), _) => {
+                let owned = owners.iter().filter(|(_, it)| **it == workload);
+                let prefixes = owned.flat_map(|(prefixes, _)| prefixes);
+                let more: String = prefixes
+                    .map(|it| format!("<workload container=\"{it}*\"/>"))
+                    .collect();
+                workload.element += &more;
+                new_zone(proposal, workload, listeners, existing, base)?
+            }
         };
         let containers = members.iter().map(|it| it.container.names.clone());
         zone.containers = containers.collect();

@@ -60,7 +60,7 @@ pub struct Zone {
     /// The names of the containers' images.
     #[serde(skip)]
     pub images: BTreeSet<String>,
-    /// The `<workload>` that selects the containers, if the zone is new.
+    /// The `<workload>` elements that select the containers, if the zone is new.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
     /// Why nothing is proposed for the zone: the existing policy declares it, but does not put the service in it.

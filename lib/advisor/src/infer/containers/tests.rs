@@ -6,6 +6,7 @@ use std::{fs, os::unix::fs::symlink};
 use dsp_schema::analysis::Compiled;
 
 use super::*;
+use crate::container::COMPOSE_LABELS;
 use crate::container::tests::{container, pod};
 use crate::infer::{infer_with_containers, inspect, written};
 
@@ -199,4 +200,64 @@ fn container_in_a_catch_all_gets_a_zone_that_outranks_it() {
         assert!(!text.contains(r#"to="unknown""#), "{text}");
         assert_eq!(inferred(&servers, Some(&text)).0, text);
     }
+}
+
+/// A container with the labels of a service of the Compose project `shop`.
+fn composed(name: &str, service: &str) -> Server {
+    let mut container = container(name, "app");
+    let labels = COMPOSE_LABELS.into_iter().zip(["shop", service]);
+    container.labels = labels.map(|(key, it)| (key.into(), it.into())).collect();
+    (container, ANY, 80)
+}
+
+#[test]
+fn one_off_containers_get_the_zone_of_their_compose_service() {
+    let servers = [
+        composed("orders", "db"),
+        composed("shop-db-run-0123456789ab", "db"),
+        composed("shop-api-1", "api"),
+        composed("shop_old_1", "old"),
+        composed("my-cache-1", "cache"),
+    ];
+    let (text, _) = inferred(&servers, None);
+    let later = [
+        "shop-db-run-f",
+        "shop_db_run_f",
+        "shop-api-run-f",
+        "shop_old_run_f",
+        "shop-cache-run-f",
+        "shop-db-1",
+    ];
+    let later = later.map(|name| composed(name, ""));
+    let expected = [
+        "orders",
+        "orders",
+        "shop-api",
+        "shop_old",
+        "my-cache",
+        "Unselected",
+    ];
+    assert_eq!(zones(&text, &later), expected, "{text}");
+    assert!(
+        !text.contains("api-run") && !text.contains("old_run"),
+        "{text}"
+    );
+    assert_eq!(inferred(&servers, Some(&text)).0, text);
+}
+
+#[test]
+fn labels_of_an_image_take_no_one_off_containers_from_another_zone() {
+    let imitation = composed("imitation", "db");
+    let unlabelled = (container("shop-db-1", "app"), ANY, 80);
+    for real in [
+        composed("orders", "db"),
+        composed("shop-db-1", "db"),
+        unlabelled,
+    ] {
+        let (text, _) = inferred(&[real, imitation.clone()], None);
+        assert!(!text.contains("-run-"), "{text}");
+    }
+    let (existing, _) = inferred(&[composed("orders", "db")], None);
+    let (text, _) = inferred(&[imitation, composed("odd", "a\"/>*")], Some(&existing));
+    assert_eq!(text.matches("-run-").count(), 1, "{text}");
 }
