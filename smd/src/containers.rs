@@ -2,7 +2,7 @@
 //!
 //! The module holds the exec that leaves a container runtime. The process's ancestors then show its containerd shim or conmon
 //! (`monitor`), whose arguments lead to the engine's record (`docker`, `podman`, `containerd`). The policy's selectors are
-//! matched against that record, and never against anything that an image can set.
+//! matched against that record, and never against anything that an image can set. The steps of a `build` have no record.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -18,6 +18,7 @@ use crate::metrics::Metrics;
 use crate::service_link::ServiceLink;
 use crate::supervisor::Service;
 
+mod build;
 mod cache;
 mod cgroup;
 mod classifier;

@@ -17,6 +17,34 @@ const MAX_KERNEL_FILE: u64 = 1 << 20;
 /// The largest state file of an engine. podman lists all its containers in one, with about 1 KiB each.
 const MAX_STATE_FILE: u64 = 64 << 20;
 
+/// The most ancestors of a process that are examined.
+pub(super) const MAX_DEPTH: usize = 1024;
+
+/// The file `status` of a process.
+pub(super) struct Status(String);
+
+impl Status {
+    /// The words of a line, such as `Name:`.
+    pub fn field(&self, name: &str) -> impl Iterator<Item = &str> {
+        let value = self.0.lines().find_map(|line| line.strip_prefix(name));
+        value.unwrap_or_default().split_ascii_whitespace()
+    }
+
+    /// The parent, unless it is PID 1.
+    pub fn parent(&self) -> Option<u32> {
+        self.field("PPid:")
+            .next()?
+            .parse()
+            .ok()
+            .filter(|it| *it > 1)
+    }
+
+    /// Whether root runs the process in the node's own PID namespace.
+    pub fn is_host_root(&self) -> bool {
+        self.field("Uid:").eq(["0"; 4]) && self.field("NSpid:").count() == 1
+    }
+}
+
 /// The directories that show the node's processes and cgroups, such as `/proc`.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
@@ -47,6 +75,20 @@ impl Host {
 
     pub fn read(&self, pid: u32, name: &str) -> io::Result<String> {
         text(&self.entry(pid, name))
+    }
+
+    pub fn status(&self, pid: u32) -> io::Result<Status> {
+        self.read(pid, "status").map(Status)
+    }
+
+    /// The file name of a process's executable. A process chooses its own name, but not this one.
+    pub fn program(&self, pid: u32) -> io::Result<String> {
+        let program = fs::read_link(self.entry(pid, "exe"))?;
+        Ok(program
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned())
     }
 
     /// The cgroup of a process in the unified hierarchy.

@@ -10,7 +10,7 @@ use super::description::Found;
 use super::error::{Cause, Unclassified};
 use super::host::Host;
 use super::monitor::{Kind, Monitor};
-use super::{cgroup, containerd, docker, podman};
+use super::{build, cgroup, containerd, docker, podman};
 use crate::units::unit_of;
 
 /// How long containerd may take to describe a container that is starting. The module waits twice as long.
@@ -88,8 +88,19 @@ impl Identifier {
     pub fn starting(&self, pid: u32, cgroup: &str) -> Identified {
         match self.locate(pid, cgroup)? {
             Some((monitor, id)) => self.read(&monitor, &id, cgroup, Purpose::Start).map(Some),
-            None => Ok(None),
+            None => Ok(self.build_step(pid, cgroup)),
         }
+    }
+
+    /// The build step of a process. It is cached if it has a cgroup of its own, so that the audit can name it after its end.
+    fn build_step(&self, pid: u32, cgroup: &str) -> Option<Found> {
+        let (found, builder) = build::step(&self.host, pid)?;
+        if self.host.cgroup(builder).is_some_and(|it| it != cgroup) {
+            let key = Key::Cgroup(cgroup.to_owned());
+            self.cache()
+                .insert(key, builder, Ok(found.clone()), Instant::now());
+        }
+        Some(found)
     }
 
     /// The container of a process that runs or has just exited, from the cache if possible.
@@ -113,7 +124,7 @@ impl Identifier {
             }
         };
         let Some((monitor, id)) = self.locate(other.unwrap_or(pid), cgroup)? else {
-            return Ok(None);
+            return Ok(self.build_step(pid, cgroup));
         };
         let key = key(&monitor, &id, cgroup);
         if other.is_some() && matches!(key, Key::Monitor(_)) {
@@ -148,7 +159,8 @@ impl Identifier {
             Ok(None) if is_system_service && !has_own("ns/pid") => Membership::Host,
             Ok(None) => Membership::Unmanaged,
             Ok(Some(found)) if self.host.runs_foreign_program(pid) => {
-                match self.host.awaits_start(pid) {
+                // A builder's own helpers enter the image's root too, to unpack or copy files.
+                match build::is_step(&found) || self.host.awaits_start(pid) {
                     true => Membership::Starting,
                     false => Membership::Foreign(found),
                 }

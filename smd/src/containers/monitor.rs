@@ -7,10 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::error::Cause;
-use super::host::{Host, is_gone};
-
-/// The most ancestors of a process that are examined.
-const MAX_DEPTH: usize = 1024;
+use super::host::{Host, MAX_DEPTH, is_gone};
 
 /// A container's monitor (a containerd shim or conmon) that root runs outside any container.
 #[derive(Clone, Debug)]
@@ -94,25 +91,16 @@ impl Monitor {
 fn outermost(host: &Host, mut pid: u32) -> io::Result<Option<(u32, String)>> {
     let mut found = None;
     for depth in 0..MAX_DEPTH {
-        let status = host.read(pid, "status")?;
-        let field = |name| {
-            let value = status.lines().find_map(|line| line.strip_prefix(name));
-            value.unwrap_or_default().split_ascii_whitespace()
-        };
+        let status = host.status(pid)?;
         let is_candidate = depth > 0
-            && field("Name:").next().is_some_and(is_monitor)
-            && field("Uid:").eq(["0"; 4])
-            && field("NSpid:").count() == 1;
-        // A process chooses its own name, but not its program's.
-        if is_candidate {
-            let program = std::fs::read_link(host.entry(pid, "exe"))?;
-            if is_monitor(&program.file_name().unwrap_or_default().to_string_lossy()) {
-                found = Some((pid, host.read(pid, "cmdline")?));
-            }
+            && status.field("Name:").next().is_some_and(is_monitor)
+            && status.is_host_root();
+        if is_candidate && is_monitor(&host.program(pid)?) {
+            found = Some((pid, host.read(pid, "cmdline")?));
         }
-        match field("PPid:").next().and_then(|it| it.parse().ok()) {
-            Some(parent) if parent > 1 => pid = parent,
-            _ => break,
+        match status.parent() {
+            Some(parent) => pid = parent,
+            None => break,
         }
     }
     Ok(found)

@@ -1,6 +1,7 @@
 //! Tests on a directory that has the shape of a node with containers, and on a mock containerd.
 
 mod answers;
+mod builds;
 mod cache;
 mod containerd;
 mod engines;

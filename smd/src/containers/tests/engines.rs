@@ -201,7 +201,7 @@ fn process_without_its_monitor_takes_that_of_its_cgroup_or_is_refused() {
 }
 
 #[test]
-fn builds_rootless_containers_and_machines_belong_to_no_engine() {
+fn rootless_containers_machines_and_cgroups_that_only_look_like_builds_belong_to_no_engine() {
     let node = Node::new();
     podman_list(&node, STORAGE, "containers.json", 10, "vault");
     conmon(&node, 10, 10, STORAGE, "", 1000);
