@@ -20,7 +20,8 @@ const FILES: [&str; 12] = [
 /// The types of zones.proto, which later releases may extend, as they may all of pools.proto.
 const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts PathLapse PathLapseCause \
     ReportHostsResponse RestartOrder RestartResult \
-    RestartUnitsRequest RestartUnitsResponse ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
+    RestartUnitsRequest RestartUnitsResponse UnselectedContainer \
+    ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read `CARGO_MANIFEST_DIR` when the build script runs, because the target directory may have come from another

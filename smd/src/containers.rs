@@ -34,10 +34,12 @@ pub(crate) mod proxy;
 mod starts;
 #[cfg(test)]
 mod tests;
+mod unselected;
 
 pub use self::description::{Description, Found, Pod, Runtime};
 pub use self::error::Unclassified;
 pub use self::identify::Membership;
+pub(crate) use self::unselected::Unselected;
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 
@@ -59,6 +61,11 @@ pub fn describe(pid: u32, cgroup: &str) -> Option<Arc<Description>> {
 /// Where a running process is, for the process scan.
 pub(crate) fn membership(pid: u32, cgroup: &str) -> Membership {
     THIS_NODE.membership(pid, cgroup)
+}
+
+/// Whether a process that is [`Membership::Unmanaged`] is in a container worth reporting, for the process scan.
+pub(crate) fn is_unsupported(pid: u32) -> bool {
+    THIS_NODE.is_unsupported(pid)
 }
 
 /// Moves those of the `candidates` that are Docker's proxies into the zones of their containers, for the process scan.
@@ -90,6 +97,7 @@ pub(crate) fn move_proxies<'a>(
 pub(crate) fn start(
     snid: u32,
     link: ServiceLink,
+    unselected: Arc<Unselected>,
     metrics: &Arc<Metrics>,
     watchdog: &Watchdog,
 ) -> io::Result<()> {
@@ -99,6 +107,7 @@ pub(crate) fn start(
         module: Arc::new(RunningModule),
         identifier: THIS_NODE.clone(),
         link,
+        unselected,
         metrics: metrics.containers.clone(),
         service: Service::announce("containers", metrics).watched_by(watchdog),
         state: Default::default(),

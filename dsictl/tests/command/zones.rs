@@ -214,6 +214,39 @@ fn status_and_doctor_name_a_lapsed_path_until_it_is_fixed() {
 }
 
 #[test]
+fn an_unselected_container_is_only_a_warning() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Willing);
+    apply(&world, WEB, &[]).ends(0);
+    let mut unselected = v1::UnselectedContainer::default();
+    unselected.container = Some(v1::Container {
+        name: "job\nFORGED".into(),
+        image: "docker.io/library/nginx:1".into(),
+        ..v1::Container::default()
+    });
+    report(&world, &colby, (1, 1), |it| {
+        (it.unselected, it.more_unselected) = (vec![unselected; 40], 5)
+    });
+    let status = world.dsictl(&["status"]).ends(0).stdout;
+    let doctor = world.dsictl(&DOCTOR).ends(0).stdout;
+    for text in [&status, &doctor] {
+        let parts = [
+            "no workload selects container job\u{fffd}FORGED, image nginx:1, so it was started in default",
+            r#"such as <workload image="*"/>"#,
+            "23 more ",
+        ];
+        says(text, &parts);
+    }
+    says(&status, &["colby: UNSELECTED-CONTAINER: no workload"]);
+    says(&doctor, &["warning[unselected-container]: node colby: "]);
+    let found = world.dsictl(&["--json", "status"]).json();
+    assert_eq!(
+        found["zone_findings"][32]["message"],
+        "5 more containers were started in default"
+    );
+}
+
+#[test]
 fn apply_and_rollback_name_the_units_that_they_strand() {
     let (world, _colby) = serving();
     let renamed = format!("{}{DB}", WEB.replace("web", "www"));

@@ -2,10 +2,13 @@
 
 use std::net::IpAddr;
 
-use crate::v1::{Flow, Host, Hosts, ZoneReport, ZoneUnit, ZoneUnitKind};
+use crate::v1::{Flow, Host, Hosts, UnselectedContainer, ZoneReport, ZoneUnit, ZoneUnitKind};
 
 /// The maximum number of units, of restarts, of lapsed paths and of similar names in one report.
 pub const MAX_LISTED: usize = 128;
+
+/// The maximum number of unselected containers in one report.
+pub const MAX_UNSELECTED: usize = 32;
 
 /// The maximum number of workloads that one report lists as selecting something.
 pub const MAX_SELECTING: usize = 16384;
@@ -66,6 +69,36 @@ impl ZoneUnit {
             ZoneUnitKind::Stranded | ZoneUnitKind::OtherZone
         );
         is_displaced && self.obstacle.is_empty()
+    }
+}
+
+impl UnselectedContainer {
+    /// The code of the finding.
+    pub const CODE: &str = "unselected-container";
+
+    /// What is wrong. It is not escaped.
+    pub fn message(&self) -> String {
+        let who = match &self.container {
+            Some(container) => container.to_string(),
+            None => format!(
+                "a container of an unsupported engine in the cgroup {}",
+                self.cgroup
+            ),
+        };
+        format!("no workload selects {who}, so it was started in default")
+    }
+
+    /// How to fix it.
+    pub fn fix(&self) -> &'static str {
+        match &self.container {
+            Some(it) if it.namespace.is_empty() => {
+                r#"add a workload for it to a zone, such as <workload image="*"/>"#
+            }
+            Some(_) => r#"add a workload for it to a zone, such as <workload k8s_namespace="*"/>"#,
+            None => {
+                r#"add a workload for its unit or cgroup to a zone; image="*" does not match it"#
+            }
+        }
     }
 }
 

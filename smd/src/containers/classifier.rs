@@ -13,6 +13,7 @@ use super::description::Runtime;
 use super::error::{Cause, Unclassified};
 use super::identify::Identifier;
 use super::proxy::{self, Proxy};
+use super::unselected::Unselected;
 use crate::metrics::containers::{ContainerMetrics, ResultLabel};
 use crate::service_link::ServiceLink;
 use crate::supervisor::{self, Service};
@@ -61,6 +62,7 @@ pub(super) struct Classifier {
     pub module: Arc<dyn Module>,
     pub identifier: Arc<Identifier>,
     pub link: ServiceLink,
+    pub unselected: Arc<Unselected>,
     pub metrics: ContainerMetrics,
     pub service: Service,
     pub state: Mutex<State>,
@@ -168,8 +170,9 @@ impl Classifier {
         let Some(policy) = self.link.state.borrow().policy.clone() else {
             return;
         };
+        let image = policy.image_on(self.snid);
         let placed = match &found {
-            Ok(Some(found)) => found.place(&policy.image_on(self.snid)),
+            Ok(Some(found)) => found.place(&image),
             Ok(None) => Ok(None),
             Err(error) => Err(error.clone()),
         };
@@ -187,6 +190,16 @@ impl Classifier {
                 let moved = self.module.move_proxy(proxy, zone.0);
                 tracing::debug!(?proxy, ?moved, "moving a proxy into its container's zone");
             }
+        }
+        // Before the answer, because the container may end at once.
+        if let (Ok(None), Ok(found)) = (&placed, &found)
+            && (found.is_some() || self.identifier.is_unsupported(*pid))
+            && let Ok(status) = self.identifier.host().status(*pid)
+        {
+            let user = status.field("Uid:").next().and_then(|it| it.parse().ok());
+            let found = found.as_ref().map(|it| &*it.description);
+            self.unselected
+                .record((policy.version(), &image), cgroup, user.unwrap_or(0), found);
         }
         if let Err(error) = self.module.answer(*id, policy.version(), zone) {
             let errno = error.errno().map(Errno::from_raw_os_error);

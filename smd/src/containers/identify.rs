@@ -171,6 +171,13 @@ impl Identifier {
         }
     }
 
+    /// Whether a contained process that cannot be identified is in a container of an unsupported engine. A snap has no PID
+    /// namespace, and Docker's plugins and OCI hooks are parts of a supported engine.
+    pub fn is_unsupported(&self, pid: u32) -> bool {
+        self.host.has_own(pid, "ns/pid").unwrap_or(false)
+            && matches!(Monitor::above(&self.host, pid), Ok(None))
+    }
+
     /// Forgets the containers that have ended, and returns the number of cached entries.
     pub fn sweep(&self, now: Instant) -> usize {
         self.cache().sweep(now, |key| match key {

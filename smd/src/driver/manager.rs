@@ -192,10 +192,24 @@ impl Manager {
         let open = Box::new(move || access.processes());
         let access = self.access.clone();
         let lapses = Box::new(move || access.lapses());
-        let scanner = Scanner::start(open, lapses, snid, timing.poll, announce("process-scan"))?;
+        let unselected = Arc::<crate::containers::Unselected>::default();
+        let scanner = Scanner::start(
+            open,
+            lapses,
+            unselected.clone(),
+            snid,
+            timing.poll,
+            announce("process-scan"),
+        )?;
         let links = ServiceLinks::default();
         if self.access.is_local() {
-            crate::containers::start(snid, links.link("containers"), &metrics, &self.watchdog)?;
+            crate::containers::start(
+                snid,
+                links.link("containers"),
+                unselected,
+                &metrics,
+                &self.watchdog,
+            )?;
             key_requests::start(links.link("key-requests"), watched("key-requests"))?;
         }
         let access_control = watched("access-control");

@@ -74,6 +74,10 @@ pub trait Processes: Send {
     fn membership(&self, _process: &Process) -> Membership {
         Membership::Host
     }
+    /// Whether a process that is [`Membership::Unmanaged`] is in a container, and not in a snap or an engine's plugin.
+    fn is_in_container(&self, _process: &Process) -> bool {
+        true
+    }
     /// The file label of a process's executable.
     fn label(&self, process: &Process) -> Option<ScId>;
     /// Whether any of these processes holds an established TCP connection.

@@ -1,7 +1,7 @@
 //! Publishes the node's zone report: the result of the last scan, with what changes between scans.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use dsi_api::v1::{PathLapse, ZoneReport};
@@ -10,6 +10,7 @@ use dsi_netlink::NetlinkError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::containers::Unselected;
 use crate::supervisor::Service;
 
 /// Asks the module for the listed paths that it cannot follow.
@@ -18,6 +19,7 @@ pub(crate) type ReadLapses = Box<dyn Fn() -> Result<Vec<PathLapse>, NetlinkError
 pub(super) struct Publisher {
     read_lapses: ReadLapses,
     is_failing: bool,
+    unselected: Arc<Unselected>,
     reports: watch::Sender<ZoneReport>,
 }
 
@@ -26,6 +28,7 @@ impl Publisher {
     /// one can block.
     pub fn start(
         read_lapses: ReadLapses,
+        unselected: Arc<Unselected>,
         reports: watch::Sender<ZoneReport>,
         poll: Duration,
         service: Arc<Service>,
@@ -33,6 +36,7 @@ impl Publisher {
         let shared = Arc::new(Mutex::new(Self {
             read_lapses,
             is_failing: false,
+            unselected,
             reports,
         }));
         let this = shared.clone();
@@ -51,6 +55,7 @@ impl Publisher {
         let before = self.reports.borrow().clone();
         let mut report = scanned.unwrap_or_else(|| before.clone());
         report.lapses = self.lapses(&before.lapses);
+        self.unselected.fill(&mut report, Instant::now());
         if report != before {
             self.reports.send_replace(report);
         }

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::publisher::{Publisher, ReadLapses};
 use super::worker::{OpenProcesses, Request, ScanTarget, Scanned, Worker, failed};
+use crate::containers::Unselected;
 use crate::supervisor::Service;
 
 /// How long reports to the server wait for the first scan under a policy.
@@ -50,6 +51,7 @@ impl Scanner {
     pub fn start(
         open: OpenProcesses,
         lapses: ReadLapses,
+        unselected: Arc<Unselected>,
         snid: u32,
         poll: Duration,
         service: Service,
@@ -58,8 +60,9 @@ impl Scanner {
         let (done, results) = mpsc::channel(1);
         let (sender, reports) = watch::channel(ZoneReport::default());
         let service = Arc::new(service);
-        let publisher = Publisher::start(lapses, sender, poll, service.clone())?;
-        let worker = Worker::new(open, snid, poll, publisher);
+        let publisher =
+            Publisher::start(lapses, unselected.clone(), sender, poll, service.clone())?;
+        let worker = Worker::new(open, snid, poll, unselected, publisher);
         thread::Builder::new()
             .name("scan".into())
             .spawn(move || worker.run(&waiting, &done, &service))?;

@@ -69,6 +69,10 @@ impl Processes for ProcFs {
         containers::membership(process.pid, &process.cgroup)
     }
 
+    fn is_in_container(&self, process: &Process) -> bool {
+        containers::is_unsupported(process.pid)
+    }
+
     fn label(&self, process: &Process) -> Option<ScId> {
         label_of(&entry(process.pid, "exe"))
     }

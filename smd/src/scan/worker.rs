@@ -11,17 +11,18 @@ use dsi_api::v1::{
 };
 use dsi_api::{MAX_UNCONFINED_UNITS, v1};
 use dsi_bundle::policy::VerifiedPolicy;
-use dsi_engine::Image;
+use dsi_engine::{Image, ScId};
 use dsi_netlink::NetlinkError;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::containers::Containers;
+use super::containers::{Contained, Containers};
 use super::plan::{Misplaced, Selectors};
 use super::process::{Process, Processes, ScanError};
 use super::publisher::Publisher;
 use super::stranded::unnamed;
 use super::survey::{Pass, Survey};
+use crate::containers::Unselected;
 use crate::supervisor::Service;
 
 /// The most passes over the processes in one scan. A later pass catches children that were forked while their parents
@@ -106,6 +107,7 @@ pub(super) struct Worker {
     since: Option<((u64, u64), u64)>,
     containers: Containers,
     survey: Survey,
+    unselected: Arc<Unselected>,
     publisher: Arc<Mutex<Publisher>>,
 }
 
@@ -114,6 +116,7 @@ impl Worker {
         open: OpenProcesses,
         snid: u32,
         poll: Duration,
+        unselected: Arc<Unselected>,
         publisher: Arc<Mutex<Publisher>>,
     ) -> Self {
         Self {
@@ -124,6 +127,7 @@ impl Worker {
             since: None,
             containers: Containers::default(),
             survey: Survey::default(),
+            unselected,
             publisher,
         }
     }
@@ -245,6 +249,7 @@ impl Worker {
                     next: &next,
                     system: system.as_ref(),
                 };
+                self.record_unselected((subject.policy.version(), image), &last);
                 *zones = self.survey.finish(subject, &last, &self.open, self.poll);
                 break;
             }
@@ -252,6 +257,19 @@ impl Worker {
             thread::sleep(SETTLE);
         }
         Ok(scanned)
+    }
+
+    /// Records the containers that stay in `default`.
+    fn record_unselected(&self, policy: (u64, &Image<'_>), pass: &Pass<'_>) {
+        let stays = |it: &&Process| it.zone == ScId::DEFAULT && !pass.next.contains_key(&it.pid);
+        for it in pass.processes.iter().filter(stays) {
+            if let Some(Contained::Unselected(found)) = pass.contained.get(&it.pid)
+                && (found.is_some() || pass.system.is_in_container(it))
+            {
+                self.unselected
+                    .record(policy, &it.cgroup, it.user, found.as_deref());
+            }
+        }
     }
 
     /// The time after which processes have started under this policy.

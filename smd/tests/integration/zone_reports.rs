@@ -271,3 +271,23 @@ async fn lapsed_path_is_reported_without_a_new_policy_or_a_workload_until_it_is_
     node.kernel.with_system(|it| it.lapses.clear());
     findings(&cluster, 1, |it| it.nodes.is_empty()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_container_in_default_is_reported_only_under_container_selectors() {
+    let (cluster, node) = started().await;
+    let _root = install(&node, &[]);
+    for (pid, unit) in [(10, "machine-a.scope/payload"), (11, "sql.service")] {
+        start(&node, pid, unit, |it| it.membership = Membership::Unmanaged);
+    }
+    let shop = r#"<zone name="shop" ScID="30"><workload container="shop"/></zone>"#;
+    let zones = format!("{DB}{shop}");
+    cluster.apply(policy(&cluster, 1, &zones)).await.unwrap();
+    let found = findings(&cluster, 1, |it| !it.nodes.is_empty()).await;
+    let listed = found.nodes["munster"].unselected.iter();
+    let cgroups = Vec::from_iter(listed.map(|it| &it.cgroup));
+    assert_eq!(cgroups, ["/system.slice/machine-a.scope"]);
+
+    cluster.apply(policy(&cluster, 2, DB)).await.unwrap();
+    let found = findings(&cluster, 2, |it| it.checked == 1).await;
+    assert!(found.nodes.is_empty(), "{found:?}");
+}

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use dsi_api::v1::{PathLapse, RestartOrder, ZoneFindings, ZoneReport, ZoneUnit, ZoneUnitKind};
-use dsi_api::zones::{MAX_LISTED, MAX_SELECTING};
+use dsi_api::zones::{MAX_LISTED, MAX_SELECTING, MAX_UNSELECTED};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
@@ -20,6 +20,9 @@ const MAX_PATH: usize = 1024;
 
 /// The most bytes of the nodes' units in one answer to an administrator.
 const MAX_ANSWER: usize = 3 << 20;
+
+/// The most bytes of unselected containers in that answer. They are only warnings, and must not displace the units.
+const MAX_UNSELECTED_BYTES: usize = 256 << 10;
 
 /// The last report of each node.
 #[derive(Default)]
@@ -144,6 +147,7 @@ impl ZoneReports {
     ) -> ZoneFindings {
         let all = self.0.lock();
         let (mut found, mut selecting, mut bytes) = (ZoneFindings::default(), BTreeSet::new(), 0);
+        let mut room = MAX_UNSELECTED_BYTES;
         for node in state.admitted() {
             let entry = all.get(&node.snid);
             let report = entry.map(|it| &it.report);
@@ -167,14 +171,24 @@ impl ZoneReports {
             };
             found.pending +=
                 u32::from(manager.policy_version == version && report.policy_version < version);
-            if report.units.is_empty() && report.restarts.is_empty() && report.lapses.is_empty() {
+            let mut listed = ZoneReport::default();
+            let fitting = report.unselected.iter().take_while(|it| {
+                room = room.saturating_sub(it.encoded_len() + node.name.len());
+                room > 0
+            });
+            let unselected: Vec<_> = fitting.cloned().collect();
+            let more = (report.unselected.len() - unselected.len()) as u32;
+            found.more_unselected =
+                (found.more_unselected.saturating_add(more)).saturating_add(report.more_unselected);
+            let has_findings = !report.units.is_empty() || !report.lapses.is_empty();
+            if !has_findings && report.restarts.is_empty() && unselected.is_empty() {
                 continue;
             }
-            let mut listed = ZoneReport::default();
             (listed.policy_version, listed.unlisted) = (report.policy_version, report.unlisted);
             (listed.units, listed.restarts) = (report.units.clone(), report.restarts.clone());
             listed.lapses.clone_from(&report.lapses);
             bytes += listed.encoded_len();
+            listed.unselected = unselected;
             match bytes <= MAX_ANSWER {
                 true => drop(found.nodes.insert(node.name.clone(), listed)),
                 false => found.unlisted_nodes += 1,
@@ -193,6 +207,7 @@ fn bounded(mut report: ZoneReport) -> ZoneReport {
     report.nearest = report.nearest.drain().take(MAX_LISTED).collect();
     report.units.truncate(MAX_LISTED);
     report.restarts.truncate(MAX_LISTED);
+    report.unselected.truncate(MAX_UNSELECTED);
     report.lapses.truncate(MAX_LISTED);
     for it in &mut report.lapses {
         for path in [&mut it.path, &mut it.obstacle, &mut it.target] {
@@ -203,6 +218,10 @@ fn bounded(mut report: ZoneReport) -> ZoneReport {
     for it in &mut report.units {
         texts.extend([&mut it.unit, &mut it.comm, &mut it.obstacle]);
         texts.extend([&mut it.program, &mut it.home_unit]);
+        texts.extend(it.container.iter_mut().flat_map(|it| it.texts_mut()));
+    }
+    for it in &mut report.unselected {
+        texts.push(&mut it.cgroup);
         texts.extend(it.container.iter_mut().flat_map(|it| it.texts_mut()));
     }
     for it in &mut report.restarts {

@@ -8,7 +8,11 @@ use super::findings::{Findings, Severity, Subject};
 use crate::{
     client::session::Session,
     commands::{
-        shared::{nodes::NodeReport, unconfined::Unconfined, zones::SELECTS_NOTHING},
+        shared::{
+            nodes::NodeReport,
+            unconfined::Unconfined,
+            zones::{SELECTS_NOTHING, UNSELECTED},
+        },
         status::{self, ClusterStatus, network::NodeNetwork},
     },
     failure::Failure,
@@ -52,7 +56,7 @@ fn try_check(session: &Session, found: &mut Findings) -> Result<(), Failure> {
     }
     for it in &status.zone_findings {
         let severity = match it.code {
-            SELECTS_NOTHING => Severity::Warning,
+            SELECTS_NOTHING | UNSELECTED => Severity::Warning,
             _ => Severity::Problem,
         };
         let mut subject = match it.node.as_str() {

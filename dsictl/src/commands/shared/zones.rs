@@ -25,13 +25,16 @@ use crate::{
 /// The code of a workload that selects nothing.
 pub const SELECTS_NOTHING: &str = "selects-nothing";
 
-/// The most workloads that a text report lists.
+/// The code of a container that no workload selects.
+pub const UNSELECTED: &str = v1::UnselectedContainer::CODE;
+
+/// The most workloads or containers that a text report lists.
 const LISTED: usize = 10;
 
 /// A workload that selects nothing, or something on a node that its zones do not cover.
 #[derive(Clone, Default, Serialize)]
 pub struct ZoneFinding {
-    /// `selects-nothing`, `stranded`, `outside-unit` or `path-lapsed`.
+    /// `selects-nothing`, `stranded`, `outside-unit`, `path-lapsed` or `unselected-container`.
     pub code: &'static str,
     /// Absent for a workload, which concerns all nodes.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -184,7 +187,18 @@ pub async fn on_nodes(
         };
         let lapses = report.lapses.iter();
         found.extend(lapses.map(|it| finding(v1::PathLapse::CODE, it.message(), it.fix())));
+        let unselected = report.unselected.iter();
+        found.extend(unselected.map(|it| finding(UNSELECTED, it.message(), it.fix())));
     }
+    found.extend((reports.more_unselected > 0).then(|| ZoneFinding {
+        code: UNSELECTED,
+        message: format!(
+            "{} more containers were started in default",
+            reports.more_unselected
+        ),
+        fix: "see `journalctl -u smd` on the nodes".to_owned(),
+        ..ZoneFinding::default()
+    }));
     Ok(found)
 }
 
@@ -274,21 +288,24 @@ fn describe(node: &str, unit: &v1::ZoneUnit, names: &Names) -> Option<ZoneFindin
     })
 }
 
-/// The findings for a text report, which lists only the first few workloads.
+/// The findings for a text report, which lists only the first few containers and workloads.
 pub fn shortened(found: &[ZoneFinding]) -> Vec<ZoneFinding> {
-    let all = found.iter().cloned();
-    let (mut idle, others): (Vec<_>, Vec<_>) = all.partition(|it| it.code == SELECTS_NOTHING);
-    if idle.len() > LISTED {
-        let more = ZoneFinding {
-            code: SELECTS_NOTHING,
-            message: format!("{} more workloads select nothing", idle.len() - LISTED),
+    let mut found = found.to_vec();
+    for (code, what) in [
+        (UNSELECTED, "findings about containers in default"),
+        (SELECTS_NOTHING, "workloads select nothing"),
+    ] {
+        let all: Vec<_> = found.extract_if(.., |it| it.code == code).collect();
+        let more = all.len().saturating_sub(LISTED);
+        found.extend(all.into_iter().take(LISTED));
+        found.extend((more > 0).then(|| ZoneFinding {
+            code,
+            message: format!("{more} more {what}"),
             fix: "`dsictl --json status` lists all".to_owned(),
             ..ZoneFinding::default()
-        };
-        idle.truncate(LISTED);
-        idle.push(more);
+        }));
     }
-    [others, idle].concat()
+    found
 }
 
 impl ZoneFinding {

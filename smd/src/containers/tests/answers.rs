@@ -4,13 +4,16 @@ use std::os::unix::net::UnixListener;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
+use dsi_api::v1::ZoneReport;
+use dsi_api::zones::MAX_UNSELECTED;
 use dsi_netlink::{ContainerQuestion, NetlinkError};
 use parking_lot::Mutex;
 
-use super::node::{Node, contained, policy, scope};
+use super::node::{Node, Process, contained, id, policy, scope};
 use super::proxies;
 use crate::containers::classifier::{Classifier, Module, Questions, REFUSAL_SHOWN};
 use crate::containers::proxy::Proxy;
+use crate::containers::unselected::{CAPACITY, SHOWN};
 use crate::metrics::Metrics;
 use crate::metrics::containers::ResultLabel;
 use crate::service_link::ServiceLinks;
@@ -18,7 +21,8 @@ use crate::supervisor::Service;
 use crate::wait::{DEADLINE, block_until};
 
 const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web*"/></zone>
-    <zone name="old" ScID="11"><workload container="*old"/></zone>"#;
+    <zone name="old" ScID="11"><workload container="*old"/></zone>
+    <zone name="app" ScID="30"><workload cgroup="/app.slice" user="65534"/><workload user="70"/></zone>"#;
 
 /// A question's id, the policy's version and the zone; or a proxy's pid, port and zone.
 type Answer = (u64, u64, Option<u32>);
@@ -72,6 +76,7 @@ impl Manager {
                 answers: answered,
             }),
             identifier: node.identifier.clone(),
+            unselected: Arc::default(),
             link: links.link("containers"),
             metrics: metrics.containers.clone(),
             service: Service::announce("containers", &metrics),
@@ -104,6 +109,13 @@ impl Manager {
         self.node.spawn(number + 100, contained(number, &cgroup));
         self.ask(number + 100, &cgroup);
         self.answer()
+    }
+
+    fn report(&self, version: u64, now: Instant) -> ZoneReport {
+        let mut report = ZoneReport::default();
+        report.policy_version = version;
+        self.classifier.unselected.fill(&mut report, now);
+        report
     }
 
     fn error(&self) -> String {
@@ -167,4 +179,64 @@ fn proxy_enters_the_zone_before_its_container_starts_and_stays_for_one_in_defaul
     assert_eq!(manager.run(11, "other"), (111, 7, Some(2)));
     assert_eq!(manager.run(10, "web-1"), (20, 80, Some(10)));
     assert_eq!(manager.answer(), (110, 7, Some(10)));
+}
+
+#[test]
+fn container_that_nothing_selects_is_reported_once_and_for_a_while() {
+    let manager = Manager::start();
+    let (node, start) = (&manager.node, Instant::now());
+    for (number, name) in [(10, "web"), (11, "job"), (12, "job")] {
+        manager.run(number, name);
+    }
+    node.docker(13, "/data", "by-cgroup", "nginx");
+    node.docker(14, "/data", "by-user", "nginx");
+    node.shim(15, "plugins.moby", &id(15), "absent.sock");
+    let in_slice = scope("docker", 13).replace("system", "app");
+    let [by_user, plugin] = [14, 15].map(|it| scope("docker", it));
+    let processes = [
+        Process {
+            user: 65534,
+            ..contained(13, &in_slice)
+        },
+        Process {
+            user: 70,
+            ..contained(14, &by_user)
+        },
+        contained(15, &plugin),
+        Process {
+            own_pids: false,
+            ..contained(1, "/system.slice/snap.a.service")
+        },
+        contained(1, "/machine.slice/machine-a.scope/payload"),
+        contained(1, "/machine.slice/machine-a.scope/payload/init.scope"),
+    ];
+    for (pid, process) in (20..).zip(processes) {
+        node.spawn(pid, process);
+        manager.ask(pid, process.cgroup);
+        assert_eq!(manager.answer(), (pid.into(), 7, Some(2)));
+    }
+    let expected = [
+        "a container of an unsupported engine in the cgroup /machine.slice/machine-a.scope",
+        "container by-user, image nginx:latest",
+        "container job, image nginx:latest",
+    ];
+    let listed = manager.report(7, start + SHOWN).unselected;
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| it.message())),
+        expected.map(|it| format!("no workload selects {it}, so it was started in default"))
+    );
+    assert_eq!(manager.report(8, start).unselected, []);
+    assert_eq!(manager.report(7, Instant::now() + SHOWN).unselected, []);
+}
+
+#[test]
+fn unselected_containers_are_bounded() {
+    let (manager, policy) = (Manager::start(), policy(7, ZONES));
+    for number in 0..2 * CAPACITY {
+        let unselected = &manager.classifier.unselected;
+        unselected.record((7, &policy.image()), &format!("/{number}.scope"), 0, None);
+    }
+    let report = manager.report(7, Instant::now());
+    let counts = (report.unselected.len(), report.more_unselected as usize);
+    assert_eq!(counts, (MAX_UNSELECTED, CAPACITY - MAX_UNSELECTED));
 }

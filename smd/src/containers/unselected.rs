@@ -1,0 +1,99 @@
+//! The containers that run or have recently run in `default`, because no workload selects them.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use dsi_api::v1::{UnselectedContainer, ZoneReport};
+use dsi_api::zones::MAX_UNSELECTED;
+use dsi_engine::Image;
+use dsi_engine::instance::Instance;
+use parking_lot::Mutex;
+
+use super::description::Description;
+
+/// How long a container is reported after it was last seen. It is longer than the pause between two process scans.
+pub(super) const SHOWN: Duration = Duration::from_secs(900);
+
+/// The most containers that are remembered. Further ones are neither counted nor logged until some have expired.
+pub(super) const CAPACITY: usize = 1024;
+
+struct Entry {
+    container: UnselectedContainer,
+    first_seen: Instant,
+    last_seen: Instant,
+}
+
+/// The containers by the policy's version and their message, so that one that is recreated counts once.
+#[derive(Default)]
+pub(crate) struct Unselected(Mutex<HashMap<(u64, String), Entry>>);
+
+impl Unselected {
+    /// Records a process in `default` whose container no container selector matches, unless a workload selects its unit or
+    /// cgroup. `found` is `None` if the engine is not supported.
+    pub fn record(
+        &self,
+        (version, image): (u64, &Image<'_>),
+        cgroup: &str,
+        user: u32,
+        found: Option<&Description>,
+    ) {
+        let who = Instance {
+            cgroup: cgroup.as_bytes(),
+            user,
+        };
+        let policy = image.policy();
+        let below = |rank| policy.workload_below(&who, &[], rank);
+        let mut workloads = std::iter::successors(below(u32::MAX), |it| below(it.rank));
+        // The other containers of a pod stand for its sandbox.
+        let is_sandbox = found.is_some_and(|it| it.pod.is_some() && it.name.is_empty());
+        if is_sandbox || workloads.any(|it| it.has_cgroup) {
+            return;
+        }
+        let mut container = UnselectedContainer::default();
+        match found {
+            Some(found) => container.container = Some(found.into()),
+            None => container.cgroup = unit_cgroup(cgroup),
+        }
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        let key = (version, container.message());
+        if let Some(entry) = all.get_mut(&key) {
+            entry.last_seen = now;
+            return;
+        }
+        all.retain(|(known, _), _| *known >= version);
+        if all.len() < CAPACITY {
+            tracing::warn!(
+                cause = key.1,
+                fix = container.fix(),
+                "a container runs in no zone"
+            );
+            let entry = Entry {
+                container,
+                first_seen: now,
+                last_seen: now,
+            };
+            all.insert(key, entry);
+        }
+    }
+
+    /// Puts the containers that were seen under a report's policy into the report, and forgets the expired ones.
+    pub fn fill(&self, report: &mut ZoneReport, now: Instant) {
+        let mut all = self.0.lock();
+        all.retain(|_, it| now < it.last_seen + SHOWN);
+        let current = all
+            .iter()
+            .filter(|((it, _), _)| *it == report.policy_version);
+        let mut current: Vec<_> = current.collect();
+        current.sort_by_key(|(key, it)| (std::cmp::Reverse(it.first_seen), *key));
+        report.more_unselected = current.len().saturating_sub(MAX_UNSELECTED) as u32;
+        let listed = current.iter().take(MAX_UNSELECTED);
+        report.unselected = listed.map(|(_, it)| it.container.clone()).collect();
+    }
+}
+
+/// A cgroup's path up to its unit. A machine has many cgroups below that.
+fn unit_cgroup(cgroup: &str) -> String {
+    let is_above = |name: &&str| name.is_empty() || name.ends_with(".slice");
+    let depth = cgroup.split('/').take_while(is_above).count();
+    Vec::from_iter(cgroup.split('/').take(depth + 1)).join("/")
+}
