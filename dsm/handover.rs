@@ -7,7 +7,7 @@
 #![forbid(unsafe_code)]
 
 use crate::netlink::transfer;
-use crate::state::{hosts, launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
+use crate::state::{files, hosts, launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
 use crate::sys::handover::{kind, Record, Sink, Table};
 use crate::{audit, counters, sys};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -36,6 +36,7 @@ pub(crate) fn export_settings(sink: &mut Sink) -> Result {
     nodes::handover::export(sink)?;
     signers::export(sink);
     program_signer::export(sink);
+    files::export(sink);
     policy::export(sink);
     levels::export(sink);
     transport::export(sink);
@@ -85,6 +86,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::ANCHOR => signers::set_anchor(record.bytes).map_err(|it| it.errno())?,
         kind::SIGNERS => signers::import(record.bytes).map_err(|it| it.errno())?,
         kind::PROGRAM_SIGNER => program_signer::set(record.bytes)?,
+        kind::LINKS => files::import(record.bytes)?,
         kind::POLICY => policy::import(record).map_err(|it| it.errno())?,
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,

@@ -41,6 +41,7 @@ struct Dsm {
 struct Hooks {
     claimed: Option<sys::lsm::Claimed>,
     out: Option<sys::output::Out>,
+    _marks: sys::files::Marks,
     _tables: Tables,
 }
 
@@ -65,6 +66,7 @@ impl Tables {
 impl Drop for Tables {
     fn drop(&mut self) {
         state::files::exit();
+        state::followed::exit();
         state::launch::exit();
         state::objects::exit();
         state::owners::exit();
@@ -79,6 +81,7 @@ impl Hooks {
     fn start(predecessor: Option<&Predecessor>) -> Result<Self> {
         let found = sys::lsm::find()?;
         let tables = Tables::new()?;
+        let marks = sys::files::Marks::new()?;
         let out = if sys::params::hooks_only() {
             None
         } else {
@@ -92,6 +95,7 @@ impl Hooks {
         Ok(Self {
             claimed: Some(found.claim()),
             out,
+            _marks: marks,
             _tables: tables,
         })
     }

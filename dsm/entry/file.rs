@@ -8,8 +8,9 @@ use super::inode::on_change;
 use crate::engine::files::Access;
 use crate::engine::machine::Part;
 use crate::hooks::protocols::Kind;
-use crate::hooks::{files, machine, process, create};
-use crate::sys::files::Dentry;
+use crate::hooks::files::{self, deputies, planted, Change};
+use crate::hooks::{machine, process, create};
+use crate::sys::files::{Dentry, Pinned};
 use crate::sys::sync::ptrmap;
 use crate::sys::system;
 use crate::sys::bindings;
@@ -40,6 +41,20 @@ unsafe fn on_network_device(file: *const bindings::file, hook: &'static str) -> 
     errno(create::unmediated(kind, hook), EACCES)
 }
 
+/// A device gets a command. A terminal that is open for reading and writing is the process's own, or was checked at its open.
+///
+/// # Safety
+///
+/// `file` is an open file.
+unsafe fn on_command(file: *const bindings::file, hook: &'static str) -> c_int {
+    // SAFETY: by the caller's promise.
+    let (refusal, opened, device) = unsafe { (on_device(file, hook), system::opened(file), Dentry::of_file(file)) };
+    match refusal == 0 && opened.is_closed_device() && !(opened.is_terminal() && opened.reads && opened.writes) {
+        true => errno(files::change(device, Change::Command, hook), EACCES),
+        false => refusal,
+    }
+}
+
 /// # Safety
 ///
 /// `file` is an open file.
@@ -49,14 +64,18 @@ unsafe fn on_ioctl(file: *const bindings::file, command: u32, hook: &'static str
         // SAFETY: as above.
         bindings::DSM_CHANGE_NONE => unsafe { on_device(file, hook) },
         // SAFETY: as above.
+        bindings::DSM_CHANGE_COMMAND => unsafe { on_command(file, hook) },
+        // SAFETY: as above.
         change => on_change(unsafe { Dentry::of_file(file) }, change, hook),
     }
 }
 
 entries! {
-    fn dsm_on_open(file: *const bindings::file, access: u32) -> c_int {
+    fn dsm_on_open(file: *const bindings::file, is_known: bool) -> c_int {
         // SAFETY: the hook's argument.
-        let refusal = match unsafe { system::of_file(file) } {
+        let opened = unsafe { system::opened(file) };
+        // SAFETY: as above.
+        let refusal = match unsafe { system::of_file(&opened) } {
             Part::None => 0,
             Part::Network => errno(create::unmediated(Kind::Other, "file_open"), EACCES),
             // SAFETY: the hook's argument.
@@ -66,13 +85,34 @@ entries! {
             }),
             Part::Machine(part) => errno(machine::access(part, "file_open"), EACCES),
         };
-        let access = match access {
-            bindings::DSM_OPEN_READ if refusal == 0 => Access::Read,
-            bindings::DSM_OPEN_WRITE if refusal == 0 => Access::Write,
-            _ => return refusal,
-        };
+        let is_closed = opened.is_closed_device();
+        if refusal != 0 || (is_known && !is_closed) {
+            return refusal;
+        }
+        // SAFETY: the hook's argument, which holds its dentry.
+        let file = unsafe { Pinned::new(Dentry::of_file(file)) };
+        let verdict = files::open(file.dentry(), opened.reads, opened.writes);
+        errno(verdict.and_then(|()| if is_closed { planted::open_device(file) } else { Ok(()) }), EACCES)
+    }
+
+    fn dsm_hook_syslog(action: c_int) -> c_int {
+        // These actions of syslog(2) clear the log or configure the console.
+        errno(files::use_log(if (4..=8).contains(&action) { Access::Write } else { Access::Read }), EACCES)
+    }
+
+    fn dsm_on_command(file: *const bindings::file) -> c_int {
         // SAFETY: the hook's argument.
-        errno(files::open(unsafe { Dentry::of_file(file) }, access), EACCES)
+        unsafe { on_command(file, "uring_cmd") }
+    }
+
+    fn dsm_on_main_process(in_proc: *const bindings::file, source: *const bindings::file) -> c_int {
+        // SAFETY: the shim has a reference, or passes the hook's argument.
+        let source = unsafe { Dentry::of_file(source) };
+        // SAFETY: unless it is null, it is the hook's argument.
+        ptrmap::read(|held| match (!in_proc.is_null()).then(|| unsafe { system::process_of(in_proc, held) }) {
+            Some(None) => 0,
+            task => errno(deputies::main_process(task.flatten(), source, held), EACCES),
+        })
     }
 
     fn dsm_hook_file_ioctl(

@@ -9,8 +9,8 @@ use crate::engine::ScId;
 use crate::hooks::files::{self, links, shared, Change, Creation, Obstacle};
 use crate::hooks::{exec, machine, option};
 use crate::state::{self, objects, tasks};
-use crate::sys::files::{self as sys, Dentry, Link};
-use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::files::{self as sys, Dentry, Inode, Pinned};
+use crate::sys::sync::ptrmap::Held;
 use crate::sys::task::{Replacement, TaskRef};
 use crate::sys::{bindings, errors, system};
 use kernel::ffi::{c_char, c_int, c_void};
@@ -107,7 +107,7 @@ entries! {
     fn dsm_hook_inode_symlink(_directory: *mut bindings::inode, name: *mut bindings::dentry, _target: *const c_char) -> c_int {
         // SAFETY: the hook's argument.
         let name = unsafe { Dentry::from_raw(name) };
-        errno(files::create(name, Creation::Link, "inode_symlink").inspect(|()| links::making(name)), EACCES)
+        errno(files::create(name, Creation::Link, "inode_symlink").inspect(|()| links::changing(name)), EACCES)
     }
 
     fn dsm_hook_inode_link(file: *mut bindings::dentry, _directory: *mut bindings::inode, name: *mut bindings::dentry) -> c_int {
@@ -118,7 +118,12 @@ entries! {
 
     fn dsm_hook_inode_unlink(_directory: *mut bindings::inode, file: *mut bindings::dentry) -> c_int {
         // SAFETY: the hook's argument.
-        unsafe { on_attributes(file, "inode_unlink") }
+        let file = unsafe { Dentry::from_raw(file) };
+        let verdict = files::change(file, Change::Removal, "inode_unlink");
+        if verdict.is_ok() && file.is_link() {
+            links::changing(file);
+        }
+        errno(verdict, EACCES)
     }
 
     fn dsm_hook_inode_rmdir(_directory: *mut bindings::inode, file: *mut bindings::dentry) -> c_int {
@@ -135,8 +140,9 @@ entries! {
         // SAFETY: the hook's arguments.
         let (file, name, replacement) = unsafe { (Dentry::from_raw(source), Dentry::from_raw(target), Replacement::of(source, target)) };
         status(files::rename(file, name).map_err(of_obstacle).and_then(|()| {
-            if ptrmap::read(|held| file.inode(held)).is_some_and(|inode| inode.is_link()) {
-                links::making(name);
+            // SAFETY: the hook's arguments, whose directories are locked.
+            if unsafe { bindings::dsm_may_redirect(source, target) } {
+                links::renaming(file, name)?;
             }
             replacement.as_ref().map_or(Ok(()), exec::replaced)
         }))
@@ -203,18 +209,28 @@ entries! {
     fn dsm_hook_inode_follow_link(link: *mut bindings::dentry, _inode: *mut bindings::inode, under_rcu: bool) -> c_int {
         // SAFETY: the look-up has a reference, or holds the RCU read lock.
         let link = unsafe { Dentry::from_raw(link) };
-        match links::is_suspect(link) {
+        match links::needs_check(link) {
             false => 0,
             // The kernel repeats the look-up with references.
             true if under_rcu => errors::needs_references().to_errno(),
             // SAFETY: the look-up has a reference on the link.
-            true => errno(links::follow(link, unsafe { Link::new(link) }), EACCES),
+            true => errno(links::follow(unsafe { Pinned::new(link) }), EACCES),
         }
     }
 
-    fn dsm_on_created(file: *const bindings::dentry, id: u64, user: u32) {
+    fn dsm_on_created(file: *const bindings::dentry, id: u64, user: u32, mode: u32) {
+        // The shim passes no mode for character device 0, so any minor number will do.
+        let inode = Inode { id, user, mode, minor: 1, ..Inode::default() };
         // SAFETY: the hook's argument.
-        shared::created(unsafe { Dentry::from_raw(file) }, id, user);
+        shared::created(unsafe { Dentry::from_raw(file) }, inode);
+    }
+
+    fn dsm_on_marked(id: u64) {
+        objects::marked(id);
+    }
+
+    fn dsm_on_unmounted(device: u32) {
+        objects::forget_device(device);
     }
 
     fn dsm_on_gone(id: u64) {

@@ -39,6 +39,14 @@ entries! {
         *unsafe { &mut *status } = netlink::status();
     }
 
+    fn dsm_nl_on_lapses(buffer: *mut u8, size: usize) -> usize {
+        // SAFETY: the buffer is `genl.c`'s, has this size and is its alone. Zeroing it makes it a valid slice.
+        crate::state::files::lapses(unsafe {
+            buffer.write_bytes(0, size);
+            core::slice::from_raw_parts_mut(buffer, size)
+        })
+    }
+
     fn dsm_nl_on_counter(index: u32, counter: *mut bindings::dsm_nl_counter) -> bool {
         let Some((prefix, name)) = counters::name(index) else {
             return false;

@@ -147,7 +147,7 @@ entries! {
         }
     }
 
-    fn dsm_hook_socket_getsockopt(
+    fn dsm_on_getsockopt(
         sock: *mut bindings::socket,
         level: c_int,
         optname: c_int,

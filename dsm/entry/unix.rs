@@ -4,8 +4,9 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::unix;
+use crate::hooks::{files::deputies, unix};
 use crate::sys::net::{self, SockRef};
+use crate::sys::task::CredRef;
 use crate::sys::{bindings, errors};
 use kernel::ffi::c_int;
 use kernel::prelude::*;
@@ -34,6 +35,11 @@ entries! {
             (Some(own), Some(other)) => errno(unix::send(own, other), EACCES),
             _ => errors::connection_refused().to_errno(),
         }
+    }
+
+    fn dsm_demotes(server: *const bindings::sock, peer: *const bindings::cred) -> bool {
+        // SAFETY: a hook's socket; the shim has a reference on the credentials.
+        unsafe { deputies::demotes(SockRef::from_raw(server), (!peer.is_null()).then(|| CredRef::from_raw(peer))) }
     }
 
     fn dsm_hook_file_receive(file: *mut bindings::file) -> c_int {

@@ -12,7 +12,7 @@ use super::{carry_out, containers, files, identity, programs, recorded, refuse, 
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::state::launch::{self, Launch};
-use crate::state::{nodes, owners, policy, tasks};
+use crate::state::{followed, nodes, owners, policy, tasks};
 use crate::sys::container::Containment;
 use crate::sys::net::Sleeper;
 use crate::sys::params;
@@ -36,6 +36,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         // A kernel thread becomes a user helper: of the default zone, like all it starts.
         return Ok(());
     };
+    if let Some(file) = program.privileged_file() {
+        files::planted::execute(file, &inside)?;
+    }
     let parent = ptrmap::read(|held| tasks::scid(task, held));
     let launch = launch::current().filter(|_| parent == ScId::DEFAULT);
     let mut buffer = [0; xattr::MAX_LEN + 1];
@@ -238,6 +241,7 @@ pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
 pub(crate) fn ended(task: TaskRef<'_>) {
     tasks::forget(task);
     launch::forget(task);
+    followed::forget(task);
 }
 
 /// A new file is about to replace a program, as in a package upgrade: it keeps the label. If the label cannot be

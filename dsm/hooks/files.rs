@@ -7,17 +7,19 @@
 //! policy, and for `default` and the management, everything goes ahead.
 
 mod check;
+pub(crate) mod deputies;
 pub(crate) mod links;
 mod object;
+pub(crate) mod planted;
 pub(crate) mod shared;
 
 use super::{Refused, Verdict};
-use crate::engine::files::{Access, Area, FileMode, Request};
+use crate::engine::files::{Access, Area, Closure, FileMode, Request};
 use crate::engine::ScId;
-use crate::state::{files, policy};
+use crate::state::{files, policy, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
-use crate::sys::sync::ptrmap::Held;
-use check::{in_zone, record, Check};
+use crate::sys::sync::ptrmap::{self, Held};
+use check::{in_zone, is_checked, record, Check};
 use object::{Unchecked, Use};
 
 /// Why a link or a rename does not go ahead.
@@ -39,12 +41,16 @@ impl From<Refused> for Obstacle {
 pub(crate) enum Change {
     /// It changes its data, size or times.
     Content,
-    /// It changes its owner, mode or other attributes, or removes it.
+    /// It changes its owner, mode or other attributes.
     Attributes,
     /// It makes it a set-id program, or gives it capabilities.
     SetId,
     /// It creates or deletes a btrfs snapshot in this directory, which is a copy of files from elsewhere.
     Snapshot,
+    /// It sends a command to a device.
+    Command,
+    /// It removes it.
+    Removal,
 }
 
 /// What is about to be created.
@@ -67,7 +73,7 @@ pub(crate) fn is_known_open(zone: ScId, (device, words): (u32, &[u64]), access: 
         return true;
     };
     let at = view.places.at(&view.rules.tree, device, words);
-    match at.allows(Request::new(zone, access, policy::moment()), &Unchecked) {
+    match at.allows(Request::new(zone, access, policy::moment()), &Unchecked(Closure::None)) {
         Some(rule) if view.is_current() => record(view, rule),
         _ => return false,
     }
@@ -75,26 +81,46 @@ pub(crate) fn is_known_open(zone: ScId, (device, words): (u32, &[u64]), access: 
 }
 
 /// May the process open a file?
-pub(crate) fn open(file: Dentry<'_>, access: Access) -> Verdict {
+pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
     in_zone(file, "file_open", |check| {
         if sys::opens_by_handle() {
             check.never(file, "handle")?;
         }
+        // A descriptor that is open for neither still takes commands.
+        let usage = if writes && !reads { Use::Content } else { Use::Control };
+        check.access(file, if writes { Access::Write } else { Access::Read }, usage)?;
         // Root's writes leave the set-id bits in place.
-        if access == Access::Write && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
-            check.never(file, "set_id")?;
+        match writes && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
+            true => check.only_as_copy(file, "set_id"),
+            false => Ok(()),
         }
-        check.access(file, access, Use::Content)
+    })
+}
+
+/// May the process read or clear the kernel's log? It takes the rule for the device that does the same.
+#[inline(never)] // The path takes room on the stack.
+pub(crate) fn use_log(access: Access) -> Verdict {
+    const LOG: &[u8] = b"/dev/kmsg";
+    ptrmap::read(|held| {
+        let zone = tasks::current(held);
+        let Some(check) = files::view(held).filter(|_| is_checked(zone)).map(|view| Check::of(zone, view, "syslog", held)) else {
+            return Ok(());
+        };
+        let result = check.tree().decide(&check.request(access), &check.tree().locate(LOG), &Unchecked(Closure::Mount));
+        record(check.view, result.decision.rule);
+        check.report(result.decision, result.owner, access.name(), LOG)
     })
 }
 
 /// May the process change a file?
 pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Verdict {
     in_zone(file, hook, |check| match change {
-        Change::Content => check.access(file, Access::Write, Use::Content),
-        Change::Attributes => check.access(file, Access::Write, Use::Attributes),
-        Change::SetId => check.never(file, "set_id").and_then(|()| check.access(file, Access::Write, Use::Attributes)),
+        Change::Content => check.change(file, Use::Content),
+        Change::Attributes => check.change(file, Use::Attributes),
+        Change::SetId => check.change(file, Use::Attributes).and_then(|()| check.only_as_copy(file, "set_id")),
         Change::Snapshot => check.never(file, "snapshot"),
+        Change::Command => check.access(file, Access::Write, Use::Control),
+        Change::Removal => check.change(file, Use::Attributes).and_then(|()| keep_link(check, file)),
     })
 }
 
@@ -104,33 +130,59 @@ pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -
         match creation {
             Creation::Ordinary => {}
             Creation::Link => refuse_link_on_a_path(check, name)?,
-            Creation::SetId => check.never(name, "set_id")?,
+            Creation::SetId => check.only_as_copy(name, "set_id")?,
+            Creation::Device if name.has_marks() => check.only_as_copy(name, "device")?,
             Creation::Device => check.never(name, "device")?,
         }
-        check.access(name, Access::Write, Use::Attributes)
+        check.change(name, Use::Attributes)
     })
 }
 
-/// A link of root's in a listed path is followed, so a zone that made one would choose its own grant.
+/// A zone that made a link on a listed path would choose its own grant, and on the way to a home directory its keys.
+#[inline(never)] // The position takes room on the stack.
 fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
-    match check.locate(name, &mut Room::new()).is_some_and(|at| at.is_on_a_path()) {
+    match check.locate(name, &mut Room::new()).is_some_and(|at| at.is_on_a_path() || at.is_watched() || at.leads_to_keys()) {
         true => check.never(name, "redirect"),
         false => Ok(()),
+    }
+}
+
+/// A zone that took a link away would end the protection of its target.
+#[inline(always)]
+fn keep_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
+    match file.is_link() && is_needed(check, file) {
+        true => check.never(file, "redirect"),
+        false => Ok(()),
+    }
+}
+
+#[inline(never)] // The position takes room on the stack.
+fn is_needed(check: &Check<'_>, link: Dentry<'_>) -> bool {
+    check.locate(link, &mut Room::new()).is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
+}
+
+/// Rules know a device in a sandbox's own file system only by its name.
+#[inline(never)] // The position takes room on the stack.
+fn keep_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
+    match check.locate(device, &mut Room::new()).is_some_and(|at| at.is_mounted()) {
+        true => Ok(()),
+        false => check.never(device, "device"),
     }
 }
 
 /// May the process give a file a second name?
 pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     in_zone(file, "inode_link", |check| {
-        check.access(name, Access::Write, Use::Attributes)?;
+        check.change(name, Use::Attributes)?;
         if !may_link(check, file, name) {
             let refused = check.conclude(check.tree().refuse(check.mode_or(FileMode::Confined)), file, "link");
             return refused.map_err(|_| Obstacle::Crossing);
         }
         match file.inode(check.held) {
             // An unnamed file gets its mode without a hook.
-            Some(inode) if inode.is_set_id() => check.never(name, "set_id")?,
+            Some(inode) if inode.is_set_id() => check.only_as_copy(name, "set_id")?,
             Some(inode) if inode.is_link() => refuse_link_on_a_path(check, name)?,
+            Some(inode) if inode.is_device() => keep_device(check, file)?,
             _ => {}
         }
         Ok(check.access(file, Access::Write, Use::Attributes)?)
@@ -148,29 +200,42 @@ fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
 /// May the process give a file another name, in place of the file that has it, if any? An exchange is checked both ways.
 pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     in_zone(file, "inode_rename", |check| {
-        check.access(file, Access::Write, Use::Attributes)?;
+        check.change(file, Use::Attributes)?;
         check.access(name, Access::Write, Use::Attributes)?;
+        keep_link(check, name)?;
         let inode = file.inode(check.held).unwrap_or_default();
         if inode.is_link() {
-            refuse_link_on_a_path(check, name)?;
+            keep_link(check, file).and_then(|()| refuse_link_on_a_path(check, name))?;
+        } else if inode.is_device() {
+            keep_device(check, file)?;
         }
-        let (from_shared, to_shared) = (inspect_end(check, file, inode.is_directory())?, inspect_end(check, name, inode.is_directory())?);
+        let is_directory = inode.is_directory();
+        let (from_shared, to_shared) = (inspect_end(check, file, is_directory, false)?, inspect_end(check, name, is_directory, true)?);
         // A file would arrive in a shared place without a creator, or stay open to it elsewhere. `mv` copies instead.
-        match from_shared != to_shared && !check.tree().refuse(check.mode()).decision.permit {
-            true => Err(Obstacle::Crossing),
-            false => Ok(()),
+        if from_shared != to_shared && !check.tree().refuse(check.mode()).decision.permit {
+            return Err(Obstacle::Crossing);
         }
+        if inode.is_link() {
+            check.mark(file);
+        }
+        Ok(())
     })
 }
 
-/// Refuses to move a directory from or to a place above a closed path. Returns whether the name is in a shared place.
+/// Refuses to move a directory from or to a place above a closed path, or to one above an account's `.ssh`. Returns whether
+/// the name is in a shared place.
 #[inline(never)] // The position takes room on the stack.
-fn inspect_end(check: &Check<'_>, name: Dentry<'_>, is_directory: bool) -> Result<bool, Refused> {
-    let (is_guarded, is_shared) = check.locate(name, &mut Room::new()).map_or((false, false), |at| {
-        (is_directory && at.is_guarded(check.zone), check.tree().depth_in(&at, Area::Shared).is_some())
+fn inspect_end(check: &Check<'_>, name: Dentry<'_>, is_directory: bool, is_target: bool) -> Result<bool, Refused> {
+    let (mode, is_shared) = check.locate(name, &mut Room::new()).map_or((FileMode::Open, false), |at| {
+        let mode = match is_directory {
+            true if at.is_guarded(check.zone) => FileMode::Confined,
+            true if is_target && at.leads_to_keys() && !at.is_in_keys() => check.mode(),
+            _ => FileMode::Open,
+        };
+        (mode, check.tree().depth_in(&at, Area::Shared).is_some())
     });
-    if is_guarded {
-        check.conclude(check.tree().refuse(FileMode::Confined), name, "move")?;
+    if mode != FileMode::Open {
+        check.conclude(check.tree().refuse(mode), name, "move")?;
     }
     Ok(is_shared)
 }

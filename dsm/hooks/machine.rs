@@ -25,6 +25,13 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
     conclude(decide(subject, permission), subject, permission, hook)
 }
 
+/// May a confined zone change it otherwise than by opening a file? Under `files="audit"`, a denial `is_logged_only`.
+pub(super) fn change(zone: ScId, permission: SystemPermission, hook: &'static str, is_logged_only: bool) -> Verdict {
+    let mut decision = decide(zone, permission);
+    decision.permit |= is_logged_only;
+    conclude(decision, zone, permission, hook)
+}
+
 /// May these credentials' capability be used for it? `quiet`: nobody has asked to, the kernel wonders
 /// what he may. It asks aloud, too, in the course of calls that go on without, so a refusal is counted
 /// each time, but told once in a while.

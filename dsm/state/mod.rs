@@ -7,6 +7,7 @@
 pub(crate) mod clock;
 pub(crate) mod fetching;
 pub(crate) mod files;
+pub(crate) mod followed;
 pub(crate) mod handshakes;
 pub(crate) mod hosts;
 pub(crate) mod keys;

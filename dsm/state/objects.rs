@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which zone has created a file in a shared place or a System V object, and which zones an engine has given a directory.
+//! Which zone has created a file in a shared place or a System V object, which zones an engine has given a directory, and
+//! which zone has made a file whose mark is not on its disk yet.
 //!
 //! A file is known by a number that stays the same while the kernel drops and reads its inode, and a System V object by
 //! its address.
 
 use crate::engine::files::Creator;
 use crate::engine::ScId;
+use crate::sys::files::{Dentry, Inode, Pinned};
 use crate::sys::handover::{Entry, Record, Sink, Table};
+use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -19,6 +22,9 @@ struct Object {
     user: AtomicU32,
     /// The zones whose containers were last started with it, newest first.
     given: [AtomicU32; 4],
+    /// The device of a file that was given.
+    device: AtomicU32,
+    maker: AtomicU32,
 }
 
 const BUCKETS: usize = 1 << 10;
@@ -76,15 +82,17 @@ pub(crate) fn release_defaults(user: u32) {
     }
 }
 
-/// Whether an engine has mounted a file into a container of this zone. Any context.
-pub(crate) fn is_given(id: u64, zone: ScId, held: &Held<'_>) -> bool {
-    let object = OBJECTS.get(id as usize, held);
-    object.is_some_and(|object| object.given.iter().any(|it| it.load(Ordering::Relaxed) == zone.0))
+/// The zones into whose containers an engine has mounted a file, or the kernel in place of none. Any context.
+pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
+    // A FUSE server chooses its inodes' numbers. Records of handover version 3 have no device.
+    let object = OBJECTS.get(inode.id as usize, held).filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
+    object.map_or([ScId::KERNEL; 4], |object| object.given.each_ref().map(|it| ScId(it.load(Ordering::Relaxed))))
 }
 
-/// Records that. Any context.
-pub(crate) fn give(id: u64, zone: ScId) {
-    change(id, |object| {
+/// Adds a zone to those. Any context.
+pub(crate) fn give(inode: &Inode, zone: ScId) {
+    change(inode.id, |object| {
+        object.device.store(inode.device, Ordering::Relaxed);
         let mut next = zone.0;
         for place in &object.given {
             next = place.swap(next, Ordering::Relaxed);
@@ -93,6 +101,34 @@ pub(crate) fn give(id: u64, zone: ScId) {
             }
         }
     });
+}
+
+/// A file system is gone, and the next one may get its device and its inodes' numbers. Sleeps.
+pub(crate) fn forget_device(device: u32) {
+    let _inside = ptrmap::read(|_| Sleeper::enter());
+    let choose = |key: &ptrmap::Object<'_>, object: &Object| (object.device.load(Ordering::Relaxed) == device).then(|| key.key());
+    OBJECTS.pick(0..BUCKETS, choose, |key| forget(key as u64));
+}
+
+/// A confined zone makes or moves a file that could lend it another process's rights. Any context.
+pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) {
+    if file.has_marks() {
+        change(id, |object| object.maker.store(zone.0, Ordering::Relaxed));
+        file.mark_soon(id, zone.0, held);
+    }
+}
+
+/// That is now on the file's disk. Any context.
+pub(crate) fn marked(id: u64) {
+    let is_unused = |object: &Object| [&object.creator, &object.given[0]].iter().all(|it| it.load(Ordering::Relaxed) == 0);
+    OBJECTS.remove_if(id as usize, is_unused);
+}
+
+/// The confined zone that has made a file; the kernel if none has, and `None` if its file system cannot tell. Sleeps.
+pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
+    // In this order, because the record is dropped after the mark is written.
+    let recorded = ptrmap::read(|held| Some(OBJECTS.get(file.dentry().inode(held)?.id as usize, held)?.maker.load(Ordering::Relaxed)));
+    recorded.filter(|zone| *zone != 0).or_else(|| file.mark(inside)).map(ScId)
 }
 
 /// An object is gone. Any context.
@@ -108,11 +144,11 @@ impl Entry for Object {
     fn export(&self, kind: u32, id: u64, sink: &mut Sink) {
         let load = |field: &AtomicU32| u64::from(field.load(Ordering::Relaxed));
         let [a, b, c, d] = self.given.each_ref().map(load);
-        sink.put(kind, &[id, load(&self.creator), load(&self.user), a, b, c, d], &[]);
+        sink.put(kind, &[id, load(&self.creator), load(&self.user), a, b, c, d, load(&self.device), load(&self.maker)], &[]);
     }
 
     fn import(record: &Record<'_>) -> Self {
-        let [_, creator, user, given @ ..] = record.first::<7>().map(|word| AtomicU32::new(word as u32));
-        Self { creator, user, given }
+        let [_, creator, user, given @ .., device, maker] = record.first::<9>().map(|word| AtomicU32::new(word as u32));
+        Self { creator, user, given, device, maker }
     }
 }

@@ -6,11 +6,14 @@ use super::bindings;
 use super::net::Sleeper;
 use super::sync::ptrmap::Held;
 use super::task::CredRef;
-use crate::engine::files::Memory;
+use crate::engine::files::{Memory, NFS};
+use crate::engine::machine;
 use core::marker::PhantomData;
 use core::mem::MaybeUninit;
 use kernel::alloc::KVVec;
 use kernel::prelude::*;
+
+const _: () = assert!(NFS == bindings::DSM_NFS_DEVICE);
 
 /// What the kernel knows of a file.
 pub(crate) type Inode = bindings::dsm_inode;
@@ -102,6 +105,55 @@ impl<'a> Dentry<'a> {
         (!root.is_null()).then(|| unsafe { Dentry::from_raw(root) })
     }
 
+    /// Whether this machine's administrators have mounted its file system, and that cannot hang.
+    pub(crate) fn is_local(self) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_is_local(self.0) }
+    }
+
+    /// Whether its file system keeps the marks of what zones make.
+    pub(crate) fn has_marks(self) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_has_marks(self.0) }
+    }
+
+    /// Whether it is a symbolic link.
+    pub(crate) fn is_link(self) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_is_link(self.0) }
+    }
+
+    /// The magic number of its file system.
+    pub(crate) fn magic(self) -> u64 {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_file_system(self.0) }
+    }
+
+    /// Whether root's uid, or the right to ignore owners, gives the running process its access to it.
+    pub(crate) fn is_used_as_root(self, _held: &Held<'_>) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its inode.
+        unsafe { bindings::dsm_opens_as_root(self.0, machine::is_cgroups(self.magic())) }
+    }
+
+    /// Whether the running process has it open for reading and writing, as one of its standard streams.
+    pub(crate) fn is_standard_stream(self, _held: &Held<'_>) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise.
+        unsafe { bindings::dsm_is_standard_stream(self.0) }
+    }
+
+    /// Copies its name.
+    pub(crate) fn name(self, name: &mut [u8; 255]) -> &[u8] {
+        // SAFETY: the dentry is kept, by the type's promise; the buffer has as much room as is said.
+        let len = unsafe { bindings::dsm_name(self.0, name.as_mut_ptr(), name.len()) };
+        name.get(..len).unwrap_or_default()
+    }
+
+    /// Has its file marked as this zone's in a moment, and `dsm_on_marked` called with the id.
+    pub(crate) fn mark_soon(self, id: u64, zone: u32, _held: &Held<'_>) {
+        // SAFETY: the RCU read lock is held. Only hooks call this, and none outlives `Marks`.
+        unsafe { bindings::dsm_mark_soon(self.0, id, zone) };
+    }
+
     /// Its file.
     pub(crate) fn inode(self, _held: &Held<'_>) -> Option<Inode> {
         let mut inode = Inode::default();
@@ -110,11 +162,11 @@ impl<'a> Dentry<'a> {
     }
 }
 
-/// A symbolic link that a reference keeps, so that reading it may sleep.
+/// A file that a reference keeps, so that reading it may sleep.
 #[derive(Clone, Copy)]
-pub(crate) struct Link<'a>(Dentry<'a>);
+pub(crate) struct Pinned<'a>(Dentry<'a>);
 
-impl<'a> Link<'a> {
+impl<'a> Pinned<'a> {
     /// # Safety
     ///
     /// A reference keeps the dentry, which has a file, during `'a`.
@@ -122,11 +174,28 @@ impl<'a> Link<'a> {
         Self(dentry)
     }
 
-    /// Copies its target, and returns the length; `None` if it is no link, or does not fit. Sleeps.
-    pub(crate) fn read(self, target: &mut [u8], _inside: &Sleeper) -> Option<usize> {
-        // SAFETY: by the promise of `new`; the buffer has as much room as is said.
-        usize::try_from(unsafe { bindings::dsm_read_link(self.0 .0, target.as_mut_ptr(), target.len()) }).ok()
+    /// Its name in its directory.
+    pub(crate) fn dentry(self) -> Dentry<'a> {
+        self.0
     }
+
+    /// Copies the target of a symbolic link; `None` if it is no link, or does not fit. Sleeps.
+    pub(crate) fn read_link<'t>(self, target: &'t mut [u8], _inside: &Sleeper) -> Option<&'t [u8]> {
+        // SAFETY: by the promise of `new`; the buffer has as much room as is said.
+        let len = unsafe { bindings::dsm_read_link(self.0 .0, target.as_mut_ptr(), target.len()) };
+        target.get(..usize::try_from(len).ok()?)
+    }
+
+    /// The ScID in its mark, or 0; `None` if its file system cannot tell. Sleeps.
+    pub(crate) fn mark(self, _inside: &Sleeper) -> Option<u32> {
+        // SAFETY: by the promise of `new`.
+        u32::try_from(unsafe { bindings::dsm_read_mark(self.0 .0) }).ok()
+    }
+}
+
+guard! {
+    /// The worker that writes marks. Its owner stops the hooks before it drops this, and frees their tables afterwards.
+    Marks: dsm_marks_init, dsm_marks_exit
 }
 
 impl Inode {
@@ -140,6 +209,16 @@ impl Inode {
     /// Whether it is a symbolic link.
     pub(crate) fn is_link(&self) -> bool {
         self.mode & Self::TYPE == 0o12_0000
+    }
+
+    /// Whether it is a device node. An overlay marks a removed file with character device 0, which is none.
+    pub(crate) fn is_device(&self) -> bool {
+        self.mode & Self::TYPE == 0o06_0000 || (self.major, self.minor) != (0, 0) && self.mode & Self::TYPE == 0o02_0000
+    }
+
+    /// A number that differs for a link that has replaced this one, even if it has the same id.
+    pub(crate) fn version(&self) -> u64 {
+        self.id ^ self.changed.rotate_left(24)
     }
 
     /// Whether it is a directory in which every user may create files, and remove only their own.
@@ -198,6 +277,12 @@ pub(crate) fn acting_user() -> u32 {
 pub(crate) fn opens_by_handle() -> bool {
     // SAFETY: called in process context.
     unsafe { bindings::dsm_opens_by_handle() }
+}
+
+/// A number that stays the same during a system call, and seldom does from one call to the next. Process context.
+pub(crate) fn call_signature() -> u64 {
+    // SAFETY: called in process context.
+    unsafe { bindings::dsm_call_signature() }
 }
 
 /// Whether the running system call neither opens nor changes the file that it looks up.

@@ -62,6 +62,7 @@ pub(crate) mod kind {
     /// Only version 2 sends this kind, [`REPLY_KEY`] and [`REPLY`].
     pub(crate) const ROOM: u32 = 13;
     pub(crate) const HOST: u32 = 14;
+    pub(crate) const LINKS: u32 = 15;
     // The rest is passed with interrupts off: neither side may sleep or allocate.
     pub(crate) const TASK: u32 = 32;
     pub(crate) const LAUNCH: u32 = 33;

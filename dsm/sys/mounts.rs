@@ -3,7 +3,7 @@
 //! A process's table of mounts, and paths as that process sees them. Everything here sleeps, unless it says otherwise.
 
 use super::bindings;
-use super::files::{Dentry, Link};
+use super::files::{Dentry, Pinned};
 use super::task::TaskRef;
 use core::ptr::NonNull;
 use kernel::alloc::KVVec;
@@ -36,6 +36,14 @@ impl Table {
         let mut error = 0;
         // SAFETY: the task is not freed meanwhile, by its type's promise. Hooks and policies exist only while `Mounts` does.
         let table = unsafe { bindings::dsm_mounts_open(task.as_raw(), watch, &mut error) };
+        NonNull::new(table).map(Self).ok_or_else(|| Error::from_errno(error))
+    }
+
+    /// Opens a file in a process's root directory instead. The caller holds no lock of a file.
+    pub(crate) fn of_file(task: TaskRef<'_>, path: &core::ffi::CStr) -> Result<Self> {
+        let mut error = 0;
+        // SAFETY: the task is not freed meanwhile, by its type's promise; the path is a C string.
+        let table = unsafe { bindings::dsm_text_open(task.as_raw(), path.as_ptr().cast(), &mut error) };
         NonNull::new(table).map(Self).ok_or_else(|| Error::from_errno(error))
     }
 
@@ -79,12 +87,13 @@ pub(crate) enum Lookup {
 pub(crate) struct Found(bindings::dsm_path);
 
 impl Found {
-    /// Looks a path up in a process's root directory, without following any symbolic link.
-    pub(crate) fn at(task: TaskRef<'_>, path: &core::ffi::CStr, lookup: Lookup) -> Option<Self> {
+    /// Looks a path up in a process's root directory, without following any symbolic link or waiting for a server. Only
+    /// `ENOENT` shows that there is no such file.
+    pub(crate) fn at(task: TaskRef<'_>, path: &core::ffi::CStr, lookup: Lookup) -> Result<Self> {
         let mut found = bindings::dsm_path::default();
         // SAFETY: the task is not freed meanwhile, by its type's promise; the path is a C string.
         let error = unsafe { bindings::dsm_path_get(task.as_raw(), path.as_ptr().cast(), lookup == Lookup::Cached, &mut found) };
-        (error == 0).then(|| Self(found))
+        kernel::error::to_result(error).map(|()| Self(found))
     }
 
     /// Its dentry.
@@ -93,10 +102,10 @@ impl Found {
         unsafe { Dentry::from_raw(self.0.dentry) }
     }
 
-    /// The same, to be read as a symbolic link.
-    pub(crate) fn as_link(&self) -> Link<'_> {
+    /// The same, to be read.
+    pub(crate) fn pinned(&self) -> Pinned<'_> {
         // SAFETY: this value has a reference, and a look-up finds only dentries that have a file.
-        unsafe { Link::new(self.dentry()) }
+        unsafe { Pinned::new(self.dentry()) }
     }
 }
 
@@ -111,4 +120,10 @@ impl Drop for Found {
 pub(crate) fn has_other_root(task: TaskRef<'_>) -> bool {
     // SAFETY: the task is not freed meanwhile, by its type's promise.
     unsafe { bindings::dsm_has_other_root(task.as_raw()) }
+}
+
+/// Whether a process is in another mount namespace than PID 1.
+pub(crate) fn has_other_mounts(task: TaskRef<'_>) -> bool {
+    // SAFETY: neither task is freed meanwhile, by their type's promise.
+    super::task::with_init(|init| unsafe { bindings::dsm_has_other_mounts(task.as_raw(), init.as_raw()) })
 }

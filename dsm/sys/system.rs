@@ -48,17 +48,40 @@ pub(crate) unsafe fn of_capability(
     machine::of_capability(capability).filter(|_| unsafe { bindings::dsm_is_initial_user_ns(ns) })
 }
 
+/// An open file, or one that is being opened.
+pub(crate) type Opened = bindings::dsm_file;
+
+/// # Safety
+///
+/// `file` is a hook's argument.
+#[inline]
+pub(crate) unsafe fn opened(file: *const bindings::file) -> Opened {
+    let mut opened = Opened::default();
+    // SAFETY: by the caller's promise.
+    unsafe { bindings::dsm_opened_file(file, &mut opened) };
+    opened
+}
+
+impl Opened {
+    /// Whether it is a terminal.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_char_device && machine::is_terminal(self.major, self.minor)
+    }
+
+    /// Whether it is a device that not every zone may read and command.
+    pub(crate) fn is_closed_device(&self) -> bool {
+        self.is_block_device || self.is_terminal() || self.is_char_device && !machine::is_harmless_device(self.major, self.minor)
+    }
+}
+
 /// What it takes to open a file: a disk without its file system, a device that reaches other machines, what a process shows
 /// of itself, or what root may write in the kernel's file systems.
 ///
 /// # Safety
 ///
-/// `file` is a file that is being opened.
+/// The file is being opened.
 #[inline]
-pub(crate) unsafe fn of_file(file: *const bindings::file) -> Part {
-    let mut opened = bindings::dsm_file::default();
-    // SAFETY: by the caller's promise.
-    unsafe { bindings::dsm_opened_file(file, &mut opened) };
+pub(crate) unsafe fn of_file(opened: &Opened) -> Part {
     match opened {
         _ if opened.is_block_device => Part::Machine(SystemPermission::RawIo),
         _ if opened.is_char_device => machine::of_device(opened.major, opened.minor),

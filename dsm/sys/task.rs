@@ -387,6 +387,12 @@ impl Program<'_> {
         unsafe { CredRef::from_raw(bindings::dsm_bprm_cred(self.bprm)) }
     }
 
+    /// Its file, if that gives the process another user or group, or further capabilities.
+    pub(crate) fn privileged_file(&self) -> Option<super::files::Pinned<'_>> {
+        // SAFETY: the program's parameters do not change while the hook runs, and the file is open until then.
+        unsafe { bindings::dsm_bprm_gains(self.bprm).then(|| super::files::Pinned::new(super::files::Dentry::of_file(self.file))) }
+    }
+
     /// Tells the loader not to trust its caller's environment.
     pub(crate) fn secure(&self) {
         // SAFETY: the hook may change the program's parameters while it runs.

@@ -214,7 +214,7 @@ attribute-sets:
 operations:
   enum-model: unified
   list:
-    - {name: status-get, doc: "Get the module's state and counters; a caller without CAP_MAC_ADMIN gets only the version and mode", attribute-set: status, do: {reply: {attributes: [module-version, mode, policy-version, policy-epoch, snid, cluster, key-epoch, nodes, tasks, sockets, anchor, hooks, counter, instance, phase, signers-version, image-format]}}}
+    - {name: status-get, doc: "Get the module's state and counters; a caller without CAP_MAC_ADMIN gets only the version and mode", attribute-set: status, do: {reply: {attributes: [module-version, mode, policy-version, policy-epoch, snid, cluster, key-epoch, nodes, tasks, sockets, anchor, hooks, counter, instance, phase, signers-version, image-format, lapses]}}}
     - {name: config-set, doc: "Set the node's SnID, cluster, anchor or phase; changing the SnID clears the node map and the keys", attribute-set: config, do: {request: {attributes: [snid, cluster, anchor, phase]}}}
     - {name: policy-begin, doc: "Open a transaction for an image of size bytes; replaces the caller's open transaction", attribute-set: policy, do: {request: {attributes: [size]}}}
     - {name: policy-data, doc: "Send one chunk of the image", attribute-set: policy, do: {request: {attributes: [offset, data]}}}

@@ -15,6 +15,6 @@ pub mod table;
 
 #[doc(hidden)]
 pub use compat::ports;
-pub use compat::{condition, instance, outside, policy, unix, workload};
+pub use compat::{condition, files, instance, outside, policy, unix, workload};
 pub use engine::*;
 pub use heap::Heap;

@@ -4,13 +4,14 @@
 
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
-use crate::engine::files::{Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH};
+use crate::engine::files::{Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH, NFS};
 use crate::engine::instance::Name;
-use crate::engine::{machine, Class, Decision, Reason, ScId, Told};
-use crate::hooks::{carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict};
+use crate::engine::machine::{self, Part};
+use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
+use crate::hooks::{self, carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict};
 use crate::state::files::{self, View};
-use crate::state::{policy, records, tasks};
-use crate::sys::files::{acting, Acting, Dentry, Heap, Room};
+use crate::state::{objects, policy, records, tasks};
+use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -86,7 +87,18 @@ pub(super) fn record(view: &View, rule: u32) {
     }
 }
 
+/// For a device or a file of sysfs that only a sandbox has: the mount point by which rules know it.
+fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> {
+    let point = if inode.is_device() { b"/dev" } else { (inode.magic == machine::SYSFS).then_some(b"/sys")? };
+    (!at.is_mounted()).then_some(point)
+}
+
 impl<'a> Check<'a> {
+    /// The check of a zone that acts with its own credentials.
+    pub(super) fn of(zone: ScId, view: &'a View, hook: &'static str, held: &'a Held<'a>) -> Self {
+        Self { view, held, zone, private_only: false, hook }
+    }
+
     pub(super) fn tree(&self) -> &'a Tree<Heap> {
         &self.view.rules.tree
     }
@@ -110,7 +122,7 @@ impl<'a> Check<'a> {
         'a: 'r,
     {
         let (device, words) = file.position(room, self.held)?;
-        Some(self.view.places.at_replaced(self.tree(), device, words))
+        Some(self.view.places.at_replaced(self.tree(), self.view.places.device(device), words))
     }
 
     /// The zone's request, now.
@@ -126,17 +138,84 @@ impl<'a> Check<'a> {
         self.conclude(self.decide(file, access, usage), file, access.name())
     }
 
+    /// The same for a change that does not open the file. In the kernel's file systems, it needs the system permission that
+    /// an open for writing would.
+    #[inline(always)]
+    pub(super) fn change(&self, file: Dentry<'_>, usage: Use) -> Verdict {
+        if let Part::Machine(permission) = machine::of_file_system(file.magic()) {
+            self.change_machine(file, permission)?;
+        }
+        self.access(file, Access::Write, usage)
+    }
+
+    #[cold]
+    fn change_machine(&self, file: Dentry<'_>, permission: SystemPermission) -> Verdict {
+        let owned = Some(file).filter(|file| file.inode(self.held).is_some()).or_else(|| file.parent(self.held));
+        match self.mode() != FileMode::Open && owned.is_none_or(|it| it.is_used_as_root(self.held)) {
+            true => hooks::machine::change(self.zone, permission, self.hook, self.mode() == FileMode::Audit),
+            false => Ok(()),
+        }
+    }
+
     #[inline(never)] // The position takes room on the stack.
     fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
         let (tree, request, mut room) = (self.tree(), self.request(access), Room::new());
         let at = self.locate(file, &mut room);
-        let object = File::new(file, usage, at.as_ref().is_none_or(Position::is_mounted), self.held);
-        match at {
-            _ if object.inode.magic == machine::MQUEUE => tree.decide(&request, &tree.locate(b"/dev/mqueue"), &object),
-            Some(at) => tree.decide(&request, &at, &object),
+        let object = File::new(file, (access, usage), at.as_ref(), self.held);
+        match &at {
+            _ if object.inode.magic == machine::MQUEUE => self.decide_by_path(&request, b"/dev/mqueue", &object),
+            Some(at) => match usual_point(&object.inode, at).filter(|_| usage != Use::Attributes) {
+                Some(point) => self.decide_below(&request, (point, at), &object),
+                None => tree.decide(&request, at, &object),
+            },
             // It may be any file of its file system.
-            None if self.view.places.at(tree, object.inode.device, &[]).has_closed_files() => tree.refuse(FileMode::Confined),
+            None if self.has_closed_files(file, object.inode.device) => tree.refuse(FileMode::Confined),
             None => tree.refuse(self.mode()),
+        }
+    }
+
+    fn has_closed_files(&self, file: Dentry<'_>, device: u32) -> bool {
+        let device = self.view.places.device(if file.magic() == machine::NFS { device | NFS } else { device });
+        self.view.places.at(self.tree(), device, &[]).has_closed_files()
+    }
+
+    #[inline(never)] // The path takes room on the stack.
+    fn decide_by_path(&self, request: &Request, path: &[u8], object: &File<'_>) -> FileDecision {
+        self.tree().decide(request, &self.tree().locate(path), object)
+    }
+
+    #[inline(never)] // So does this one.
+    fn decide_below(&self, request: &Request, (point, at): (&[u8], &Position<'_, Heap>), object: &File<'_>) -> FileDecision {
+        let mut path = PathBuf::ROOT;
+        at.write_below(point, &mut path);
+        self.decide_by_path(request, path.as_bytes(), object)
+    }
+
+    /// Checks an operation that makes a set-id program or a device node. A zone may keep a copy of one in its private path.
+    /// That gets a mark, and [has no effect](super::planted). A container may also install set-id programs in its own
+    /// root, as a build step does, because only root reaches that from outside.
+    pub(super) fn only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        let root = file.root(self.held).filter(|_| permission == "set_id" && file.magic() == machine::OVERLAY);
+        let is_given = |root: Inode| objects::given(&root, self.held).contains(&self.zone);
+        if self.mode() == FileMode::Open || root.and_then(|it| it.inode(self.held)).is_some_and(is_given) {
+            return Ok(());
+        }
+        if !self.is_own(file) {
+            self.never(file, permission)?;
+        }
+        self.mark(file);
+        Ok(())
+    }
+
+    #[inline(never)] // The position takes room on the stack.
+    fn is_own(&self, file: Dentry<'_>) -> bool {
+        self.locate(file, &mut Room::new()).is_some_and(|at| self.tree().is_own(&self.request(Access::Write), &at))
+    }
+
+    /// Records that the zone has made an existing file what it is, if the zone is confined.
+    pub(super) fn mark(&self, file: Dentry<'_>) {
+        if let (Some(inode), true) = (file.inode(self.held), self.tree().mode(self.zone) != FileMode::Open) {
+            objects::set_maker(file, inode.id, self.zone, self.held);
         }
     }
 
@@ -158,7 +237,8 @@ impl<'a> Check<'a> {
     #[cold]
     #[inline(never)] // The path takes room on the stack.
     fn report_file(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
-        let (mut path, is_mounted) = self.path_of(file);
+        let mut path = PathBuf::ROOT;
+        let is_mounted = self.write_path(file, &mut path);
         // No policy names a longer path, so its directory serves as well.
         while path.as_bytes().len() > MAX_PATH || audit::escaped_len(path.as_bytes()) >= ESCAPED_PATH {
             path.pop();
@@ -170,8 +250,11 @@ impl<'a> Check<'a> {
     }
 
     #[inline(never)] // The position takes room on the stack.
-    fn path_of(&self, file: Dentry<'_>) -> (PathBuf, bool) {
-        self.locate(file, &mut Room::new()).map_or((PathBuf::of(b"/"), false), |at| at.path())
+    fn write_path(&self, file: Dentry<'_>, path: &mut PathBuf) -> bool {
+        let inode = file.inode(self.held).unwrap_or_default();
+        self.locate(file, &mut Room::new()).is_some_and(|at| {
+            usual_point(&inode, &at).map(|point| at.write_below(point, path)).is_some() || at.write_path(path)
+        })
     }
 
     /// Logs a decision and carries it out. An access that goes ahead is logged once in a while, so that a busy file

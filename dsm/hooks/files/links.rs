@@ -1,96 +1,122 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process follow a symbolic link that a confined zone may have planted? Corresponds to
-//! `security_inode_follow_link()`.
+//! May a process follow a symbolic link that a confined zone has planted? Corresponds to `security_inode_follow_link()`.
+//! This also notices when a listed path comes to lead elsewhere.
 //!
 //! A program such as logrotate works as root in a service's directories. A link from there to any other place would make
 //! it read or write that place for the service, so only confined zones, whose own rules apply, may follow one.
 
 use super::check::Check;
-use crate::engine::files::{leads_within, Area, Creator, FileMode, Writers};
+use super::planted::{self, Exposure};
+use crate::engine::files::{leads_within, levels_up, with_move, FileMode, PathBuf, Position};
 use crate::engine::ScId;
-use crate::hooks::Verdict;
-use crate::state::{files, launch, objects, tasks};
-use crate::sys::files::{self as sys, Dentry, Link, Room};
+use crate::hooks::{Refused, Verdict};
+use crate::state::files::{self, lookup};
+use crate::state::{followed, launch};
+use crate::sys::files::{self as sys, acting, Acting, Dentry, Heap, Pinned, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task;
+use kernel::prelude::*;
 
 /// Whether a link needs the check of [`follow`]. Does not sleep.
 #[inline(always)]
-pub(crate) fn is_suspect(link: Dentry<'_>) -> bool {
-    ptrmap::read(|held| follower(held).is_some_and(|check| !link.is_internal() && planter(&check, link).is_some()))
-        // A virtual environment's `python` is such a link, and systemd takes care by itself.
-        && !sys::only_looks_or_executes()
-        && !launch::is_service_manager()
+pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
+    !link.is_internal() && ptrmap::read(|held| unseen(link, held).is_some() || suspect(link, held).is_some())
+}
+
+/// The version of a link on a listed path that the view may not know.
+#[inline(always)]
+fn unseen(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
+    // The module's own look-ups hold the lock that resolving takes.
+    files::view(held).filter(|view| view.may_lack(link) && !matches!(acting(held), Acting::Kernel))?;
+    let version = is_listed(link, held).then(|| link.inode(held))??.version();
+    (!lookup::is_seen(version)).then_some(version)
+}
+
+#[inline(never)] // The position takes room on the stack.
+fn with_position<R>(file: Dentry<'_>, held: &Held<'_>, f: impl FnOnce(&Position<'_, Heap>) -> R) -> Option<R> {
+    Some(f(&files::view(held)?.locate(file, &mut Room::new(), held)?))
+}
+
+/// Whether a file decides where a listed path or a home directory is.
+fn is_listed(file: Dentry<'_>, held: &Held<'_>) -> bool {
+    with_position(file, held, |at| at.is_on_a_path() || at.is_watched() || at.leads_to_keys()) == Some(true)
 }
 
 /// The check of the running process, if it is not confined and some zone is.
 #[inline(always)]
 fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
-    let view = files::view(held).filter(|view| view.rules.tree.confines())?;
-    let zone = tasks::current(held);
-    let check = Check { view, held, zone, private_only: false, hook: "inode_follow_link" };
-    (!zone.is_exempt() && check.mode() == FileMode::Open).then_some(check)
+    planted::running("inode_follow_link", held).filter(|check| !check.zone.is_exempt() && check.mode() == FileMode::Open)
 }
 
-/// Who may have made a link: the zones that may write its place, or else its creator in a shared place; and their mode.
-#[inline(never)] // The position takes room on the stack.
-fn planter(check: &Check<'_>, link: Dentry<'_>) -> Option<(Writers, Option<ScId>, FileMode)> {
-    let (tree, mut room) = (check.tree(), Room::new());
-    let at = check.locate(link, &mut room)?;
-    let writers = tree.writers(&at);
-    if !writers.is_empty() {
-        // A zone cannot make a link on a listed path, unless it may move the link's directory there.
-        let is_roots = at.is_on_a_path() && {
-            let directory = check.locate(link.parent(check.held)?, &mut room)?;
-            tree.writers(&directory).is_empty()
-        };
-        return (!is_roots).then(|| (writers, writers.only(), tree.mode_of(writers)));
-    }
-    tree.depth_in(&at, Area::Shared)?;
-    match objects::creator(link.inode(check.held)?.id, check.held) {
-        Creator::Zone(zone) if tree.mode(zone) != FileMode::Open => Some((writers, Some(zone), tree.mode(zone))),
-        _ => None,
-    }
+#[inline(always)]
+fn suspect(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
+    // A virtual environment's `python` is such a link, and systemd takes care by itself.
+    planted::exposure(&follower(held)?, link).filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
 }
 
-/// May the process follow a suspect link? Sleeps.
+/// May the process follow a link? Sleeps.
 #[cold]
-pub(crate) fn follow(dentry: Dentry<'_>, link: Link<'_>) -> Verdict {
-    let inside = ptrmap::read(|_| Sleeper::enter());
-    // In a container, the link leads to the container's own files.
-    if task::is_chrooted() {
-        return Ok(());
+pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
+    let (inside, dentry, mut buffer) = (ptrmap::read(|_| Sleeper::enter()), link.dentry(), [0; 512]);
+    let target = link.read_link(&mut buffer, &inside);
+    if let Some(version) = ptrmap::read(|held| unseen(dentry, held)) {
+        files::learn(version, target.unwrap_or_default(), &inside);
     }
-    let mut buffer = [0; 512];
-    let target = link.read(&mut buffer, &inside).and_then(|len| buffer.get(..len));
-    ptrmap::read(|held| {
-        let Some(((writers, zone, mode), check)) = follower(held).and_then(|it| Some((planter(&it, dentry)?, it))) else {
-            return Ok(());
-        };
-        if target.is_some_and(|target| is_harmless(&check, dentry, writers, target)) {
-            return Ok(());
+    // In a container, the link leads to the container's own files.
+    let Some(exposure) = ptrmap::read(|held| suspect(dentry, held)).filter(|_| !task::is_chrooted()) else {
+        return Ok(());
+    };
+    // A link of the zone's may have led here, to borrow this one.
+    let borrower = || followed::has(dentry.name(&mut [0; 255])).then(|| exposure.writers.only().unwrap_or(ScId::KERNEL));
+    let Some(planter) = exposure.planter(link, &inside).or_else(borrower) else {
+        return Ok(());
+    };
+    ptrmap::read(|held| match follower(held) {
+        Some(check) if !target.is_some_and(|target| is_harmless(&check, (dentry, target), exposure)) => {
+            exposure.refuse(&check, planter, dentry, "follow")
         }
-        let mut result = check.tree().refuse(mode);
-        result.owner = zone.unwrap_or(ScId::KERNEL);
-        check.conclude(result, dentry, "follow")
-    })
+        _ => Ok(()),
+    })?;
+    followed::add(target.unwrap_or_default()).map_err(|_| Refused)
 }
 
 #[inline(never)] // The position takes room on the stack.
-fn is_harmless(check: &Check<'_>, link: Dentry<'_>, writers: Writers, target: &[u8]) -> bool {
-    check.locate(link, &mut Room::new()).is_some_and(|at| leads_within(&at, writers, target))
+fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure: Exposure) -> bool {
+    check.locate(link, &mut Room::new()).is_some_and(|at| leads_within(&at, exposure.writers, target))
+        || (exposure.writers.is_empty() && levels_up(target).is_some_and(|up| planted::volume_owner(check, link, up).is_some()))
 }
 
-/// The running process is about to make a symbolic link. If it is on a listed path, that path is resolved again.
-pub(crate) fn making(name: Dentry<'_>) {
-    let is_on_a_path = |held: &Held<'_>| {
-        let (view, mut room) = (files::view(held)?, Room::new());
-        let (device, words) = name.position(&mut room, held)?;
-        Some(view.places.at(&view.rules.tree, device, words).is_on_a_path())
-    };
-    if ptrmap::read(is_on_a_path) == Some(true) {
+/// The running process is about to make or remove a symbolic link. If it is on a listed path, that path is resolved again.
+pub(crate) fn changing(link: Dentry<'_>) {
+    if ptrmap::read(|held| is_listed(link, held)) {
         files::links_changed();
+    }
+}
+
+/// The same for a rename. The position of a mount's root changes with that of a directory above it. Sleeps.
+pub(crate) fn renaming(file: Dentry<'_>, name: Dentry<'_>) -> Result {
+    changing(file);
+    changing(name);
+    let moves_a_root = |held: &Held<'_>| {
+        file.inode(held).is_some_and(|it| it.is_directory()) && with_position(file, held, |at| at.is_above_a_root()) == Some(true)
+    };
+    let Some(inside) = ptrmap::read(|held| moves_a_root(held).then(Sleeper::enter)) else {
+        return Ok(());
+    };
+    let [from, to] = &mut *files::scratch(2)? else {
+        return Ok(());
+    };
+    let write = |end, path: &mut PathBuf| {
+        let write = |at: &Position<'_, Heap>| {
+            at.write_below(b"/", path);
+            at.device()
+        };
+        ptrmap::read(|held| with_position(end, held, write))
+    };
+    match write(file, from).and(write(name, to)) {
+        Some(device) => with_move(device, [from.as_bytes(), to.as_bytes()], |record| files::moving(record, &inside)),
+        None => Ok(()),
     }
 }

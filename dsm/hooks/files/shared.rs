@@ -5,11 +5,11 @@
 
 use super::check::{is_checked, record, Check};
 use super::object::Ipc;
-use crate::engine::files::{container_mounts, Access, Area, Creator, Mount};
+use crate::engine::files::{self as engine, container_mounts, Access, Area, Creator, FileMode, Mount};
 use crate::engine::{machine, ScId};
 use crate::hooks::Verdict;
 use crate::state::{files, objects, tasks};
-use crate::sys::files::{acting, acting_user, Acting, Dentry, Room};
+use crate::sys::files::{acting, acting_user, Acting, Dentry, Inode, Room};
 use crate::sys::mounts::{self, Found, Lookup, Table};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -23,18 +23,26 @@ const IPC_PATH: &[u8] = b"/dev/shm";
 /// policy can confine it while it runs. Those of `default` matter only to confined zones.
 fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     let (zone, view) = (tasks::current(held).max(ScId::DEFAULT), files::view(held)?);
-    (is_checked(zone) || view.rules.tree.confines()).then_some(Check { view, held, zone, private_only: false, hook: "" })
+    (is_checked(zone) || view.rules.tree.confines()).then(|| Check::of(zone, view, "", held))
 }
 
 /// The running process has created a file. It may hold any lock of the file system, so this does not sleep.
-pub(crate) fn created(file: Dentry<'_>, id: u64, user: u32) {
+pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
     ptrmap::read(|held| {
         let Some(check) = creator(held).filter(|_| !matches!(acting(held), Acting::Kernel)) else {
             return;
         };
-        let is_queue = file.root(held).and_then(|it| it.inode(held)).is_some_and(|it| it.magic == machine::MQUEUE);
-        if is_queue || check.locate(file, &mut Room::new()).is_some_and(|at| check.tree().depth_in(&at, Area::Shared).is_some()) {
-            objects::set_creator(id, check.zone, user);
+        let magic = file.magic();
+        // A pseudo-terminal gets the number of an earlier one, whose inode may still be in use.
+        if magic == machine::DEVPTS {
+            objects::forget(inode.id);
+        }
+        let is_shared = || check.locate(file, &mut Room::new()).is_some_and(|at| check.tree().depth_in(&at, Area::Shared).is_some());
+        if matches!(magic, machine::MQUEUE | machine::DEVPTS) || is_shared() {
+            objects::set_creator(inode.id, check.zone, inode.user);
+        }
+        if (inode.is_link() || inode.is_set_id() || inode.is_device()) && check.mode() != FileMode::Open {
+            objects::set_maker(file, inode.id, check.zone, held);
         }
     });
 }
@@ -54,7 +62,7 @@ pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
         if objects::creator(id, held) == Creator::Zone(zone) {
             return Ok(());
         }
-        let check = Check { view, held, zone, private_only: false, hook };
+        let check = Check::of(zone, view, hook, held);
         let at = check.tree().locate(IPC_PATH);
         let result = check.tree().decide(&check.request(Access::Write), &at, &Ipc { id, user, held });
         record(view, result.decision.rule);
@@ -63,17 +71,32 @@ pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
 }
 
 /// A process leaves `default` for a zone. If it is a container's, the zone gets the container's root, and the mounts from
-/// the engine's storage: volumes, `resolv.conf` and the like. The caller holds no lock of a file. Sleeps.
+/// the engine's storage: volumes, `resolv.conf` and the like. It also gets the disks and shares that only its sandbox has,
+/// because no rule can name them. The caller holds no lock of a file. Sleeps.
 pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Result {
     if !is_checked(zone) || ptrmap::read(|held| files::view(held).is_none()) {
         return Ok(());
     }
     files::settle_links(inside);
-    if mounts::has_other_root(task) {
-        files::renew(inside)?;
-        container_mounts(&Table::open(task, false)?.read()?, |mount| take_mount(task, mount, zone).unwrap_or(false));
+    let is_container = mounts::has_other_root(task);
+    if !is_container && !mounts::has_other_mounts(task) {
+        return Ok(());
+    }
+    files::renew(inside)?;
+    let table = Table::open(task, false)?.read()?;
+    if is_container {
+        container_mounts(&table, |mount| take_mount(task, mount, zone).unwrap_or(false));
+    } else {
+        for mount in engine::mounts(&table).filter(is_unknown) {
+            take_mount(task, &mount, zone);
+        }
     }
     Ok(())
+}
+
+/// Whether PID 1 has no part of a mount's file system.
+fn is_unknown(mount: &Mount<'_>) -> bool {
+    ptrmap::read(|held| files::view(held).is_some_and(|view| !view.places.at(&view.rules.tree, mount.device, &[]).is_mounted()))
 }
 
 /// The same for a running process, which may also have created objects while it was in `default`. Sleeps.
@@ -87,17 +110,17 @@ pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
 #[inline(never)] // The paths take room on the stack.
 fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
     let point = mount.point();
-    let found = Found::at(task, point.as_c_str(), Lookup::Full)?;
+    let found = Found::at(task, point.as_c_str(), Lookup::Full).ok()?;
     ptrmap::read(|held| {
         let (view, mut room) = (files::view(held)?, Room::new());
-        let (inode, (device, words)) = (found.dentry().inode(held)?, found.dentry().position(&mut room, held)?);
-        let at = view.places.at(&view.rules.tree, device, words);
+        let (inode, at) = (found.dentry().inode(held)?, view.locate(found.dentry(), &mut room, held)?);
         // An engine whose storage is elsewhere still has an overlay for each container.
-        let is_root = point.as_bytes() == b"/" && inode.magic == machine::OVERLAY && words.is_empty();
+        let is_root = point.as_bytes() == b"/" && inode.magic == machine::OVERLAY && found.dentry().parent(held).is_none();
         // Directories near the top, such as /var/lib/docker/containers, hold the data of all containers.
-        let is_given = is_root || view.rules.tree.depth_in(&at, Area::Engine) >= Some(2);
-        if is_given && device == mount.device {
-            objects::give(inode.id, zone);
+        let is_stored = view.rules.tree.depth_in(&at, Area::Engine) >= Some(2) || at.is_volume();
+        let is_given = is_root || is_stored || (!at.is_placed() && !inode.is_kernels);
+        if is_given && inode.device == mount.device {
+            objects::give(&inode, zone);
         }
         Some(is_given || !at.is_mounted())
     })

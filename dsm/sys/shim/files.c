@@ -1,18 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 /* Where a file is, what it is, and what an operation does to it. Also the hooks that every open and every inode pass. */
+#include <linux/backing-dev.h>
 #include <linux/btrfs.h>
 #include <linux/compat.h>
 #include <linux/cred.h>
 #include <linux/dcache.h>
 #include <linux/delayed_call.h>
+#include <linux/fiemap.h>
+#include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fs_struct.h>
 #include <linux/fscrypt.h>
 #include <linux/fsverity.h>
+#include <linux/io_uring/cmd.h>
 #include <linux/ipc.h>
+#include <linux/jhash.h>
 #include <linux/magic.h>
 #include <linux/sched/task.h>
 #include <linux/seqlock.h>
+#include <linux/termios.h>
 #include <linux/unaligned.h>
 
 #include <asm/unistd.h>
@@ -59,8 +65,57 @@ static __always_inline u64 last_word(const unsigned char *name, unsigned int len
 	return read_word_at_a_time(name) & masks[len];
 }
 
-/* Returns 0, -EAGAIN if anything was renamed since `renames` was read, or -ESTALE if the file has no position. */
-static __always_inline int trace(const struct dentry *dentry, struct dsm_position *at, unsigned int renames)
+/* Puts a name in front of the words that begin at `word`, and returns their new beginning. */
+static __always_inline u64 *prepend(struct dsm_position *at, u64 *word, const unsigned char *name, unsigned int len)
+{
+	if (unlikely(word <= at->words + MAX_NAME / 8))
+		word = make_room(at, word);
+	if (likely(len < 8)) {
+		*--word = last_word(name, len);
+	} else {
+		size_t whole = min(len, MAX_NAME) / 8;
+
+		*--word = last_word(name + 8 * whole, len < MAX_NAME ? len % 8 : 0);
+		while (whole--)
+			*--word = get_unaligned((const u64 *)name + whole);
+	}
+	return word;
+}
+
+/*
+ * The exports of one NFS file system share a superblock, and each has a root of its own. Such a root holds its
+ * "server:/path", from which nfs_path() builds the source in mountinfo. The lock keeps that until the dentry is dead.
+ */
+static noinline int prepend_export(struct dentry *root, struct dsm_position *at)
+{
+	u64 *word = at->words + at->first;
+	const char *export, *end;
+
+	guard(spinlock)(&root->d_lock);
+	export = root->d_fsdata;
+	if (__lockref_is_dead(&root->d_lockref) || !d_is_dir(root) || !export)
+		return -ESTALE;
+	for (end = export + strnlen(export, PATH_MAX); end > export;) {
+		unsigned char name[MAX_NAME + 8] = {};
+		const char *start = end;
+
+		while (start > export && start[-1] != '/')
+			start--;
+		memcpy(name, start, min_t(size_t, end - start, MAX_NAME));
+		if (start < end)
+			word = prepend(at, word, name, end - start);
+		end = start > export ? start - 1 : start;
+	}
+	at->first = word - at->words;
+	at->device |= DSM_NFS_DEVICE;
+	return 0;
+}
+
+/*
+ * Returns 0, -EAGAIN if anything was renamed since `renames` was read, or -ESTALE if the file has no position. Without
+ * `exports`, a position on NFS has its real device, which the engine does not know.
+ */
+static __always_inline int trace(const struct dentry *dentry, struct dsm_position *at, unsigned int renames, bool exports)
 {
 	u64 *word = at->words + DSM_POSITION_WORDS;
 
@@ -75,19 +130,11 @@ static __always_inline int trace(const struct dentry *dentry, struct dsm_positio
 			return -EAGAIN;
 		if (parent == dentry) {
 			at->first = word - at->words;
-			return READ_ONCE(dentry->d_flags) & DCACHE_DISCONNECTED ? -ESTALE : 0;
+			if (READ_ONCE(dentry->d_flags) & DCACHE_DISCONNECTED)
+				return -ESTALE;
+			return exports && dentry->d_sb->s_magic == NFS_SUPER_MAGIC ? prepend_export((struct dentry *)dentry, at) : 0;
 		}
-		if (unlikely(word <= at->words + MAX_NAME / 8))
-			word = make_room(at, word);
-		if (likely(len < 8)) {
-			*--word = last_word(name, len);
-		} else {
-			size_t whole = min(len, MAX_NAME) / 8;
-
-			*--word = last_word(name + 8 * whole, len < MAX_NAME ? len % 8 : 0);
-			while (whole--)
-				*--word = get_unaligned((const u64 *)name + whole);
-		}
+		word = prepend(at, word, name, len);
 		dentry = parent;
 	}
 	return -ESTALE;
@@ -99,7 +146,7 @@ bool dsm_position(const struct dentry *dentry, struct dsm_position *at)
 	bool is_locked = false;
 	int error;
 
-	while ((error = trace(dentry, at, read_seqbegin(&rename_lock))) == -EAGAIN && !is_locked) {
+	while ((error = trace(dentry, at, read_seqbegin(&rename_lock), true)) == -EAGAIN && !is_locked) {
 		read_seqlock_excl(&rename_lock);
 		is_locked = true;
 	}
@@ -116,16 +163,22 @@ const struct dentry *dsm_parent(const struct dentry *dentry)
 	return parent == dentry ? NULL : parent;
 }
 
-/* NULL while the file system is being unmounted. */
+/* NULL while the file system is being unmounted, and for NFS, where it stands for whichever export was mounted first. */
 const struct dentry *dsm_file_system_root(const struct dentry *dentry)
 {
-	return READ_ONCE(dentry->d_sb->s_root);
+	return dentry->d_sb->s_magic == NFS_SUPER_MAGIC ? NULL : READ_ONCE(dentry->d_sb->s_root);
 }
 
 /* The generation tells reused numbers apart, and the subvolumes of btrfs, which share their numbers. */
 static u64 id_of(const struct inode *inode)
 {
 	return inode->i_ino ^ ((u64)inode->i_sb->s_dev << 32 | inode->i_generation) * GOLDEN_RATIO_64;
+}
+
+/* Whether this machine's administrators have mounted its file system, and a look-up there cannot hang. */
+bool dsm_is_local(const struct dentry *dentry)
+{
+	return dsm_is_trusted(dentry->d_sb) && dentry->d_sb->s_magic != AUTOFS_SUPER_MAGIC;
 }
 
 /* False if the dentry has no file. */
@@ -139,15 +192,64 @@ bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out)
 	*out = (struct dsm_inode){
 		.id = id_of(inode),
 		.magic = sb->s_magic,
+		.changed = (u64)inode_get_ctime_sec(inode) << 32 | inode_get_ctime_nsec(inode),
 		.device = sb->s_dev,
 		.major = S_ISCHR(inode->i_mode) ? imajor(inode) : 0,
 		.minor = iminor(inode),
 		.user = __kuid_val(inode->i_uid),
 		.mode = inode->i_mode,
-		.is_local = dsm_is_trusted(sb) && sb->s_magic != AUTOFS_SUPER_MAGIC,
 		.is_users = sb->s_user_ns != &init_user_ns,
+		.is_kernels = sb->s_bdi == &noop_backing_dev_info && !sb->s_bdev,
+		.is_swap = IS_SWAPFILE(inode),
 	};
 	return true;
+}
+
+bool dsm_has_marks(const struct dentry *dentry)
+{
+	return has_marks(dentry->d_sb);
+}
+
+bool dsm_is_link(const struct dentry *dentry)
+{
+	return d_is_symlink(dentry);
+}
+
+/* Whether a rename can change where a listed path or a home directory is. The caller has locked both directories. */
+bool dsm_may_redirect(const struct dentry *source, const struct dentry *target)
+{
+	return !d_is_reg(source) || d_is_symlink(target) || !strcmp((const char *)target->d_name.name, "passwd");
+}
+
+/* Copies as much of its name as fits, and returns that length. */
+size_t dsm_name(const struct dentry *dentry, u8 *name, size_t size)
+{
+	guard(spinlock)(&((struct dentry *)dentry)->d_lock);
+	size = min_t(size_t, size, dentry->d_name.len);
+	memcpy(name, dentry->d_name.name, size);
+	return size;
+}
+
+/* Whether the running process has this file open for reading and writing, as its input, output or error stream. */
+bool dsm_is_standard_stream(const struct dentry *dentry)
+{
+	bool found = false;
+
+	for (unsigned int fd = 0; fd < 3 && !found && current->files; fd++) {
+		struct file *file = fget(fd);
+
+		if (!file)
+			continue;
+		found = file_inode(file) == d_inode_rcu(dentry) && file->f_mode & FMODE_READ && file->f_mode & FMODE_WRITE;
+		fput(file);
+	}
+	return found;
+}
+
+/* A number that stays the same during a system call, and seldom does from one call to the next. */
+u64 dsm_call_signature(void)
+{
+	return jhash(task_pt_regs(current), sizeof(struct pt_regs), 0);
 }
 
 const struct dentry *dsm_file_dentry(const struct file *file)
@@ -232,31 +334,63 @@ u32 dsm_change_of_acl(const struct dentry *dentry)
 	return d_is_reg(dentry) && d_inode(dentry)->i_mode & S_ISGID ? DSM_CHANGE_SET_ID : DSM_CHANGE_ATTRIBUTES;
 }
 
-/* These need no descriptor that is open for writing, and pass no other hook. */
+static inline bool is_device(umode_t mode)
+{
+	return S_ISCHR(mode) || S_ISBLK(mode);
+}
+
+/* An ioctl needs no descriptor that is open for writing, and passes no other hook. So one that is not known is a change. */
 u32 dsm_change_of_ioctl(const struct file *file, u32 command)
 {
-	if (!S_ISREG(file_inode(file)->i_mode) && !S_ISDIR(file_inode(file)->i_mode))
+	const umode_t mode = file_inode(file)->i_mode;
+
+	if (!S_ISREG(mode) && !S_ISDIR(mode) && !is_device(mode))
 		return DSM_CHANGE_NONE;
 	switch (command) {
+	case FIOASYNC:
+	case FIOCLEX:
+	case FIONBIO:
+	case FIONCLEX:
+	case FIONREAD:
+	case TCGETS:
+	case TCGETS2:
+	case TIOCGPGRP:
+	case TIOCGWINSZ:
+		return DSM_CHANGE_NONE;
+	}
+	if (is_device(mode))
+		return DSM_CHANGE_COMMAND;
+	switch (command) {
+	case BTRFS_IOC_DEV_INFO:
+	case BTRFS_IOC_INO_LOOKUP:
+	case BTRFS_IOC_INO_LOOKUP_USER:
+	case BTRFS_IOC_SPACE_INFO:
+	case FIBMAP:
+	case FIGETBSZ:
+	case FIOQSIZE:
+	case FS_IOC_FIEMAP:
+	case FS_IOC_GET_ENCRYPTION_KEY_STATUS:
+	case FS_IOC_GET_ENCRYPTION_POLICY:
+	case FS_IOC_GET_ENCRYPTION_POLICY_EX:
+	case FS_IOC_MEASURE_VERITY:
+	case FS_IOC_READ_VERITY_METADATA:
+		return DSM_CHANGE_NONE;
 	case BTRFS_IOC_SNAP_CREATE:
 	case BTRFS_IOC_SNAP_CREATE_V2:
 	case BTRFS_IOC_SNAP_DESTROY:
 	case BTRFS_IOC_SNAP_DESTROY_V2:
 		return DSM_CHANGE_SNAPSHOT;
-	case BTRFS_IOC_SUBVOL_CREATE:
-	case BTRFS_IOC_SUBVOL_CREATE_V2:
-	case BTRFS_IOC_SUBVOL_SETFLAGS:
-	case FS_IOC32_SETFLAGS:
-	case FS_IOC32_SETVERSION:
-	case FS_IOC_ENABLE_VERITY:
-	case FS_IOC_FSSETXATTR:
-	case FS_IOC_SETFLAGS:
-	case FS_IOC_SETVERSION:
+	/* Its number says that it reads. */
 	case FS_IOC_SET_ENCRYPTION_POLICY:
 		return DSM_CHANGE_ATTRIBUTES;
 	default:
-		return DSM_CHANGE_NONE;
+		return _IOC_DIR(command) == _IOC_READ ? DSM_CHANGE_NONE : DSM_CHANGE_ATTRIBUTES;
 	}
+}
+
+int dsm_hook_uring_cmd(struct io_uring_cmd *command)
+{
+	return is_device(file_inode(command->file)->i_mode) ? dsm_on_command(command->file) : 0;
 }
 
 u32 dsm_ipc_user(const struct kern_ipc_perm *object)
@@ -275,21 +409,22 @@ ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size)
 	return len;
 }
 
-static inline bool is_device(umode_t mode)
-{
-	return S_ISCHR(mode) || S_ISBLK(mode);
-}
-
 /* Whether the position alone shows that a zone may open an ordinary file. Under rcu_read_lock_sched. */
 static noinline bool is_known_open(const struct file *file, u32 zone, bool writes)
 {
 	struct dsm_position at __uninitialized;
 
 	return current_cred() == current_real_cred() && !dsm_opens_by_handle() &&
-	       file_inode(file)->i_sb->s_magic != MQUEUE_MAGIC &&
+	       file_inode(file)->i_sb->s_magic != MQUEUE_MAGIC && !IS_SWAPFILE(file_inode(file)) &&
 	       !(writes && file_inode(file)->i_mode & (S_ISUID | S_ISGID)) &&
-	       !trace(file->f_path.dentry, &at, raw_seqcount_begin(&rename_lock.seqcount)) &&
+	       !trace(file->f_path.dentry, &at, raw_seqcount_begin(&rename_lock.seqcount), false) &&
 	       dsm_known_open(zone, &at, writes);
+}
+
+/* Whether it may be one of the kernel's file systems, which a rule for a directory above it does not open. */
+static inline bool needs_own_rule(const struct super_block *sb)
+{
+	return sb->s_bdi == &noop_backing_dev_info && sb->s_magic != TMPFS_MAGIC && sb->s_magic != OVERLAYFS_SUPER_MAGIC;
 }
 
 int dsm_hook_file_open(struct file *file)
@@ -304,10 +439,12 @@ int dsm_hook_file_open(struct file *file)
 	if (zone)
 		known = is_known_open(file, zone, writes);
 	rcu_read_unlock_sched();
+	if (unlikely(!zone && is_global_init(current)) && init_opens(file))
+		return -EACCES;
 	/* System permissions apply to devices, and to the kernel's file systems, which have no disk. */
 	if (likely(known) && !is_device(file_inode(file)->i_mode) && (!writes || file_inode(file)->i_sb->s_bdev))
 		return 0;
-	return dsm_on_open(file, known ? DSM_OPEN_KNOWN : writes ? DSM_OPEN_WRITE : DSM_OPEN_READ);
+	return dsm_on_open(file, known && !(zone && writes && needs_own_rule(file_inode(file)->i_sb)));
 }
 
 /* A FUSE server chooses its inodes' numbers, and so could pass one off as any other file. */
@@ -316,12 +453,23 @@ static bool has_no_id(const struct super_block *sb)
 	return is_internal(sb) || sb->s_magic == FUSE_SUPER_MAGIC;
 }
 
-/* A file that is looked up, and not created, has a dentry that is not hashed yet. So has an unnamed one, without links. */
+/*
+ * A file that is looked up, and not created, has a dentry that is not hashed yet. So has an unnamed one, without links, and
+ * a new pseudo-terminal.
+ */
 void dsm_hook_d_instantiate(struct dentry *dentry, struct inode *inode)
 {
-	if (has_no_id(dentry->d_sb) || !inode || (d_unhashed(dentry) && inode->i_nlink))
+	if (has_no_id(dentry->d_sb) || !inode ||
+	    (d_unhashed(dentry) && inode->i_nlink && dentry->d_sb->s_magic != DEVPTS_SUPER_MAGIC))
 		return;
-	dsm_on_created(dentry, id_of(inode), __kuid_val(inode->i_uid));
+	/* An overlay marks a removed file with device 0, which is no device. */
+	dsm_on_created(dentry, id_of(inode), __kuid_val(inode->i_uid), S_ISCHR(inode->i_mode) && !inode->i_rdev ? 0 : inode->i_mode);
+}
+
+void dsm_hook_sb_delete(struct super_block *sb)
+{
+	if (!is_internal(sb))
+		dsm_on_unmounted(sb->s_dev);
 }
 
 /* The kernel also frees the inode of a file that stays on its disk. */

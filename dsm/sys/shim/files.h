@@ -27,16 +27,21 @@ struct dsm_position {
 	u64 words[DSM_POSITION_WORDS];
 };
 
+/* Is added to the device of a position on NFS, whose words begin with the server's name and the path on it. */
+#define DSM_NFS_DEVICE 0xFFF00000U
+
 struct dsm_inode {
 	u64 id;			/* the same while the file exists, also after the kernel has dropped it from its cache */
 	u64 magic;
+	u64 changed;		/* differs after its attributes or its name have changed */
 	u32 device;		/* of its file system */
 	u32 major;		/* of a character device, or 0 */
 	u32 minor;
 	u32 user;
 	u32 mode;
-	bool is_local;		/* this machine's administrators have mounted the file system, and it cannot hang */
 	bool is_users;		/* the file system was mounted in a user namespace */
+	bool is_kernels;	/* the file system has no storage behind it, or only memory */
+	bool is_swap;
 };
 
 /* A reference to a file. */
@@ -52,13 +57,7 @@ enum dsm_change {
 	DSM_CHANGE_ATTRIBUTES,
 	DSM_CHANGE_SET_ID,
 	DSM_CHANGE_SNAPSHOT,
-};
-
-/* Which file rules an open is yet to be checked against. */
-enum dsm_open {
-	DSM_OPEN_KNOWN,
-	DSM_OPEN_READ,
-	DSM_OPEN_WRITE,
+	DSM_CHANGE_COMMAND,	/* to a device */
 };
 
 /* files.c. Those that take a dentry need the RCU read lock, and accept one that RCU alone keeps. */
@@ -67,6 +66,13 @@ bool dsm_position(const struct dentry *dentry, struct dsm_position *at);
 const struct dentry *dsm_parent(const struct dentry *dentry);
 const struct dentry *dsm_file_system_root(const struct dentry *dentry);
 bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out);
+bool dsm_is_local(const struct dentry *dentry);
+bool dsm_has_marks(const struct dentry *dentry);
+bool dsm_is_link(const struct dentry *dentry);
+bool dsm_may_redirect(const struct dentry *source, const struct dentry *target);
+size_t dsm_name(const struct dentry *dentry, u8 *name, size_t size);
+bool dsm_is_standard_stream(const struct dentry *dentry);
+u64 dsm_call_signature(void);
 const struct dentry *dsm_file_dentry(const struct file *file);
 const struct cred *dsm_lent_cred(bool *is_kernels);
 const struct dentry *dsm_root_of_superuser(void);
@@ -79,24 +85,36 @@ u32 dsm_change_of_ioctl(const struct file *file, u32 command);
 u32 dsm_ipc_user(const struct kern_ipc_perm *object);
 ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size);	/* sleeps */
 
+/* marks.c */
+int dsm_marks_init(void);
+void dsm_marks_exit(void);
+void dsm_mark_soon(const struct dentry *file, u64 id, u32 zone);
+s64 dsm_read_mark(const struct dentry *file);
+
 /* mounts.c. They sleep, except dsm_mounts_update_soon(). */
 int dsm_mounts_init(void);
 void dsm_mounts_exit(void);
 void dsm_mounts_update_soon(void);
 struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error);
+struct dsm_watch *dsm_text_open(const struct task_struct *task, const char *name, int *error);
 ssize_t dsm_mounts_read(struct dsm_watch *table, u8 *buffer, size_t size);
 void dsm_mounts_close(struct dsm_watch *table);
 int dsm_path_get(const struct task_struct *task, const char *name, bool cached, struct dsm_path *found);
 void dsm_path_put(const struct dsm_path *path);
 bool dsm_has_other_root(const struct task_struct *task);
+bool dsm_has_other_mounts(const struct task_struct *task, const struct task_struct *other);
 
 /* In dsm/entry/. The first two are called under rcu_read_lock_sched; the zone is 0 where no file rule applies. */
 u32 dsm_zone_for_files(const struct task_struct *task);
 bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes);
-int dsm_on_open(const struct file *file, u32 access);
+int dsm_on_open(const struct file *file, bool is_known);
+int dsm_on_command(const struct file *file);
+int dsm_on_main_process(const struct file *in_proc, const struct file *source);
 int dsm_on_file_setattr(const struct dentry *dentry);
-void dsm_on_created(const struct dentry *dentry, u64 id, u32 user);
+void dsm_on_created(const struct dentry *dentry, u64 id, u32 user, u32 mode);
+void dsm_on_marked(u64 id);
 void dsm_on_gone(u64 id);
+void dsm_on_unmounted(u32 device);
 void dsm_on_mounts_changed(void);
 void dsm_on_mounts_update(void);
 

@@ -220,6 +220,13 @@ static int put_mode(struct sk_buff *skb, const struct dsm_nl_status *status)
 		       0;
 }
 
+static int put_lapses(struct sk_buff *skb)
+{
+	u8 *buffer __free(kfree) = kmalloc(SZ_4K, GFP_KERNEL);
+
+	return buffer ? nla_put(skb, DSI_A_STATUS_LAPSES, dsm_nl_on_lapses(buffer, SZ_4K), buffer) : -ENOMEM;
+}
+
 static int put_status(struct sk_buff *skb, const struct dsm_nl_status *status)
 {
 	struct dsm_nl_counter counter = {};
@@ -239,7 +246,7 @@ static int put_status(struct sk_buff *skb, const struct dsm_nl_status *status)
 	    put_u64(skb, DSI_A_STATUS_INSTANCE, instance) ||
 	    nla_put_u32(skb, DSI_A_STATUS_PHASE, status->phase) ||
 	    put_u64(skb, DSI_A_STATUS_SIGNERS_VERSION, status->signers_version) ||
-	    nla_put_u32(skb, DSI_A_STATUS_IMAGE_FORMAT, status->image_format))
+	    nla_put_u32(skb, DSI_A_STATUS_IMAGE_FORMAT, status->image_format) || put_lapses(skb))
 		return -EMSGSIZE;
 	for (i = 0; i < dsm_slots_count(); i++)
 		if (put_hook(skb, i))
@@ -257,7 +264,7 @@ static int do_status_get(struct sk_buff *skb, struct genl_info *info)
 	void *header;
 
 	dsm_nl_on_status(&status);
-	reply = genlmsg_new(SZ_8K, GFP_KERNEL);
+	reply = genlmsg_new(SZ_8K + SZ_4K, GFP_KERNEL);
 	if (!reply)
 		return -ENOMEM;
 	header = genlmsg_put_reply(reply, info, &family, 0, DSI_CMD_STATUS_GET);

@@ -166,6 +166,8 @@ void dsm_addrs_unwatch(void);
  * fault in the latter case. All run in process context and may sleep, unless they say otherwise.
  */
 void dsm_nl_on_status(struct dsm_nl_status *status);
+/* Copies the records of the attribute `lapses` that fit, and returns their length. */
+size_t dsm_nl_on_lapses(u8 *buffer, size_t size);
 bool dsm_nl_on_counter(u32 index, struct dsm_nl_counter *counter);
 int dsm_nl_on_command(const struct dsm_nl_request *request, struct dsm_nl_fault *fault);
 int dsm_nl_on_policy_commit(const struct dsm_nl_request *request, u64 *version, struct dsm_nl_fault *fault);

@@ -2,7 +2,7 @@
 /*
  * The LSM hooks that the module claims, in the order in which they go live: state keepers first,
  * then what a process does, then what arrives. One line here, one `extern "C"` function of the
- * same name in dsm/entry/, or one in known.c or files.c; all are checked against the kernel's own prototype.
+ * same name in dsm/entry/, or one in the shim; all are checked against the kernel's own prototype.
  */
 #ifndef DSM_SYS_HOOKS_H
 #define DSM_SYS_HOOKS_H
@@ -15,6 +15,7 @@ struct file_kattr;
 struct fown_struct;
 struct iattr;
 struct inode;
+struct io_uring_cmd;
 struct kern_ipc_perm;
 struct kernel_siginfo;
 struct linux_binprm;
@@ -28,6 +29,7 @@ struct sk_buff;
 struct sock;
 struct sockaddr;
 struct socket;
+struct super_block;
 struct task_struct;
 struct user_namespace;
 
@@ -39,6 +41,7 @@ struct user_namespace;
 	H(cred_prepare)						\
 	H(cred_transfer)					\
 	H(inode_free_security)					\
+	H(sb_delete)						\
 	H(d_instantiate)					\
 	H(msg_queue_free_security)				\
 	H(sem_free_security)					\
@@ -74,6 +77,7 @@ struct user_namespace;
 	H(file_set_fowner)					\
 	H(file_send_sigiotask)					\
 	H(file_open)						\
+	H(syslog)						\
 	H(locked_down)						\
 	H(bpf)							\
 	H(perf_event_open)					\
@@ -97,6 +101,7 @@ struct user_namespace;
 	H(file_permission)					\
 	H(file_ioctl)						\
 	H(file_ioctl_compat)					\
+	H(uring_cmd)						\
 	H(mmap_file)						\
 	H(tun_dev_create)					\
 	H(tun_dev_open)						\
@@ -118,6 +123,7 @@ void dsm_hook_cred_free(struct cred *cred);
 int dsm_hook_cred_prepare(struct cred *new, const struct cred *old, gfp_t gfp);
 void dsm_hook_cred_transfer(struct cred *new, const struct cred *old);
 void dsm_hook_inode_free_security(struct inode *inode);
+void dsm_hook_sb_delete(struct super_block *sb);
 void dsm_hook_d_instantiate(struct dentry *dentry, struct inode *inode);
 void dsm_hook_msg_queue_free_security(struct kern_ipc_perm *object);
 void dsm_hook_sem_free_security(struct kern_ipc_perm *object);
@@ -156,6 +162,7 @@ void dsm_hook_file_free_security(struct file *file);
 void dsm_hook_file_set_fowner(struct file *file);
 int dsm_hook_file_send_sigiotask(struct task_struct *task, struct fown_struct *fown, int sig);
 int dsm_hook_file_open(struct file *file);
+int dsm_hook_syslog(int action);
 int dsm_hook_locked_down(unsigned int what);	/* enum lockdown_reason */
 int dsm_hook_bpf(int cmd, union bpf_attr *attr, unsigned int size, bool kernel);
 int dsm_hook_perf_event_open(int type);
@@ -181,6 +188,7 @@ int dsm_hook_file_receive(struct file *file);
 int dsm_hook_file_permission(struct file *file, int mask);
 int dsm_hook_file_ioctl(struct file *file, unsigned int cmd, unsigned long arg);
 int dsm_hook_file_ioctl_compat(struct file *file, unsigned int cmd, unsigned long arg);
+int dsm_hook_uring_cmd(struct io_uring_cmd *command);
 int dsm_hook_mmap_file(struct file *file, unsigned long reqprot, unsigned long prot,
 		       unsigned long flags);
 int dsm_hook_tun_dev_create(void);

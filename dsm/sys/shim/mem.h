@@ -98,6 +98,7 @@ int dsm_file_label(const struct file *file, bool on_nosuid, u8 *value, size_t si
 bool dsm_replaces_program(const struct dentry *new, const struct dentry *old);
 int dsm_carry_label(struct dentry *new, struct dentry *old);	/* sleeps */
 void dsm_bprm_secure(struct linux_binprm *bprm);
+bool dsm_bprm_gains(const struct linux_binprm *bprm);
 bool dsm_bprm_watched(const struct linux_binprm *bprm);
 bool dsm_watched(const struct task_struct *task);
 bool dsm_shares_memory(const struct task_struct *task);
@@ -166,6 +167,7 @@ struct dsm_file {
 	u32 minor;
 	bool is_block_device;
 	bool is_char_device;
+	bool reads;
 	bool writes;
 };
 

@@ -10,6 +10,7 @@
 #include <linux/fs_struct.h>
 #include <linux/mount.h>
 #include <linux/namei.h>
+#include <linux/nsproxy.h>
 #include <linux/poll.h>
 #include <linux/sched/task.h>
 #include <linux/slab.h>
@@ -19,10 +20,8 @@
 
 /* Mounts come in bursts. */
 #define UPDATE_DELAY (HZ / 10)
-/* Nothing reports that a mount point, or a link in a listed path, has been renamed. */
+/* Nothing reports that a directory above a mount point has been renamed. */
 #define UPDATE_PERIOD (60 * HZ)
-/* Any mount or rename can make a look-up in the cache fail. */
-#define CACHED_TRIES 8
 
 /* An open table. If it is watched, the kernel calls on_change() before any process can reach a new mount. */
 struct dsm_watch {
@@ -98,26 +97,49 @@ static const struct cred *act_as_kernel(void)
 	return override_creds(rcu_access_pointer(init_task.cred));
 }
 
-/* NULL and an errno on failure. The table keeps the process's root directory in use. */
-struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error)
+/* NULL and an errno on failure. */
+static struct dsm_watch *open_table(const struct path *root, const char *name, int *error)
 {
 	struct dsm_watch *table = kzalloc(sizeof(*table), GFP_KERNEL);
 	const struct cred *caller;
-	char name[32];
 
 	*error = -ENOMEM;
 	if (!table)
 		return NULL;
-	snprintf(name, sizeof(name), "%d/mountinfo", task->pid);
 	caller = act_as_kernel();
-	table->file = file_open_root_mnt(procfs, name, O_RDONLY, 0);
+	table->file = file_open_root(root, name, O_RDONLY | O_NONBLOCK | O_NOATIME, 0);
 	revert_creds(caller);
 	*error = PTR_ERR_OR_ZERO(table->file);
 	if (*error) {
 		kfree(table);
 		return NULL;
 	}
-	if (watch) {
+	return table;
+}
+
+/* Opens a file in a process's root directory, to be read like a table. */
+struct dsm_watch *dsm_text_open(const struct task_struct *task, const char *name, int *error)
+{
+	struct dsm_watch *table;
+	struct path root;
+
+	*error = -ESRCH;
+	if (!dsm_get_root(task, &root))
+		return NULL;
+	table = open_table(&root, name, error);
+	path_put(&root);
+	return table;
+}
+
+/* The table keeps the process's root directory in use. */
+struct dsm_watch *dsm_mounts_open(const struct task_struct *task, bool watch, int *error)
+{
+	struct dsm_watch *table;
+	char name[32];
+
+	snprintf(name, sizeof(name), "%d/mountinfo", task->pid);
+	table = open_table(&(struct path){ .mnt = procfs, .dentry = procfs->mnt_root }, name, error);
+	if (table && watch) {
 		init_poll_funcptr(&table->poll, enqueue);
 		vfs_poll(table->file, &table->poll);
 	}
@@ -142,25 +164,63 @@ void dsm_mounts_close(struct dsm_watch *table)
 }
 
 /*
- * Looks a path up in a process's root directory. It follows no symbolic link, triggers no automount at the end, and does
- * not ask the server of a mount at the end. With `cached` it takes no lock, and so fails if the kernel lacks a name.
+ * Goes to a name in a directory, and to whatever is mounted there. The kernel's own look-up would ask a server or wait for
+ * an automount, so it is used only for what the cache lacks on a local file system. The cache has every mount point.
+ */
+static int step(struct path *at, const char *name, size_t len, bool cached)
+{
+	struct qstr key = QSTR_INIT(name, len);
+	char copy[NAME_MAX + 1] = {};
+	struct dentry *child;
+	struct path next;
+	int error;
+
+	if (!d_is_dir(at->dentry) || len > NAME_MAX)
+		return -ENOENT;
+	key.hash = full_name_hash(at->dentry, name, len);
+	child = d_lookup(at->dentry, &key);
+	if (child && d_is_positive(child)) {
+		dput(at->dentry);
+		at->dentry = child;
+		while (d_mountpoint(at->dentry) && follow_down_one(at))
+			cond_resched();
+		return 0;
+	}
+	error = child ? -ENOENT : -EAGAIN;
+	dput(child);
+	if (cached || !dsm_is_local(at->dentry))
+		return error;
+	memcpy(copy, name, len);
+	error = vfs_path_lookup(at->dentry, at->mnt, copy, LOOKUP_NO_SYMLINKS | LOOKUP_MOUNTPOINT, &next);
+	if (!error) {
+		path_put(at);
+		*at = next;
+	}
+	return error;
+}
+
+/*
+ * Looks a path without dots up in a process's root directory. It follows no symbolic link, and never waits for a server.
+ * With `cached` it takes no lock of a file. -EAGAIN: it cannot tell.
  */
 int dsm_path_get(const struct task_struct *task, const char *name, bool cached, struct dsm_path *found)
 {
-	const unsigned int flags = LOOKUP_NO_SYMLINKS | LOOKUP_MOUNTPOINT | (cached ? LOOKUP_CACHED : 0);
-	int error, tries = cached ? CACHED_TRIES : 1;
 	const struct cred *caller;
-	struct path root, path;
+	struct path path;
+	int error = 0;
+	size_t len;
 
-	if (!dsm_get_root(task, &root))
+	if (!dsm_get_root(task, &path))
 		return -ESRCH;
 	caller = act_as_kernel();
-	do
-		error = vfs_path_lookup(root.dentry, root.mnt, name, flags, &path);
-	while (error == -EAGAIN && --tries);
+	for (; *name && !error; name += len ?: 1) {
+		len = strchrnul(name, '/') - name;
+		error = len ? step(&path, name, len, cached) : 0;
+	}
 	revert_creds(caller);
-	path_put(&root);
-	if (!error)
+	if (error)
+		path_put(&path);
+	else
 		*found = (struct dsm_path){ path.mnt, path.dentry };
 	return error;
 }
@@ -181,4 +241,18 @@ bool dsm_has_other_root(const struct task_struct *task)
 	differs = !dsm_is_init_root(root.dentry);
 	path_put(&root);
 	return differs;
+}
+
+/* Whether two processes are in different mount namespaces. */
+bool dsm_has_other_mounts(const struct task_struct *task, const struct task_struct *other)
+{
+	const struct task_struct *both[] = { task, other };
+	const struct mnt_namespace *found[2];
+
+	for (unsigned int i = 0; i < 2; i++) {
+		task_lock((struct task_struct *)both[i]);
+		found[i] = both[i]->nsproxy ? both[i]->nsproxy->mnt_ns : NULL;
+		task_unlock((struct task_struct *)both[i]);
+	}
+	return found[0] && found[0] != found[1];
 }

@@ -5,6 +5,10 @@
  */
 #define pr_fmt(format) "dsm: " format
 
+/* The files below use static functions of these two. */
+#include "deputies.c"
+#include "marks.c"
+
 #include "addrs.c"
 #include "audit.c"
 #include "capture.c"

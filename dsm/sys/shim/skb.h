@@ -127,6 +127,9 @@ u32 dsm_insert_known6(const struct sock *sk, u8 *buffer, u32 len);
 int dsm_on_arrival(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in);
 int dsm_on_other_arrival(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in);
 int dsm_on_message(struct sock *sk);
+int dsm_on_getsockopt(struct socket *sock, int level, int optname);
+/* Whether a server's socket sees its client as nobody: the owner of these credentials, or for NULL the running process. */
+bool dsm_demotes(const struct sock *sk, const struct cred *peer);
 u32 dsm_on_departure(const struct dsm_outgoing *out);
 
 #endif

@@ -61,9 +61,17 @@ static bool sends_credentials(void)
 	return is_unix;
 }
 
+/* Some file systems ask whether to show the attributes in `trusted.`, such as the marks of marks.c. */
+static bool lists_attributes(void)
+{
+	const u32 call = in_compat_syscall() ? 0 : dsm_system_call();
+
+	return call == __NR_listxattr || call == __NR_llistxattr || call == __NR_flistxattr;
+}
+
 bool dsm_capability_quiet(u32 opts)
 {
-	return opts & CAP_OPT_NOAUDIT || forces_buffer_size() || sends_credentials();
+	return opts & CAP_OPT_NOAUDIT || forces_buffer_size() || sends_credentials() || lists_attributes();
 }
 
 u32 dsm_look_of_ptrace(u32 mode)
@@ -211,7 +219,9 @@ static bool overrides(void)
  */
 bool dsm_opens_as_root(const struct dentry *dentry, bool is_cgroups)
 {
-	return uid_eq(d_backing_inode(dentry)->i_uid, GLOBAL_ROOT_UID) || overrides() ||
+	const struct inode *inode = d_inode_rcu(dentry);
+
+	return !inode || uid_eq(inode->i_uid, GLOBAL_ROOT_UID) || overrides() ||
 	       (is_cgroups && (uid_eq(current_fsuid(), GLOBAL_ROOT_UID) || uid_eq(current_euid(), GLOBAL_ROOT_UID)));
 }
 
@@ -225,6 +235,7 @@ void dsm_opened_file(const struct file *file, struct dsm_file *out)
 		.minor = iminor(inode),
 		.is_block_device = S_ISBLK(inode->i_mode),
 		.is_char_device = S_ISCHR(inode->i_mode),
+		.reads = file->f_mode & FMODE_READ,
 		.writes = file->f_mode & FMODE_WRITE,
 	};
 }

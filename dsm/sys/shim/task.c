@@ -168,6 +168,16 @@ void dsm_bprm_secure(struct linux_binprm *bprm)
 	bprm->per_clear |= PER_CLEAR_ON_SETID;
 }
 
+/* Whether the program gives the process another user or group, or further capabilities, outside any user namespace. */
+bool dsm_bprm_gains(const struct linux_binprm *bprm)
+{
+	const struct cred *old = current_cred(), *new = bprm->cred;
+
+	return bprm->per_clear & PER_CLEAR_ON_SETID && old->user_ns == &init_user_ns &&
+	       (!uid_eq(new->euid, old->euid) || !gid_eq(new->egid, old->egid) ||
+		!cap_issubset(new->cap_permitted, old->cap_permitted));
+}
+
 /* Whether the process is root's, as which it was started. */
 bool dsm_is_root(void)
 {

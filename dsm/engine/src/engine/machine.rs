@@ -37,6 +37,10 @@ pub const PROC: u64 = 0x9FA0;
 pub const DEVPTS: u64 = 0x1CD1;
 /// The magic number of the file system of POSIX message queues.
 pub const MQUEUE: u64 = 0x1980_0202;
+/// The magic number of /sys.
+pub const SYSFS: u64 = 0x6265_6572;
+/// The magic number of NFS.
+pub const NFS: u64 = 0x6969;
 /// The magic number of overlayfs.
 pub const OVERLAY: u64 = 0x794C_7630;
 const CGROUP: u64 = 0x27_E0EB;
@@ -50,6 +54,7 @@ pub fn of_capability(capability: i32) -> Option<Capability> {
     const SYS_MODULE: i32 = 16;
     const SYS_RAWIO: i32 = 17;
     const SYS_CHROOT: i32 = 18;
+    const SYS_PACCT: i32 = 20;
     const SYS_ADMIN: i32 = 21;
     const SYS_BOOT: i32 = 22;
     const SYS_TIME: i32 = 25;
@@ -68,7 +73,8 @@ pub fn of_capability(capability: i32) -> Option<Capability> {
         PERFMON | AUDIT_CONTROL | AUDIT_READ => TraceKernel,
         NET_ADMIN => NetAdmin,
         MAC_ADMIN | MAC_OVERRIDE => Label,
-        SYS_ADMIN => SysAdmin,
+        // Process accounting records every process of the machine.
+        SYS_ADMIN | SYS_PACCT => SysAdmin,
         SYS_CHROOT => return Some(Capability::Chroot),
         // A permission of its own, because rules may end at a time.
         SYS_TIME => SetTime,
@@ -105,6 +111,15 @@ pub fn is_harmless_device(major: u32, minor: u32) -> bool {
     )
 }
 
+/// Whether a character device is a terminal that may be another user's. `/dev/tty` and `/dev/ptmx` never are.
+#[inline]
+pub fn is_terminal(major: u32, minor: u32) -> bool {
+    const TTY: u32 = 4;
+    const CONSOLE: (u32, u32) = (5, 1);
+    const PSEUDO_TERMINAL: u32 = 136;
+    matches!((major, minor), (TTY | PSEUDO_TERMINAL, _) | CONSOLE)
+}
+
 /// Whether a file system has no storage of its own that outlives its mount.
 #[inline]
 pub fn is_scratch(magic: u64) -> bool {
@@ -136,7 +151,6 @@ pub fn is_cgroups(magic: u64) -> bool {
 pub fn of_file_system(magic: u64) -> Part {
     const DEBUGFS: u64 = 0x6462_6720;
     const TRACEFS: u64 = 0x7472_6163;
-    const SYSFS: u64 = 0x6265_6572;
     const CONFIGFS: u64 = 0x6265_6570;
     const BINFMT_MISC: u64 = 0x4249_4E4D;
     const EFIVARFS: u64 = 0xDE5E_81E4;

@@ -19,3 +19,18 @@ pub fn canonical(path: &[u8]) -> &[u8] {
         _ => path,
     }
 }
+
+/// Whether the server of a socket that every `<zone>` may use sees a confined zone's processes as nobody. These servers
+/// signal any process for root, start units, or reveal and change passwords, and root can take any other user's ID too.
+/// `reads_shadow` says whether the zone may read the hashes anyway. The journal is left out, so that it records the user.
+pub fn demotes_root(path: &[u8], reads_shadow: impl FnOnce() -> bool) -> bool {
+    match canonical(path) {
+        b"/run/systemd/userdb/io.systemd.Multiplexer" => !reads_shadow(),
+        b"/run/systemd/notify"
+        | b"/run/systemd/resolve/io.systemd.Resolve"
+        | b"/run/nscd/socket"
+        | b"/run/nslcd/socket"
+        | b"/var/lib/sss/pipes/nss" => true,
+        path => path.starts_with(b"/run/systemd/userdb/"),
+    }
+}

@@ -75,6 +75,18 @@ pub enum Creator {
     Unchecked,
 }
 
+/// Which rule a confined zone needs for a file that is closed by its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Closure {
+    /// It is an ordinary file.
+    None,
+    /// One for its mount point or a path below that, as for a device.
+    Mount,
+    /// One for the file itself, as for a swap file.
+    File,
+}
+
 /// What a decision may need to know about a file, beyond its location.
 pub trait Object {
     /// Whether every zone may change it: `/dev/null`, a terminal, or a file in a sandbox's own file system.
@@ -85,6 +97,18 @@ pub trait Object {
     fn creator(&self) -> Creator;
     /// Makes a zone its creator if it belongs to the user of the running process, who is not root.
     fn adopt(&self, zone: ScId) -> bool;
+    /// How it is closed to confined zones, wherever it lies.
+    fn closure(&self) -> Closure {
+        Closure::None
+    }
+    /// Whether it is a credential of the process's own unit.
+    fn is_own_credential(&self) -> bool {
+        false
+    }
+    /// Whether it is known not to be in the `.ssh` of an account, so that sshd will not read it.
+    fn is_outside_accounts(&self) -> bool {
+        false
+    }
 }
 
 /// An ordinary file that a process on the host is about to create.
@@ -125,6 +149,8 @@ pub struct FileDecision {
 struct Ruling {
     /// Rank, whether it allows writing, and rule.
     grant: (u32, bool, u32),
+    /// Whether that grant makes the path private to the zone.
+    is_own: bool,
     /// Rank, owner and rule.
     private: (u32, u32, u32),
     area: (u32, Option<Area>),
@@ -181,6 +207,11 @@ impl<M: Memory> Tree<M> {
             0 => enforced,
             rule => self.with_staged(enforced, rule, request, at, object),
         }
+    }
+
+    /// Whether the closest rule of the zone makes a file private to it.
+    pub fn is_own(&self, request: &Request, at: &impl Location) -> bool {
+        self.ruling(request, at, false).is_own
     }
 
     /// See [`Position::allows`](super::Position::allows).
@@ -279,9 +310,11 @@ impl<M: Memory> Tree<M> {
                             if node.depth >= name.point_depth {
                                 ruling.named = ruling.named.max(rank);
                             }
-                            let writes = mark.role != FileRole::Read;
+                            let writes = mark.role != FileRole::Read
+                                && (!name.is_layer || request.private_only);
                             if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
                                 ruling.grant = (rank, writes, mark.rule());
+                                ruling.is_own = writes && mark.role == FileRole::Private;
                                 // Nothing at or above this path can take anything away.
                                 if writes {
                                     return;
@@ -337,6 +370,19 @@ impl<M: Memory> Tree<M> {
             _ if is_implied() => allowed(0),
             mode => self.denied(mode, Reason::NoPermission, 0, ScId::KERNEL),
         };
+        let is_named = match object.closure() {
+            Closure::None => true,
+            Closure::Mount => ruling.named != 0,
+            Closure::File => ruling.named != 0 && (ruling.named >> 16) as usize == words.len(),
+        };
+        if !is_named {
+            return unless_confined(&|| object.is_implied() || object.is_given_to(zone));
+        }
+        // A zone may keep a copy of `.ssh` in its private path.
+        let is_key = || {
+            has_ssh(words.get((rank >> 16) as usize..).unwrap_or_default())
+                && !(ruling.is_own && object.is_outside_accounts())
+        };
         // A grant counts within a built-in area only if it names that area or something in it.
         // A grant to read a shared place leaves the zone its own files there.
         let keeps_own = |area| area == Area::Shared && access == Access::Write && !writes;
@@ -350,11 +396,9 @@ impl<M: Memory> Tree<M> {
             }
             Some(Area::Shared) => self.shared(zone, access, object),
             Some(Area::Engine) => unless_confined(&|| object.is_given_to(zone)),
-            Some(_) => unless_confined(&|| false),
+            Some(_) => unless_confined(&|| access == Access::Read && object.is_own_credential()),
             None if access == Access::Read => allowed(rule),
-            None if writes && !has_ssh(words.get((rank >> 16) as usize..).unwrap_or_default()) => {
-                allowed(rule)
-            }
+            None if writes && !is_key() => allowed(rule),
             None => unless_confined(&|| object.is_implied() || object.is_given_to(zone)),
         }
     }

@@ -5,21 +5,26 @@
 //! device, and its names from the root of its file system. No mount, namespace or chroot changes a position. [`Places`]
 //! turns a position into each path that PID 1 has for it, and [`Tree::decide`] combines what the rules say about them.
 
+mod aliases;
 mod areas;
 mod decide;
+mod layers;
 mod links;
 mod mountinfo;
 mod path;
 mod places;
+mod resolve;
 mod tree;
 mod trie;
 
+pub use aliases::{records, with_move, Note, Record};
 pub use areas::{Area, AREAS};
-pub use decide::{Access, Creator, FileDecision, NewFile, Object, Request};
-pub use links::{leads_within, resolve_links, Component};
-pub use mountinfo::{container_mounts, mounts, Mount};
+pub use decide::{Access, Closure, Creator, FileDecision, NewFile, Object, Request};
+pub use links::{leads_within, levels_up};
+pub use mountinfo::{container_mounts, mounts, Mount, NFS};
 pub use path::{components, is_canonical, is_within, PathBuf, Words, MAX_LEVELS, MAX_PATH};
 pub use places::{Places, Position};
+pub use resolve::{Component, Resolver, ACCOUNTS, SCRATCH};
 pub use tree::{FileMode, Listed, Location, Name, Tree, Writers};
 pub use trie::Memory;
 

@@ -73,6 +73,23 @@ pub(super) fn replaced(words: &[u64]) -> Option<(usize, u64)> {
     (start < dot).then_some((dot / 8, kept))
 }
 
+/// Whether the last name ends as one for which [`replaced`] has a result. Every open asks this.
+#[inline(always)]
+pub(super) fn may_replace(words: &[u64]) -> bool {
+    const SUFFIXES: [u32; 3] = [
+        u32::from_le_bytes(*b".tmp"),
+        u32::from_le_bytes(*b".bak"),
+        u32::from_le_bytes(*b"dbin"),
+    ];
+    let (before, last) = match *words {
+        [.., before, last] => (before, last),
+        [last] => (0, last),
+        [] => return false,
+    };
+    let both = u128::from(last) << 64 | u128::from(before);
+    SUFFIXES.contains(&((both >> (96 - (last.leading_zeros() & !7))) as u32))
+}
+
 /// The first words of a path.
 #[derive(Clone, Copy, Debug)]
 pub struct Words {
@@ -81,20 +98,30 @@ pub struct Words {
 }
 
 impl Words {
+    /// Those of the root.
+    pub const ROOT: Self = Self {
+        words: [0; MAX_WORDS],
+        len: 0,
+    };
+
+    /// Replaces them with these, and the names of a path. Unlike a returned value, this takes no room on the stack.
+    pub(crate) fn set(&mut self, words: &[u64], path: &[u8]) {
+        self.len = 0;
+        words.iter().for_each(|word| self.push(*word));
+        self.append(path);
+    }
+
     /// Those of a path.
     pub fn of(path: &[u8]) -> Self {
-        let mut words = Self::copy(&[]);
+        let mut words = Self::ROOT;
         words.append(path);
         words
     }
 
     /// A copy of the first of these words.
     pub fn copy(words: &[u64]) -> Self {
-        let mut copy = Self {
-            words: [0; MAX_WORDS],
-            len: 0,
-        };
-        words.iter().for_each(|word| copy.push(*word));
+        let mut copy = Self::ROOT;
+        copy.set(words, b"");
         copy
     }
 
@@ -126,12 +153,24 @@ impl Words {
         Some(())
     }
 
-    /// Those of the file that this one [replaces](replaced).
-    pub(super) fn replaced(&self) -> Option<Self> {
-        let (index, last) = replaced(self.as_slice())?;
-        let mut words = Self::copy(self.words.get(..index)?);
-        words.push(last);
-        Some(words)
+    /// Turns them into those of the file that this one [replaces](replaced), if any.
+    pub(super) fn replace(&mut self) {
+        if let Some((index, last)) = replaced(self.as_slice()) {
+            self.len = index;
+            self.push(last);
+        }
+    }
+
+    /// Follows a rename from one path to another. Fails if they are not at or below the first.
+    #[inline(never)] // The path takes room on the stack.
+    pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) -> Option<()> {
+        let mut other = Self::ROOT;
+        other.append(from);
+        let rest = self.as_slice().strip_prefix(other.as_slice())?;
+        other.set(rest, b"");
+        self.set(&[], to);
+        other.as_slice().iter().for_each(|word| self.push(*word));
+        Some(())
     }
 
     /// Whether the end of the path may be missing.
@@ -156,13 +195,28 @@ pub struct PathBuf {
 }
 
 impl PathBuf {
+    /// The root.
+    pub const ROOT: Self = Self {
+        bytes: [0; 2 * MAX_PATH + 2],
+        len: 0,
+        is_cut: false,
+    };
+
+    /// Replaces it with the names of a path. Unlike a returned value, this takes no room on the stack.
+    pub fn set(&mut self, path: &[u8]) {
+        self.bytes.iter_mut().take(self.len).for_each(|it| *it = 0);
+        (self.len, self.is_cut) = (0, false);
+        self.append(path);
+    }
+
+    /// Its memory, for an owner that never uses it as a path.
+    pub(super) fn as_buffer(&mut self) -> &mut [u8] {
+        &mut self.bytes
+    }
+
     /// The names of a path.
     pub fn of(path: &[u8]) -> Self {
-        let mut buffer = Self {
-            bytes: [0; 2 * MAX_PATH + 2],
-            len: 0,
-            is_cut: false,
-        };
+        let mut buffer = Self::ROOT;
         buffer.append(path);
         buffer
     }
@@ -173,7 +227,7 @@ impl PathBuf {
     }
 
     /// Appends the names in these words.
-    pub(super) fn append_words(&mut self, words: &[u64]) {
+    pub fn append_words(&mut self, words: &[u64]) {
         for name in names(words) {
             let bytes = name.iter().flat_map(|word| word.to_le_bytes());
             self.push(bytes.take_while(|byte| *byte != 0));

@@ -3,10 +3,12 @@
 //! listed path. Its size depends on the number of mounts, and not on the policy's.
 
 use super::super::ids::ScId;
+use super::aliases::{device_text, Note, Record};
+use super::areas::Area;
 use super::decide::{Object, Request};
-use super::mountinfo::{mounts, Mount};
-use super::path::{below, replaced, PathBuf, Words};
-use super::tree::{Location, Name, Tree};
+use super::mountinfo::{mounts, unescape, Mount, NFS, NFS_PORT};
+use super::path::{below, may_replace, replaced, PathBuf, Words};
+use super::tree::{Location, Name, Node, Tree};
 use super::trie::{with_room, Full, Memory, Trie, NO_PARENT, ROOT};
 
 /// A device, or a directory on the way from its root to the root of a mount.
@@ -19,43 +21,100 @@ struct Spot {
     has_children: bool,
     /// Whether a closed path lies at or below it.
     is_guarded: bool,
+    /// Whether it is mounted into an engine's storage.
+    is_volume: bool,
     /// Where the mount point of its first mount is in [`Places::points`]: start and end.
     point: (u32, u32),
 }
+
+/// A position that matters to rare operations only. It is no [`Spot`], because each of those slows every open below it.
+#[derive(Clone, Copy, Default)]
+struct Noted {
+    is_watched: bool,
+    is_keys: bool,
+    leads_to_keys: bool,
+    /// At [`SERVER`]: the device of the server.
+    server: u32,
+}
+
+/// With the real device of an NFS mount, its key at the root of [`Places::notes`].
+const SERVER: u64 = 1 << 32;
 
 /// PID 1's mounts at one moment, for one [`Tree`].
 pub struct Places<M: Memory> {
     spots: Trie<Spot, M>,
     more: Trie<Option<Name>, M>,
+    notes: Trie<Noted, M>,
     /// The mount points, which name files in the audit.
     points: M::Slice<u8>,
     points_len: usize,
 }
 
 impl<M: Memory> Places<M> {
-    /// `table` is PID 1's mountinfo, and `links` is the output of [`resolve_links`](super::resolve_links). `find_root`
-    /// gives the position of a mount's root where the table does not. `None` if memory is short.
-    pub fn new(
+    /// `table` is PID 1's mountinfo, and `found` has the records of a [`Resolver`](super::Resolver). `None` if memory is
+    /// short.
+    pub fn of<'a>(
         tree: &Tree<M>,
         table: &[u8],
-        links: &[u8],
-        find_root: impl Fn(&Mount<'_>) -> Option<Words>,
+        found: impl Iterator<Item = Record<'a>> + Clone,
     ) -> Option<Self> {
-        let points = mounts(table).map(|it| it.point().as_bytes().len()).sum();
+        Self::with_roots(tree, table, found, |mount, words| mount.position(words))
+    }
+
+    #[inline(never)] // The table takes room on the stack.
+    pub(crate) fn with_roots<'a>(
+        tree: &Tree<M>,
+        table: &[u8],
+        found: impl Iterator<Item = Record<'a>> + Clone,
+        position: impl Fn(&Mount<'_>, &mut Words) -> u32,
+    ) -> Option<Self> {
+        let points = mounts(table).map(|it| it.point.len() + 1).sum();
+        // Each mount looks at each record, so they are read only once.
+        let none = Record::new(Note::Watched, [b""; 3]);
+        let mut all = M::filled(found.clone().count(), none)?;
+        all.iter_mut().zip(found).for_each(|(to, from)| *to = from);
         with_room(|bits| {
             let mut places = Self {
                 spots: Trie::new(bits, Spot::default())?,
                 more: Trie::new(bits - 2, None)?,
+                notes: Trie::new(bits, Noted::default())?,
                 points: M::filled(points, 0)?,
                 points_len: 0,
             };
-            let added = mounts(table).try_for_each(|mount| {
-                let found = mount.hides_root().then(|| find_root(&mount)).flatten();
-                let root = found.unwrap_or_else(|| Words::of(mount.root().as_bytes()));
-                places.add_mount(tree, mount.device, &root, &mount.point(), links)
-            });
-            Some(added.map(|()| places))
+            let mut add = |mount: Mount<'_>| places.add(tree, &mount, &position, &all);
+            Some(mounts(table).try_for_each(&mut add).map(|()| places))
         })
+    }
+
+    #[inline(never)] // The paths take room on the stack.
+    fn add(
+        &mut self,
+        tree: &Tree<M>,
+        mount: &Mount<'_>,
+        position: impl Fn(&Mount<'_>, &mut Words) -> u32,
+        found: &[Record<'_>],
+    ) -> Result<(), Full> {
+        let (root, point) = (&mut { Words::ROOT }, &mut { PathBuf::ROOT });
+        let device = position(mount, root);
+        unescape(mount.point, point);
+        if mount.is_nfs() {
+            let server = Noted {
+                server: device,
+                ..Noted::default()
+            };
+            self.notes
+                .child_or(ROOT, SERVER | u64::from(mount.device), server)?;
+        }
+        self.add_mount(tree, device, root, point, found)?;
+        // The root is at one of two positions while a directory above it is being renamed.
+        for record in found.iter().filter(|it| it.note() == Note::Move) {
+            let [from, to, text] = record.texts();
+            position(mount, root);
+            if text == device_text(device) && root.rename(from, to).is_some() {
+                self.add_mount(tree, device, root, point, found)?;
+            }
+        }
+        Ok(())
     }
 
     #[inline(never)] // The paths take room on the stack.
@@ -65,38 +124,71 @@ impl<M: Memory> Places<M> {
         device: u32,
         root: &Words,
         point: &PathBuf,
-        links: &[u8],
+        found: &[Record<'_>],
     ) -> Result<(), Full> {
-        let is_known = self.spots.children(ROOT, device.into()).next().is_some();
-        let is_bind = is_known || !root.as_slice().is_empty();
-        let spot = self.add_name(tree, device, root, point, is_bind)?;
-        self.set_point(spot, point.as_bytes());
-        let mut texts = links.split(|byte| *byte == 0);
-        while let (Some(listed), Some(target)) = (texts.next(), texts.next()) {
-            let (mut root, mut listed) = (*root, PathBuf::of(listed));
-            match (
-                below(point.as_bytes(), target),
-                below(target, point.as_bytes()),
-            ) {
-                (Some(rest), _) => listed.append(rest),
-                (_, Some(rest)) => root.append(rest),
+        let is_bind = self.at(tree, device, root.as_slice()).is_placed();
+        let spot = self.add_name(tree, (device, root), point, [is_bind, false])?;
+        let (point, end, path) = (point.as_bytes(), &mut { Words::ROOT }, &mut {
+            PathBuf::ROOT
+        });
+        self.set_point(spot, point);
+        for record in found {
+            let (note, [listed, target, _]) = (record.note(), record.texts());
+            let (above, rest) = match (note, below(point, target), below(target, point)) {
+                (Note::Link, Some(above), _) => (above, &[][..]),
+                (Note::Link | Note::Layer | Note::Watched | Note::Keys, _, Some(rest)) => {
+                    (&[][..], rest)
+                }
                 _ => continue,
+            };
+            end.set(root.as_slice(), rest);
+            path.set(listed);
+            path.append(above);
+            let is_layer = note == Note::Layer;
+            match note {
+                Note::Watched | Note::Keys => self.add_note(device, end, note)?,
+                _ => {
+                    self.add_name(tree, (device, end), path, [is_bind | is_layer, is_layer])?;
+                }
             }
-            self.add_name(tree, device, &root, &listed, is_bind)?;
         }
         Ok(())
+    }
+
+    fn add_note(&mut self, device: u32, words: &Words, note: Note) -> Result<(), Full> {
+        let (mut node, is_keys) = (ROOT, note == Note::Keys);
+        for word in [device.into()].iter().chain(words.as_slice()) {
+            node = self.notes.child_or(node, *word, Noted::default())?;
+            self.notes.update(node, |it| it.leads_to_keys |= is_keys);
+        }
+        self.notes.update(node, |it| {
+            it.is_keys |= is_keys;
+            it.is_watched |= !is_keys;
+        });
+        Ok(())
+    }
+
+    /// The device under which the table has the files of a position's device. That of an NFS mount which PID 1 lacks,
+    /// such as a submount that a service has triggered, belongs to the server on the usual port.
+    #[inline]
+    pub fn device(&self, device: u32) -> u32 {
+        if device & NFS != NFS {
+            return device;
+        }
+        let mut known = self.notes.children(ROOT, SERVER | u64::from(device & !NFS));
+        known.next().map_or(NFS | NFS_PORT, |(_, it)| it.server)
     }
 
     /// Records that a path leads to a position, and returns the position's spot.
     fn add_name(
         &mut self,
         tree: &Tree<M>,
-        device: u32,
-        root: &Words,
+        (device, root): (u32, &Words),
         path: &PathBuf,
-        is_bind: bool,
+        [is_bind, is_layer]: [bool; 2],
     ) -> Result<u32, Full> {
-        let words = Words::of(path.as_bytes());
+        let mut words = Words::ROOT;
+        words.append(path.as_bytes());
         let (node, is_exact) = tree.descend(ROOT, words.as_slice());
         let name = Name {
             node,
@@ -104,17 +196,27 @@ impl<M: Memory> Places<M> {
             point_depth: words.as_slice().len() as u8,
             root_depth: root.as_slice().len() as u8,
             is_bind,
+            is_layer,
         };
         let (covers, closes) = tree.concerns(&name);
+        if is_layer && !closes {
+            return Ok(ROOT);
+        }
+        let is_stored = |(_, node): (u32, &Node)| node.area == Some(Area::Engine);
+        let is_volume = !is_layer && !name.is_exact && tree.nodes.upward(node).any(is_stored);
         let mut spot = ROOT;
         for word in [device.into()].iter().chain(root.as_slice()) {
             self.spots.update(spot, |spot| spot.has_children = true);
             spot = self.spots.child_or(spot, *word, Spot::default())?;
             self.spots.update(spot, |spot| spot.is_guarded |= closes);
         }
-        let is_same = |other: &Name| (other.node, other.is_exact) == (name.node, name.is_exact);
+        // Only the general case knows layers.
+        self.spots.update(spot, |spot| spot.has_more |= is_layer);
+        self.spots.update(spot, |spot| spot.is_volume |= is_volume);
+        let key = |name: &Name| (name.node, name.is_exact, name.is_layer);
+        let is_same = |other: &Name| key(other) == key(&name);
         match self.spots.get(spot).and_then(|spot| spot.name) {
-            _ if !covers => {}
+            _ if !covers && !is_volume => {}
             None => self.spots.update(spot, |spot| spot.name = Some(name)),
             Some(first) if is_same(&first) || self.more_names(spot).any(is_same) => {}
             Some(_) => {
@@ -202,6 +304,9 @@ impl<'a, M: Memory> Position<'a, M> {
     /// [`Tree::decide`] can tell. Most files have at most one path that a rule can cover.
     #[inline(always)]
     pub fn allows(&self, request: Request, object: &impl Object) -> Option<u32> {
+        if may_replace(self.words) {
+            return None;
+        }
         let mut sole = None;
         for (_, spot, rest) in self.spots() {
             let Some(name) = &spot.name else { continue };
@@ -211,7 +316,8 @@ impl<'a, M: Memory> Position<'a, M> {
         }
         let node = match sole {
             Some((name, rest)) => self.extend(name, rest).node,
-            None => NO_PARENT,
+            None if self.is_placed() => NO_PARENT,
+            None => return None,
         };
         match self.tree.allows_plainly(&request, node, self.words) {
             None => self.beside(self.words).allows_by_all_paths(request, object),
@@ -266,6 +372,59 @@ impl<'a, M: Memory> Position<'a, M> {
         self.spots().next().is_some()
     }
 
+    /// The device of its position.
+    pub const fn device(&self) -> u32 {
+        self.device
+    }
+
+    /// Whether one of PID 1's mounts shows the file.
+    #[inline(always)]
+    pub fn is_placed(&self) -> bool {
+        self.spots().any(|(_, spot, _)| spot.point.1 != 0)
+    }
+
+    /// Whether it is mounted into an engine's storage as a volume is, and has no closed path below it.
+    pub fn is_volume(&self) -> bool {
+        self.own_spot()
+            .is_some_and(|spot| spot.is_volume && !spot.is_guarded)
+    }
+
+    /// Whether it is, or is on the way to, the root of a mount or the target of a link.
+    pub fn is_above_a_root(&self) -> bool {
+        self.own_spot().is_some()
+    }
+
+    /// Whether a change of it may change where a listed path leads.
+    pub fn is_watched(&self) -> bool {
+        self.own_note().is_some_and(|it| it.is_watched)
+    }
+
+    /// Whether it is the `.ssh` of an account, or on the way to one.
+    pub fn leads_to_keys(&self) -> bool {
+        self.own_note().is_some_and(|it| it.leads_to_keys)
+    }
+
+    /// Whether it is at or below the `.ssh` of an account.
+    pub fn is_in_keys(&self) -> bool {
+        self.notes().any(|it| it.is_keys)
+    }
+
+    /// What is noted about the device, and about each word on the way to the file, as far as anything is.
+    fn notes(&self) -> impl Iterator<Item = &Noted> {
+        let words = [self.device.into()]
+            .into_iter()
+            .chain(self.words.iter().copied());
+        words.scan(ROOT, |node, word| {
+            let (child, noted) = self.places.notes.children(*node, word).next()?;
+            *node = child;
+            Some(noted)
+        })
+    }
+
+    fn own_note(&self) -> Option<&Noted> {
+        self.notes().nth(self.words.len())
+    }
+
     /// Whether any file of the file system is closed to some zone.
     pub fn has_closed_files(&self) -> bool {
         self.spots()
@@ -288,16 +447,29 @@ impl<'a, M: Memory> Position<'a, M> {
         Some(spot)
     }
 
+    /// Writes the path that the file has where its whole file system is mounted at this point.
+    pub fn write_below(&self, point: &[u8], path: &mut PathBuf) {
+        path.set(point);
+        path.append_words(self.words);
+    }
+
     /// The file's path by the outermost mount that shows it, and true. If PID 1 cannot reach it: its position, and false.
     pub fn path(&self) -> (PathBuf, bool) {
+        let mut path = PathBuf::ROOT;
+        let is_mounted = self.write_path(&mut path);
+        (path, is_mounted)
+    }
+
+    /// The same, without a copy on the stack.
+    pub fn write_path(&self, path: &mut PathBuf) -> bool {
         let mounted = self.spots().find_map(|(_, spot, rest)| {
             let (start, end) = spot.point;
             let point = self.places.points.get(start as usize..end as usize);
             Some((point.filter(|point| !point.is_empty())?, rest))
         });
         let (point, rest) = mounted.unwrap_or((b"/", self.words));
-        let mut path = PathBuf::of(point);
+        path.set(point);
         path.append_words(rest);
-        (path, mounted.is_some())
+        mounted.is_some()
     }
 }

@@ -111,6 +111,8 @@ pub struct Name {
     pub(super) root_depth: u8,
     /// Whether the mount shows files that PID 1 also has elsewhere.
     pub(super) is_bind: bool,
+    /// Whether the file only stores the data of this path, so that no rule for the path lets a zone change it directly.
+    pub(super) is_layer: bool,
 }
 
 impl Name {
@@ -128,6 +130,7 @@ impl Name {
     #[inline(always)]
     pub(super) fn area(&self, node: &Node) -> Option<Area> {
         match node.area? {
+            Area::Shared if self.is_layer => None,
             area if node.depth >= self.point_depth => Some(area),
             Area::Shared => None,
             Area::Secret | Area::Engine if self.is_bind => None,
@@ -296,20 +299,29 @@ impl<M: Memory> Tree<M> {
     }
 
     /// The location of a file that has only this path. A temporary name counts as the file that it replaces.
+    #[inline(always)] // So that the result is built in its place.
     pub fn locate(&self, path: &[u8]) -> Listed {
-        let mut words = Words::of(path);
-        if !self.descend(ROOT, words.as_slice()).1 {
-            words = words.replaced().unwrap_or(words);
-        }
-        let (node, is_exact) = self.descend(ROOT, words.as_slice());
-        let name = Name {
-            node,
-            is_exact,
-            point_depth: 0,
-            root_depth: 0,
-            is_bind: false,
+        let mut at = Listed {
+            name: Name {
+                node: ROOT,
+                is_exact: true,
+                point_depth: 0,
+                root_depth: 0,
+                is_bind: false,
+                is_layer: false,
+            },
+            words: Words::ROOT,
         };
-        Listed { name, words }
+        (at.name.node, at.name.is_exact) = self.find(path, &mut at.words);
+        at
+    }
+
+    fn find(&self, path: &[u8], words: &mut Words) -> (u32, bool) {
+        words.append(path);
+        if !self.descend(ROOT, words.as_slice()).1 {
+            words.replace();
+        }
+        self.descend(ROOT, words.as_slice())
     }
 
     /// The value of `files` for a zone.
@@ -349,6 +361,49 @@ impl<M: Memory> Tree<M> {
         let mut writers = Writers::NONE;
         self.each_listed(at, |_, _, node| writers = writers.and(node.writers));
         writers
+    }
+
+    /// The [writers](Self::writers) of a file, and the kind of place in which zones write it without a rule: a shared
+    /// one, or an engine's storage with whatever is mounted into it.
+    pub fn exposure(&self, at: &impl Location) -> (Writers, Option<Area>) {
+        let (mut writers, mut place) = (Writers::NONE, None);
+        self.each_listed(at, |name, _, node| {
+            writers = writers.and(node.writers);
+            if node.area == Some(Area::Engine) || name.area(node) == Some(Area::Shared) {
+                place = place.or(node.area);
+            }
+        });
+        (writers, place)
+    }
+
+    /// Whether a listed path that led to this target would open a closed path, or close another zone's.
+    #[inline(never)] // The paths take room on the stack.
+    pub(super) fn is_foreign(&self, listed: &[u8], target: &[u8]) -> bool {
+        let (own, name) = (self.locate(listed).name.node, self.locate(target).name);
+        let is_other = |zone: ScId| self.marks.children(own, zone.0.into()).next().is_none();
+        let guard = self.nodes.get(name.node).filter(|_| name.is_exact);
+        let guard = guard.map_or(Writers::NONE, |node| node.guard);
+        let is_above = |node| self.nodes.upward(own).any(|(number, _)| number == node);
+        let is_closed = |(number, node): (u32, &Node)| {
+            let mut owners = self.marks.children(number, PRIVATE);
+            !is_above(number) && (node.area.is_some() || owners.any(|(_, it)| is_other(it.zone)))
+        };
+        (!guard.is_empty() && guard.only().is_none_or(is_other))
+            || self.nodes.upward(name.node).any(is_closed)
+    }
+
+    /// For a mount at this path that shows the files of other directories: whether a rule closes any of them, and whether
+    /// the path is listed or on the way to a listed one.
+    #[inline(never)] // The path takes room on the stack.
+    pub(super) fn closes(&self, path: &[u8]) -> (bool, bool) {
+        let at = self.locate(path);
+        let name = Name {
+            point_depth: at.words.as_slice().len() as u8,
+            is_bind: true,
+            is_layer: true,
+            ..at.name
+        };
+        (self.concerns(&name).1, name.is_exact)
     }
 
     /// How many names of a file's position are below the built-in area of this kind that holds it; `usize::MAX` if the

@@ -35,6 +35,7 @@ fn links_in_a_listed_path_are_followed() {
         (&[("/srv/db", "private/db")], "/srv/private/db/data"),
         (&[("/srv/db", "./../../disk/")], "/disk/data"),
         (&[("/srv/db/data", "../old")], "/srv/old"),
+        (&[("/srv/db", "a/../b")], "/srv/b/data"),
         (&[("/srv", "/a"), ("/a/db", "b")], "/a/b/data"),
     ] {
         assert_eq!(
@@ -42,7 +43,7 @@ fn links_in_a_listed_path_are_followed() {
             format!("/srv/db/data\0{target}\0")
         );
     }
-    for links in [&[][..], &[("/srv/db", "a/../b")], &[("/srv/db", "db")]] {
+    for links in [&[][..], &[("/srv/db", "db")]] {
         assert_eq!(resolved(&tree, "/srv/db/data", links), "", "{links:?}");
     }
 }

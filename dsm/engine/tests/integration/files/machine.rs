@@ -108,10 +108,10 @@ impl Machine {
         points.any(|(_, place)| below(place, directory).is_some())
     }
 
-    /// Whether a mount is of a part of a file system, or of one that is already mounted.
+    /// Whether a mount shows what an earlier one does.
     pub fn is_bind(&self, index: usize) -> bool {
-        let (device, root) = &self.mounts[index].root;
-        !root.is_empty() || self.mounts[..index].iter().any(|it| it.root.0 == *device)
+        let mut earlier = self.mounts[..index].iter();
+        earlier.any(|it| below(&self.mounts[index].root, &it.root).is_some())
     }
 
     /// A file's paths. One that a later mount hides still counts, because a bind mount would reveal the file.
