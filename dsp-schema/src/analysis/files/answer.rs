@@ -5,7 +5,9 @@ use crate::analysis::partition::Parts;
 use crate::analysis::space::{PHASE, TIME};
 use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
 use crate::model::{FilePath, FileRule};
-use dsi_engine::files::{Access, Area, Creator, FileMode, Listed, Object, Request, Tree};
+use dsi_engine::files::{
+    Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components,
+};
 use dsi_engine::image::FileRole;
 use dsi_engine::{Condition, Heap, Moment, Phase, Reason, ScId};
 use std::collections::{BTreeSet, HashMap};
@@ -24,6 +26,9 @@ const IMPLIED: &[&str] = &[
     "/sys",
 ];
 
+/// The directories in `/dev` that hold no devices.
+const NOT_DEVICES: &[&str] = &["/dev/hugepages", "/dev/mqueue", "/dev/shm"];
+
 /// May a process of a zone, outside any container, read or write the file at a path?
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,6 +41,10 @@ pub struct FileQuestion {
     pub path: FilePath,
     /// Who has created the file, which matters in a shared place.
     pub creator: Creator,
+    /// Whether the file is closed by its kind, as a device or a swap file is.
+    pub closure: Closure,
+    /// Whether it is known to be in an account's home directory. Only a node knows that.
+    pub is_in_home: bool,
 }
 
 impl FileQuestion {
@@ -46,6 +55,8 @@ impl FileQuestion {
             access,
             path,
             creator: Creator::Nobody,
+            closure: Closure::None,
+            is_in_home: false,
         }
     }
 }
@@ -65,6 +76,25 @@ impl Object for FileQuestion {
 
     fn adopt(&self, _: ScId) -> bool {
         false
+    }
+
+    fn closure(&self) -> Closure {
+        let is_in = |paths: &[&str]| paths.iter().any(|path| self.path.is_within(path));
+        let is_device = self.path.as_bytes().starts_with(b"/dev/") && !is_in(NOT_DEVICES);
+        match is_device && !is_in(IMPLIED) {
+            true => Closure::Mount,
+            false => self.closure,
+        }
+    }
+
+    /// Assumes that the home directories are in the usual places: `/root`, `/home/NAME` and `/var/lib/NAME`.
+    fn is_outside_accounts(&self) -> bool {
+        let names: Vec<&[u8]> = components(self.path.as_bytes()).collect();
+        let is_usual = matches!(
+            names[..],
+            [b"root", b".ssh", ..] | [b"home", _, b".ssh", ..] | [b"var", b"lib", _, b".ssh", ..]
+        );
+        !self.is_in_home && !is_usual
     }
 }
 
@@ -111,6 +141,8 @@ pub enum FileCause {
     Ssh,
     /// No rule lets the zone write the path.
     NotListed,
+    /// The file is a device or a swap file, and no rule of the zone names it.
+    Closed,
 }
 
 /// The engine's result for an access to a file.
@@ -259,6 +291,7 @@ impl<'p> FileAnalysis<'p> {
             Reason::NoPermission if is_in(Area::Engine) => FileCause::EngineStorage,
             Reason::NoPermission if writes_ssh() => FileCause::Ssh,
             _ if is_in(Area::Shared) && self.tree.confines() => FileCause::SharedPlace,
+            Reason::NoPermission if question.access == Access::Read => FileCause::Closed,
             Reason::NoPermission => FileCause::NotListed,
             _ if self.tree.mode(question.zone) == FileMode::Open => FileCause::Open,
             _ => FileCause::Implied,

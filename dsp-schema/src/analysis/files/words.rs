@@ -65,6 +65,7 @@ impl FileAnalysis<'_> {
                 "the path is in a container engine's storage".to_owned()
             }
             (FileCause::Ssh, _) => format!("no rule of {zone} names this .ssh directory"),
+            (FileCause::Closed, _) => format!("no rule of {zone} names this device or swap file"),
             (FileCause::NotListed, _) => format!("no rule of {zone} lists the path for writing"),
         };
         match finding.outcome {

@@ -3,7 +3,7 @@
 
 use dsi_engine::{
     Reason, ScId,
-    files::{AREAS, Access, Area, Creator, is_within},
+    files::{AREAS, Access, Area, Closure, Creator, is_within},
 };
 use dsp_schema::{analysis::FileQuestion, model::FilePath};
 
@@ -19,12 +19,12 @@ const NEVER: &str =
 pub const UNGRANTED: [(&str, &str, &str); 8] = [
     (
         "set_id",
-        "a confined zone may not set set-id bits or file capabilities, nor write a set-id file",
+        "a confined zone may make a program with set-id bits or capabilities only in its private path, and nobody may run that",
         NEVER,
     ),
     (
         "device",
-        "a confined zone may not create a device node",
+        "a confined zone may create a device node only in its private path, and nobody may open that",
         NEVER,
     ),
     (
@@ -39,7 +39,7 @@ pub const UNGRANTED: [(&str, &str, &str); 8] = [
     ),
     (
         "redirect",
-        "a confined zone may not make a symbolic link on a listed path, which would redirect the rule",
+        "a confined zone may not make or remove a symbolic link on a listed path or a home directory, which would redirect the rule",
         "list the directory above the link instead, or create the link in the default zone",
     ),
     (
@@ -49,16 +49,23 @@ pub const UNGRANTED: [(&str, &str, &str); 8] = [
     ),
     (
         "move",
-        "the directory is above a closed path, which a rename would take away from its rule",
+        "the directory is above a closed path or an account's .ssh, whose rule a rename would evade",
         "rename it in the default zone, and change the policy's paths with it",
     ),
     (
         "follow",
-        "the symbolic link lies where a confined zone can write, and leads out of that zone's paths",
+        "a confined zone can have made the symbolic link, and it leads out of that zone's paths",
         "use the real path, or list the link's target for that zone; if nobody should have made the link, the zone \
          may be compromised",
     ),
 ];
+
+/// The same for PID 1's refusal of a service's PID file.
+const MAIN_PID: (&str, &str, &str) = (
+    "main_pid",
+    "a PID file that a confined zone can write names another zone's process, which systemd would later kill",
+    "whether the file is left over from an earlier run; if not, the zone may be compromised",
+);
 
 /// What a denial of `read`, `write` or `ipc` is about.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,6 +80,8 @@ pub(crate) enum Obstacle {
     Unowned,
     Ssh,
     Unreachable,
+    /// A device or a swap file.
+    Closed,
     NotListed,
 }
 
@@ -94,6 +103,7 @@ pub(crate) fn obstacle(denial: &Denial) -> Option<Obstacle> {
         _ if is_in(Area::Engine) => Obstacle::EngineStorage,
         ("write", _) if denial.path.split('/').any(|name| name == ".ssh") => Obstacle::Ssh,
         _ if is_in(Area::Shared) => Obstacle::Unowned,
+        ("read", _) => Obstacle::Closed,
         _ => Obstacle::NotListed,
     })
 }
@@ -101,8 +111,9 @@ pub(crate) fn obstacle(denial: &Denial) -> Option<Obstacle> {
 /// `None` if the event's reason means the same as for other classes.
 pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
     let is_ipc = denial.permission == "ipc";
-    if let Some((_, says, check)) = UNGRANTED.iter().find(|it| it.0 == denial.permission) {
-        let check = Some(*check);
+    let mut ungranted = UNGRANTED.into_iter().chain([MAIN_PID]);
+    if let Some((_, says, check)) = ungranted.find(|it| it.0 == denial.permission) {
+        let check = Some(check);
         return (denial.cause() == Some(Reason::NoPermission)).then_some(Meaning { says, check });
     }
     let (says, check) = match obstacle(denial)? {
@@ -140,12 +151,16 @@ pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
             Some("restart the service, or remove the old file"),
         ),
         Obstacle::Ssh => (
-            "a confined zone writes in .ssh only if its rule's path contains that name",
+            "a confined zone writes in .ssh only if its rule's path contains that name, or as a copy in its private path",
             None,
         ),
         Obstacle::Unreachable => (
             "PID 1 has no path to the file, so no rule covers it; the event names it from the root of its file system",
             Some("mount the file system on the host, and list the path that it has there"),
+        ),
+        Obstacle::Closed => (
+            "the file is a device or an active swap file, which a confined zone reads only with a rule for it",
+            None,
         ),
         Obstacle::NotListed => (
             "the zone is confined, and none of its rules lists the path for writing",
@@ -170,5 +185,15 @@ pub fn question(denial: &Denial) -> Option<FileQuestion> {
         (Some(Obstacle::Unowned | Obstacle::Foreign), creator) => Creator::Zone(creator),
         _ => Creator::Nobody,
     };
+    (question.closure, question.is_in_home) = (closure(denial), true);
     Some(question)
+}
+
+/// How the module has found the file of an event closed, whatever its path.
+pub(crate) fn closure(denial: &Denial) -> Closure {
+    match obstacle(denial) {
+        Some(Obstacle::Closed) if denial.path.starts_with("/dev/") => Closure::Mount,
+        Some(Obstacle::Closed) => Closure::File,
+        _ => Closure::None,
+    }
 }

@@ -92,6 +92,7 @@ pub(super) fn relation(denial: &Denial) -> &'static str {
     match denial.cause() {
         _ if denial.tscid < ScId::DEFAULT.0 => "",
         _ if denial.permission == "follow" => "writable by ",
+        _ if denial.permission == "main_pid" => "which names a process of ",
         Some(Reason::NoPermission) => "created by ",
         _ => "private to ",
     }

@@ -194,6 +194,17 @@ fn a_dangerous_path_gets_a_rule_of_its_own_with_a_warning() {
 }
 
 #[test]
+fn a_device_that_is_read_gets_a_rule_and_a_swap_file_none() {
+    let report = learned(&["10 read syslog /dev/kmsg", "10 read file_open /swapfile"]);
+    assert_eq!(rules(&report), ["read=\"/dev/kmsg\""]);
+    assert!(
+        serde_json::to_string(&report)
+            .unwrap()
+            .contains("active swap file")
+    );
+}
+
+#[test]
 fn a_temporary_sibling_never_widens_a_rule_to_a_shared_directory() {
     let replace = |temporary: &str, file: &str| {
         learned(&[

@@ -3,14 +3,17 @@
 
 use dsi_engine::{
     Heap, Moment, Phase, Reason, ScId,
-    files::{Access, Area, Creator, Object, Request, Tree},
+    files::{Access, Area, Closure, Creator, Object, Request, Tree},
     image::FileRole,
 };
-use dsp_schema::{analysis::Compiled, model::FilePath};
+use dsp_schema::{
+    analysis::{Compiled, FileQuestion},
+    model::FilePath,
+};
 
 use crate::{
     directories::{area, hazard, is_shared, mail_directory, own_directory},
-    event::denial::Denial,
+    event::{denial::Denial, file::closure},
     time,
 };
 
@@ -39,7 +42,7 @@ pub(super) struct Grant {
 }
 
 /// A file that only a rule can open. What is implied causes no event.
-struct Foreign;
+struct Foreign(Closure);
 
 impl Object for Foreign {
     fn is_implied(&self) -> bool {
@@ -56,6 +59,10 @@ impl Object for Foreign {
 
     fn adopt(&self, _: ScId) -> bool {
         false
+    }
+
+    fn closure(&self) -> Closure {
+        self.0
     }
 }
 
@@ -89,8 +96,13 @@ impl FileAccess {
 
     /// Whether the engine lets it go ahead without an event.
     pub(super) fn is_allowed(&self, tree: &Tree<Heap>) -> bool {
+        let question = FileQuestion::new(self.request.zone, self.request.access, self.path.clone());
         let decision = tree
-            .decide(&self.request, &tree.locate(self.path.as_bytes()), &Foreign)
+            .decide(
+                &self.request,
+                &tree.locate(self.path.as_bytes()),
+                &Foreign(question.closure()),
+            )
             .decision;
         decision.permit && !decision.audit
     }
@@ -130,7 +142,13 @@ impl FileAccess {
             );
         }
         if self.is_allowed(tree) {
-            return Ok(None);
+            let is_swap = closure(event) == Closure::File && covering().next().is_none();
+            return match is_swap {
+                true => Err(
+                    "it is an active swap file, with the memory of every zone; exclude it from the program's work",
+                ),
+                false => Ok(None),
+            };
         }
         if role == FileRole::Read && path.as_bytes() == b"/etc/shadow" && is_perl(event) {
             return Err(
@@ -213,6 +231,7 @@ fn advice(permission: &str) -> &'static str {
         "link" => {
             "a hard link cannot lead from one listed path into another; copy the file, or list one directory that holds both names"
         }
+        "main_pid" => "the PID file names another zone's process; remove it if it is left over",
         "move" => "a directory above a closed path cannot be renamed; do it from the default zone",
         "follow" => {
             "the symbolic link leads out of the paths of the zone that can change it; use the real path, or list the link's target for that zone"
