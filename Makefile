@@ -13,7 +13,7 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-arm64 check-attack check-boot check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo release module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-arm64 check-attack check-boot check-confinement check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo release module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -64,6 +64,9 @@ check-services: setup ## run Debian's services with their stock units on full ma
 check-first-month: setup ## take a mail server, a PHP site, keepalived and Compose from infer to enforcing, and replay known surprises
 	@$(LONG) FILTER=applications/ scripts/check qemu
 	@$(LONG) FILTER=surprises/ scripts/check qemu
+
+check-confinement: setup ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
+	@$(LONG) FILTER=confinement/ scripts/check qemu
 
 check-containers: setup ## run Docker, podman and containerd on full machines, with zones by container name and image
 	@$(LONG) FILTER=containers/ scripts/check qemu

@@ -195,7 +195,17 @@ fn answer(module: &mut Netlink, request: &Value) -> Result<Value, Error> {
     match (operation, request[2].as_str()) {
         ("status-get", None) => {
             let Nothing {} = read(attributes)?;
-            return Ok(of_status(&module.status()?));
+            let status = module.status()?;
+            let mut told = of_status(&status);
+            if status.is_whole {
+                told["lapses"] = module
+                    .lapses()?
+                    .iter()
+                    .map(of_lapse)
+                    .collect::<String>()
+                    .into();
+            }
+            return Ok(told);
         }
         ("config-set", None) => {
             let config: Config = read(attributes)?;
@@ -315,6 +325,12 @@ fn of_status(status: &Status) -> Value {
     told["phase"] = status.phase.map(Phase::name).into();
     told["signers-version"] = status.signers_version.into();
     told
+}
+
+/// Its record in hexadecimal.
+fn of_lapse(lapse: &dsi_netlink::Lapse) -> String {
+    let record = [&[lapse.cause()][..], &lapse.paths().join(&0), &[0]].concat();
+    record.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn of_node(node: &NodeEntry) -> Value {

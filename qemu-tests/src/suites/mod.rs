@@ -151,6 +151,7 @@ pub const LONG: &[Suite] = &[
     ansible::SUITE,
     applications::SUITE,
     boot::SUITE,
+    confinement::SUITE,
     containers::SUITE,
     containers::starts::SUITE,
     dkms::SUITE,

@@ -1,6 +1,9 @@
 //! Checks file rules in the module, with shell commands on ext4. The suite `services` confines real services, and `posix`
 //! runs pjdfstest in a zone.
 
+mod backup;
+mod lapses;
+mod machine;
 mod names;
 pub mod posix;
 mod shared;
@@ -36,6 +39,17 @@ pub const SUITE: Suite = Suite {
         "later-mount-and-later-path-denied-owner-ok" => names::later,
         "link-of-a-zone-on-a-listed-path-denied-of-root-ok" => names::listed_links,
         "planted-link-denied-link-within-its-paths-ok" => names::planted,
+        "link-that-a-zone-made-or-borrows-denied-that-of-root-ok" => backup::links,
+        "copied-set-id-program-and-device-denied-copying-ok" => backup::set_id_and_devices,
+        "keys-of-an-account-denied-copy-of-them-ok" => backup::keys,
+        "swapped-link-ok-link-to-another-zone-denied" => lapses::swapped,
+        "listed-link-that-a-zone-can-have-made-denied-another-ok" => lapses::made_by_a_zone,
+        "layer-of-a-private-overlay-denied-owner-ok" => lapses::layers,
+        "renamed-or-unmounted-source-denied-owner-ok" => lapses::renamed_and_unmounted,
+        "kernel-file-system-denied-with-a-permission-ok" => machine::kernel_files,
+        "device-denied-with-a-rule-ok" => machine::devices,
+        "terminal-of-another-denied-own-ok" => machine::terminals,
+        "copies-of-secrets-denied-own-credential-ok" => machine::copies_of_secrets,
         "file-of-another-zone-in-a-shared-place-denied-own-ok" => shared::files,
         "ipc-of-another-zone-denied-own-ok" => shared::ipc,
         "older-file-of-another-user-denied-own-ok" => shared::older,

@@ -4,6 +4,7 @@ pub mod ansible;
 pub mod applications;
 pub mod boot;
 pub mod comparison;
+pub mod confinement;
 pub mod containers;
 pub mod dkms;
 pub mod docker;
