@@ -60,12 +60,27 @@ fn the_manual_lists_every_socket_that_a_zone_implies() {
 }
 
 #[test]
+fn only_the_journal_takes_a_confined_root_for_root() {
+    for path in dsp_schema::model::short_form::ZONE_SOCKETS {
+        let is_journal = path.contains("/journal/") || *path == "/dev/log";
+        let demotes = dsi_engine::unix::demotes_root(path.as_bytes(), || false);
+        assert_eq!(demotes, !is_journal, "{path}");
+    }
+}
+
+#[test]
 fn the_manual_lists_the_built_in_paths() {
     use dsi_engine::files::{AREAS, Area};
     let page = include_str!("../../../docs/policy/files.md");
     for (path, _) in AREAS.iter().filter(|(_, area)| *area != Area::Engine) {
         // The page names these in groups.
-        let groups = ["/etc/ssh", "/etc/shadow", "/etc/gshadow"];
+        let groups = [
+            "/etc/ssh",
+            "/etc/shadow",
+            "/etc/gshadow",
+            "/etc/credstore",
+            "/run/credstore",
+        ];
         let group = groups.iter().find(|group| path.starts_with(**group));
         let name = format!("`{}`", group.unwrap_or(path));
         assert!(page.contains(&name), "{path}");
