@@ -155,12 +155,16 @@ fn under_load(cluster: &Cluster, rounds: usize, first: impl FnOnce() -> TestResu
 
 /// A policy that never arrives whole blocks the replacement at its last step.
 fn failed(cluster: &mut Cluster) -> TestResult {
+    let colby = cluster.node("colby")?;
+    // The client starts before the load, under which that takes minutes on a slow host.
+    let script = format!(
+        r#"(echo '["task-get", {{"pid": 1}}]'; until test -e /tmp/begin; do sleep 1; done
+            echo '["policy-begin", {{"size": 100}}]'; until test -e /tmp/end; do sleep 1; done) | PYTHONUNBUFFERED=1 {YNL_DO}"#
+    );
+    let transfer = colby.spawn("transfer", &["sh", "-c", &script])?;
+    transfer.wait_line("scid")?;
     under_load(cluster, 1, || {
-        let colby = cluster.node("colby")?;
-        let script = format!(
-            r#"(echo '["policy-begin", {{"size": 100}}]'; until test -e /tmp/end; do sleep 1; done) | PYTHONUNBUFFERED=1 {YNL_DO}"#
-        );
-        let transfer = colby.spawn("transfer", &["sh", "-c", &script])?;
+        colby.write("/tmp/begin", "")?;
         transfer.wait_line("null")?;
         let mark = colby.kernel_mark();
         colby.run(&["insmod", GUEST_NEXT_MODULE])?.exits_with(1)?;
