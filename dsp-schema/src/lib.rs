@@ -16,6 +16,7 @@ mod bloom;
 mod check;
 mod compat;
 pub mod compile;
+mod derived;
 pub mod diagnostics;
 mod document;
 pub mod input;
@@ -26,7 +27,7 @@ pub mod text;
 
 pub use check::warnings;
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::aliases::*;
 pub use compile::{CompileError, CompileInput, compile, compile_for_boot};
 pub use diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
 pub use document::Document;

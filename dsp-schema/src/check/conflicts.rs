@@ -2,7 +2,7 @@
 //! Finds rules that contradict each other. Each error is reported at the later rule and points to the earlier one.
 
 use super::{containers, nodes, workloads};
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::model::members::Zones;
 use crate::model::{Permissions, Rule, RuleBody, View};
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
@@ -129,7 +129,7 @@ fn accesses(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
         );
         let (allow, first) = *seen.entry(key).or_insert((access.allow, rule));
         if allow != access.allow {
-            let fault = Diagnostic::new(DiagnosticKind::AllowAndDeny, rule.span.clone());
+            let fault = Report::of(DiagnosticKind::AllowAndDeny, rule.span.clone());
             faults.push(fault.with(first.span.clone(), OTHER));
         }
     }
@@ -168,7 +168,7 @@ fn permissions<'r, K: Hash + Eq>(
                 permissions,
                 empty: empty(own) || empty(other),
             };
-            let mut fault = Diagnostic::new(kind, rule.span.clone());
+            let mut fault = Report::of(kind, rule.span.clone());
             if other_rule.id != rule.id {
                 fault = fault.with(other_rule.span.clone(), OTHER);
             }
@@ -212,9 +212,8 @@ fn transitions(rules: &[&Rule], faults: &mut Collector) {
                         new: new.0,
                         other,
                     };
-                    faults.push(
-                        Diagnostic::new(kind, rule.span.clone()).with(first.span.clone(), OTHER),
-                    );
+                    faults
+                        .push(Report::of(kind, rule.span.clone()).with(first.span.clone(), OTHER));
                 }
             }
         }
@@ -264,9 +263,7 @@ fn labels(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
                     new,
                     other,
                 };
-                faults.push(
-                    Diagnostic::new(kind, later.span.clone()).with(earlier.span.clone(), OTHER),
-                );
+                faults.push(Report::of(kind, later.span.clone()).with(earlier.span.clone(), OTHER));
             }
             let this = (last, new, rule);
             match furthest {

@@ -5,7 +5,7 @@
 //! delegation, and delegations are disjoint, so selectors of two parts never match the same container. A selector of
 //! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
 
-use crate::diagnostics::{Collector, ContainerError, Diagnostic, DiagnosticKind, shown};
+use crate::diagnostics::{Collector, ContainerError, DiagnosticKind, Report, shown};
 use crate::model::{ContainerSelector, Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::container::pattern::{matches, overlap};
@@ -40,8 +40,8 @@ fn selector(rule: &Rule) -> Option<(&Rule, ScId, &ContainerSelector)> {
     }
 }
 
-fn error(error: ContainerError, span: &Range<usize>) -> Diagnostic {
-    Diagnostic::new(DiagnosticKind::Container(error), span.clone())
+fn error(error: ContainerError, span: &Range<usize>) -> Report {
+    Report::of(DiagnosticKind::Container(error), span.clone())
 }
 
 /// Reports identical selectors in two zones, and the first selector beyond the limit.
@@ -83,7 +83,7 @@ pub(super) fn repeated(view: View<'_>, found: &mut Collector) {
     for (rule, _, selector) in view.dsp.rules.iter().filter_map(selector) {
         let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
         if first.id != rule.id {
-            let warning = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
+            let warning = Report::of(DiagnosticKind::Repeated, rule.span.clone());
             found.push(warning.with(first.span.clone(), "the earlier rule"));
         }
     }

@@ -2,7 +2,7 @@
 //! Checks that the rules of a part stay within what its `<include>` delegates. A part can grant access only to its own
 //! zones.
 
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::model::members::Zones;
 use crate::model::short_form::Access;
 use crate::model::{Part, Permissions, RuleBody, View, lower};
@@ -24,9 +24,7 @@ pub(crate) fn faults(view: View<'_>, faults: &mut Collector) {
         let body = named.as_ref().unwrap_or(&rule.body);
         if let Some(kind) = encryption.or_else(|| beyond(&given, part, body)) {
             let granted = part.span.clone();
-            faults.push(
-                Diagnostic::new(kind, rule.span.clone()).with(granted, "the part's delegation"),
-            );
+            faults.push(Report::of(kind, rule.span.clone()).with(granted, "the part's delegation"));
         }
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::model::names::Names;
 use crate::model::{Dsp, FilePath, FileRule, Files, ListedPath};
 use crate::text::rfc3339;
@@ -36,7 +36,7 @@ pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
             true => ("paths and modes of files", FileEntry::MAX_COUNT),
             false => ("bytes in the paths of file rules", MAX_PATH_BYTES),
         };
-        return faults.push(Diagnostic::new(
+        return faults.push(Report::of(
             DiagnosticKind::TooMany { what, most },
             files.root.clone(),
         ));
@@ -53,7 +53,7 @@ pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
                 help,
                 span,
             );
-            faults.report(report.with(other.span.clone(), "the other zone's"));
+            faults.push(report.with(other.span.clone(), "the other zone's"));
         } else if let Some(needed) = SYSTEM
             .iter()
             .find(|it| is_within(it.as_bytes(), path.as_bytes()))
@@ -61,7 +61,7 @@ pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
             let message = format!(
                 "{path} cannot be private, because it holds {needed}, which is not one service's"
             );
-            faults.report(Report::new(
+            faults.push(Report::new(
                 "private-system",
                 message,
                 "name the service's own directory in it",
@@ -91,7 +91,7 @@ fn delegation(
             let mut above = path.ancestors().filter_map(|it| owners.get(&it));
             let other = above.find(|owner| **owner != number);
             if let Some(other) = other.and_then(|other| dsp.parts.get(other - 1)) {
-                let fault = Diagnostic::new(
+                let fault = Report::of(
                     DiagnosticKind::DelegatedTwice {
                         found: path.to_string(),
                     },
@@ -135,7 +135,7 @@ fn delegation(
             help,
             span.clone(),
         );
-        faults.report(report.with(part.span.clone(), "the part's delegation"));
+        faults.push(report.with(part.span.clone(), "the part's delegation"));
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn separators(files: &Files, accepted: Option<&Files>, found: &mut Co
     let accepted: HashSet<&FilePath> = accepted.map(|(_, it)| &it.path).collect();
     let new = files.paths().filter(|(_, it)| !accepted.contains(&it.path));
     for separator in new.filter_map(|(_, it)| it.separator.clone()) {
-        found.report(separator_report("path-separator", separator));
+        found.push(separator_report("path-separator", separator));
     }
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn separators(files: &Files, accepted: Option<&Files>, found: &mut Co
 pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector) {
     for rule in files.rules.iter().filter(|it| it.condition.until <= now) {
         let until = rfc3339(rule.condition.until.into());
-        found.push(Diagnostic::new(
+        found.push(Report::of(
             DiagnosticKind::Ended { until },
             rule.span.clone(),
         ));
@@ -196,7 +196,7 @@ pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector
             );
             let help =
                 "list only the files that the service needs, or trust this zone as you trust root";
-            found.report(Report::new("way-out", message, help, span.clone()));
+            found.push(Report::new("way-out", message, help, span.clone()));
         }
     }
     let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !files.zone_modes.contains_key(&zone);
@@ -216,6 +216,6 @@ pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector
         let message = format!("{zones} can be left through files, for example by a cron job");
         let help = "add files=\"audit\" to <DSP>, run `dsictl policy learn`, and then change it to \"confined\" \
                     (docs/policy/files.md); files=\"open\" accepts the risk";
-        found.report(Report::new("files-open", message, help, files.root.clone()));
+        found.push(Report::new("files-open", message, help, files.root.clone()));
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn errors(view: View<'_>, faults: &mut Collector) {
         };
         let help = "replace names with a wildcard, or ports with a range";
         let report = Report::new("too-many-names", message, help, rule.span.clone());
-        return faults.report(report);
+        return faults.push(report);
     }
 }
 
@@ -74,7 +74,7 @@ fn public_suffixes(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
             suffix.is_some_and(|it| it.is_known() && it.as_bytes() == name.as_bytes())
         };
         if is_public(name) || is_public(&format!("a.{name}")) {
-            found.report(Report::new(
+            found.push(Report::new(
                 "public-suffix",
                 format!(
                     "anyone can get a name under {name}, so *.{name} lets data leave to anyone"
@@ -94,7 +94,7 @@ fn closed_networks(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
         network.1 != 0 && [Address(high, low), last].map(required_prefix) == [None; 2]
     };
     if let Some((address, bits)) = hosts.to.networks.iter().find(is_closed) {
-        found.report(Report::new(
+        found.push(Report::new(
             "idle-names",
             format!(
                 "no name opens {address}/{bits}: it is a loopback, link-local or multicast range"
@@ -166,7 +166,7 @@ fn unresolved(view: View<'_>, found: &mut Collector) {
             ),
         };
         let message = format!("{name} has names, but may reach no resolver whose answers count");
-        found.report(Report::new("no-resolver", message, help, rule.span.clone()));
+        found.push(Report::new("no-resolver", message, help, rule.span.clone()));
     }
 }
 

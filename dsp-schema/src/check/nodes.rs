@@ -38,7 +38,7 @@ pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
                     "list each node in only one of them",
                     rule.span.clone(),
                 );
-                faults.report(report.with(furthest.3.span.clone(), "the other workload"));
+                faults.push(report.with(furthest.3.span.clone(), "the other workload"));
                 break;
             }
             if last > furthest.1 {

@@ -31,7 +31,7 @@ pub(crate) fn expanded<'d>(
         return faults.push(fault);
     }
     if let Some(fault) = nodes::crowded(view, &suspects) {
-        return faults.report(fault);
+        return faults.push(fault);
     }
     // Without parts, every rule applies as written.
     if !dsp.parts.is_empty() {

@@ -3,7 +3,7 @@
 
 use super::consent::Sides;
 use super::warnings::across;
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Report};
+use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::model::members::Zones;
 use crate::model::names::Names;
 use crate::model::short_form::{Access, Peers};
@@ -160,7 +160,7 @@ fn between_parts(view: View<'_>, found: &mut Collector) {
                 permissions: vec!["protocols"],
                 part: dsp.parts[part - 1].name.clone(),
             };
-            found.push(Diagnostic::new(kind, rule.span.clone()));
+            found.push(Report::of(kind, rule.span.clone()));
         }
     }
     // A rule with other traffic has this warning already.
@@ -223,7 +223,7 @@ fn without_effect(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
             _ => continue,
         };
         let span = dsp.rules[*id as usize - 1].span.clone();
-        found.report(Report::new("idle-protocols", message, help, span));
+        found.push(Report::new("idle-protocols", message, help, span));
     }
 }
 
@@ -236,7 +236,7 @@ fn without_labels(
 ) {
     let mut warn = |rule: &Rule, message: &str, help: &str, grant: Option<&Rule>| {
         let report = Report::new("unlabelled-protocols", message, help, rule.span.clone());
-        found.report(match grant {
+        found.push(match grant {
             Some(grant) => report.with(grant.span.clone(), "the grant of protocols"),
             None => report,
         });
@@ -331,7 +331,7 @@ fn overridden(view: View<'_>, effects: &[Effect<'_>], found: &mut Collector) {
         if let Some(span) = spans.and_then(|spans| spans.into_iter().next()) {
             let permissions = vec!["protocols"];
             let kind = DiagnosticKind::Shadowed { permissions };
-            let warning = Diagnostic::new(kind, grants[0].rule.span.clone());
+            let warning = Report::of(kind, grants[0].rule.span.clone());
             found.push(warning.with(span, "the deny, which applies in both directions"));
         }
     }

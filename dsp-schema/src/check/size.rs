@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks that the rules fit in an image, and that no pair of zones has more port ranges than the kernel scans.
 
-use crate::diagnostics::{Diagnostic, DiagnosticKind};
+use crate::diagnostics::{DiagnosticKind, Report};
 use crate::model::expand::{Merged, Placed};
 use crate::model::names::Names;
 use crate::model::{Permissions, Rule, RuleBody, Scope, View};
@@ -9,7 +9,7 @@ use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
 
 /// The error for the first rule that gives one source and target more port ranges than the kernel scans.
-pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Diagnostic> {
+pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
     let mut placed = Merged::default();
     for rule in rules {
         view.pieces(rule, |piece, _| {
@@ -37,7 +37,7 @@ pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Diagnostic> {
     };
     let id = rule & !CONDITIONAL;
     let rule = rules.iter().find(|rule| rule.id == id)?;
-    Some(Diagnostic::new(kind, rule.span.clone()))
+    Some(Report::of(kind, rule.span.clone()))
 }
 
 /// The total size in bytes of the image entries of some rules.
@@ -61,7 +61,7 @@ impl Size {
         body: &RuleBody,
         path: Option<&str>,
         scope: Option<&Scope>,
-    ) -> Option<Diagnostic> {
+    ) -> Option<Report> {
         let (factors, bytes) = body.size(path);
         let more = scope.into_iter().flat_map(Scope::factors);
         let times = |product: u128, factor: u64| product.saturating_mul(factor.into());
@@ -74,7 +74,7 @@ impl Size {
                 combinations: factors.fold(1, times),
                 bytes: self.0,
             };
-            Diagnostic::new(kind, rule.span.clone())
+            Report::of(kind, rule.span.clone())
         })
     }
 }

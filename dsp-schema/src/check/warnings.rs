@@ -5,7 +5,7 @@
 use super::consent::Sides;
 use super::{containers, workloads};
 use crate::Document;
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Report, Source};
+use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::{encoding, files};
 use crate::model::members::{Nodes, Zones};
 use crate::model::{Dsp, Permissions, Place, ProtocolRules, Rule, RuleBody, Sets, View};
@@ -87,7 +87,7 @@ fn ended(dsp: &Dsp, now: u64, found: &mut Collector) {
         let kind = DiagnosticKind::Ended {
             until: rfc3339(u128::from(rule.condition.until)),
         };
-        found.push(Diagnostic::new(kind, rule.span.clone()));
+        found.push(Report::of(kind, rule.span.clone()));
     }
 }
 
@@ -97,7 +97,7 @@ fn unenforced(view: View<'_>, found: &mut Collector) {
         |rule: &&Rule| view.scope(rule).and_then(|it| it.mode) == Some(Mode::Enforcing);
     for rule in view.dsp.rules.iter().filter(is_enforcing) {
         if view.mode == Mode::Permissive {
-            found.report(Report::new(
+            found.push(Report::new(
                 "zone-not-enforced",
                 "the zone is not enforced, because the whole policy is permissive",
                 "make the policy enforcing, and give the other zones mode=\"permissive\"",
@@ -144,7 +144,7 @@ fn unused(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
             let kind = DiagnosticKind::UnusedContext {
                 name: context.name.clone(),
             };
-            found.push(Diagnostic::new(kind, context.span.clone()));
+            found.push(Report::of(kind, context.span.clone()));
         }
     }
     let zones = dsp.groups.iter().map(|g| (g.used, &g.name, &g.span));
@@ -152,7 +152,7 @@ fn unused(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
     for (used, name, span) in zones.chain(nodes) {
         if !used {
             let kind = DiagnosticKind::UnusedGroup { name: name.clone() };
-            found.push(Diagnostic::new(kind, span.clone()));
+            found.push(Report::of(kind, span.clone()));
         }
     }
 }
@@ -166,7 +166,7 @@ fn unused_sets(sets: &Sets, found: &mut Collector) {
     for (name, _, span) in addresses.chain(ports).filter(|(_, used, _)| !used) {
         let message = format!("the set {name} is never used");
         let help = "name it in a rule, or remove it";
-        found.report(Report::new("unused-set", message, help, span.clone()));
+        found.push(Report::new("unused-set", message, help, span.clone()));
     }
 }
 
@@ -337,7 +337,7 @@ fn idle(view: View<'_>, found: &mut Collector) {
                 permissions.extend(new);
             }
             let kind = DiagnosticKind::Shadowed { permissions };
-            found.push(Diagnostic::new(kind, rule.span.clone()).with(by.span.clone(), "the deny"));
+            found.push(Report::of(kind, rule.span.clone()).with(by.span.clone(), "the deny"));
         } else if let Some(first) = covers[0]
             .repeated
             .filter(|_| !rule.encrypted && by_all(|cover| cover.repeated.is_some()))
@@ -349,13 +349,12 @@ fn idle(view: View<'_>, found: &mut Collector) {
                     "remove or narrow that rule",
                     rule.span.clone(),
                 );
-                found.report(report.with(first.span.clone(), "the wider rule"));
+                found.push(report.with(first.span.clone(), "the wider rule"));
                 continue;
             }
             let kind = DiagnosticKind::Repeated;
             found.push(
-                Diagnostic::new(kind, rule.span.clone())
-                    .with(first.span.clone(), "the earlier rule"),
+                Report::of(kind, rule.span.clone()).with(first.span.clone(), "the earlier rule"),
             );
         }
     }
@@ -461,7 +460,7 @@ fn unhosted(view: View<'_>, found: &mut Collector) {
         };
         if let Some(zone) = zone {
             let kind = DiagnosticKind::Unhosted { found: zone.0 };
-            found.push(Diagnostic::new(kind, rule.span.clone()));
+            found.push(Report::of(kind, rule.span.clone()));
         }
     }
 }
@@ -495,7 +494,7 @@ pub(super) fn across(dsp: &Dsp, found: &mut Collector) {
                 from: from.to_owned(),
                 to: to.to_owned(),
             };
-            found.push(Diagnostic::new(kind, rule.span.clone()));
+            found.push(Report::of(kind, rule.span.clone()));
         }
     }
 }
@@ -509,7 +508,7 @@ fn unanswered(view: View<'_>, found: &mut Collector) {
                 permissions: names(rule, class, bits),
                 part: dsp.parts[part - 1].name.clone(),
             };
-            found.push(Diagnostic::new(kind, rule.span.clone()));
+            found.push(Report::of(kind, rule.span.clone()));
         }
     }
 }

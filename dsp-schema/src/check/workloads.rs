@@ -5,7 +5,7 @@
 //! selector is accepted if the claim with the highest precedence among those that contain it is the part's own. So no
 //! selector of a part outranks a claim of another file.
 
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind};
+use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::model::short_form::Selector;
 use crate::model::{Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
@@ -28,7 +28,7 @@ pub(crate) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
             .entry((selector, view.apart(rule)))
             .or_insert((zone, rule));
         if other != zone {
-            let fault = Diagnostic::new(DiagnosticKind::WorkloadTie, rule.span.clone());
+            let fault = Report::of(DiagnosticKind::WorkloadTie, rule.span.clone());
             faults.push(fault.with(first.span.clone(), "the other workload"));
         }
     }
@@ -40,7 +40,7 @@ pub(crate) fn repeated(view: View<'_>, found: &mut Collector) {
     for (rule, _, selector) in view.dsp.rules.iter().filter_map(workload) {
         let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
         if first.id != rule.id {
-            let fault = Diagnostic::new(DiagnosticKind::Repeated, rule.span.clone());
+            let fault = Report::of(DiagnosticKind::Repeated, rule.span.clone());
             found.push(fault.with(first.span.clone(), "the earlier rule"));
         }
     }
@@ -82,7 +82,7 @@ pub(crate) fn delegated(dsp: &Dsp, faults: &mut Collector) {
                 found,
                 part: part.name.clone(),
             };
-            let fault = Diagnostic::new(kind, rule.span.clone());
+            let fault = Report::of(kind, rule.span.clone());
             faults.push(fault.with(part.span.clone(), "the part's delegation"));
         }
     }
@@ -113,8 +113,8 @@ fn shared_users(parts: &[Part], faults: &mut Collector) {
     }
 }
 
-fn shared(found: String, part: &Part, other: &Part) -> Diagnostic {
-    let fault = Diagnostic::new(DiagnosticKind::DelegatedTwice { found }, part.span.clone());
+fn shared(found: String, part: &Part, other: &Part) -> Report {
+    let fault = Report::of(DiagnosticKind::DelegatedTwice { found }, part.span.clone());
     fault.with(other.span.clone(), "the other part")
 }
 

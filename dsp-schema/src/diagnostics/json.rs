@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The JSON form of diagnostics.
 
-use super::diagnostic::Diagnostics;
+use super::report::Diagnostics;
 use super::source::Source;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::ops::Range;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Renders diagnostics for a terminal: file, line and column, the underlined text, related locations, and the hint.
 
-use super::diagnostic::{Diagnostics, Report};
+use super::report::{Diagnostics, Report};
 use super::source::{Position, Source};
 use crate::text::{escape_unprintable, is_unprintable};
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};

@@ -5,7 +5,7 @@
 //! A byte order mark, or the first character of UTF-16, decides the encoding whatever the declaration says, because
 //! editors convert a file without updating its declaration. Otherwise the declaration decides, and without one it is UTF-8.
 
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Source, shown};
+use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source, shown};
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -20,7 +20,7 @@ const BOM: char = '\u{feff}';
 /// The encoding is unknown, or the bytes are not text in it.
 pub fn decode<'b>(name: &str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Diagnostics> {
     let refuse = |text: &str, kind, span| {
-        Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
+        Diagnostics::new(Source::new(name, text), vec![Report::of(kind, span)])
     };
     let encoding = encoding_of(bytes).map_err(|(kind, label)| {
         // The XML declaration is ASCII, so it can be shown although the file's encoding is unknown.

@@ -4,7 +4,7 @@
 //! Input that would cost the parser too much memory or time is rejected before parsing. Input that this parser accepts
 //! and other XML parsers do not is rejected afterwards.
 
-use crate::diagnostics::{Diagnostic, DiagnosticKind, NAMESPACES, shown};
+use crate::diagnostics::{DiagnosticKind, NAMESPACES, Report, shown};
 use crate::text::is_space;
 use roxmltree::{Document, Error, Node, ParsingOptions};
 use std::ops::Range;
@@ -30,12 +30,12 @@ pub(crate) enum Unread {
     /// An error of the XML parser, with a line and column.
     Xml(Error),
     /// An error from this module's own checks.
-    Diagnostic(Box<Diagnostic>),
+    Report(Box<Report>),
 }
 
 impl Unread {
     fn fault(kind: DiagnosticKind, span: Range<usize>) -> Self {
-        Self::Diagnostic(Box::new(Diagnostic::new(kind, span)))
+        Self::Report(Box::new(Report::of(kind, span)))
     }
 }
 

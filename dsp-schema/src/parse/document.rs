@@ -6,7 +6,7 @@ use super::reader::{Declared, Reader};
 use super::root::Namespaces;
 use crate::Document;
 use crate::check;
-use crate::diagnostics::{Collector, Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
+use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Position, Report, Source};
 use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
@@ -85,7 +85,7 @@ pub(super) fn checked(
 }
 
 fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> Diagnostics {
-    Diagnostics::new(Source::new(name, text), vec![Diagnostic::new(kind, span)])
+    Diagnostics::new(Source::new(name, text), vec![Report::of(kind, span)])
 }
 
 /// A document whose rules have been parsed, but not yet checked against each other.
@@ -126,7 +126,7 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
                 documents.push(document);
             }
             Err(Unread::Xml(error)) => faults.push(syntax_error(&source, n, &error)),
-            Err(Unread::Diagnostic(mut fault)) => {
+            Err(Unread::Report(mut fault)) => {
                 fault.span = base + fault.span.start..base + fault.span.end;
                 faults.push(*fault);
             }
@@ -171,7 +171,7 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
     })
 }
 
-fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Diagnostic {
+fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Report {
     let at = error.pos();
     let start = source.offset(
         file,
@@ -185,8 +185,8 @@ fn syntax_error(source: &Source, file: usize, error: &roxmltree::Error) -> Diagn
         .next()
         .map_or(start, |c| start + c.len_utf8());
     if source.text()[start..].starts_with(is_no_break_space) {
-        return Diagnostic::new(DiagnosticKind::NoBreakSpace, start..end);
+        return Report::of(DiagnosticKind::NoBreakSpace, start..end);
     }
     let message = xml::message(error);
-    Diagnostic::new(DiagnosticKind::Syntax { message }, start..end)
+    Report::of(DiagnosticKind::Syntax { message }, start..end)
 }

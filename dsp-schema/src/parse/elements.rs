@@ -2,7 +2,7 @@
 //! Reads elements, attributes and text with their locations. It knows the structure of XML and nothing about policies.
 
 use super::reader::Reader;
-use crate::diagnostics::{Diagnostic, DiagnosticKind, nearest, shown};
+use crate::diagnostics::{DiagnosticKind, Report, nearest, shown};
 use crate::language::NAMESPACE;
 use crate::text::{is_blank, is_separator, is_space};
 use roxmltree::Node;
@@ -226,7 +226,7 @@ impl Reader<'_> {
                     };
                     let first = self.tag(first);
                     self.faults
-                        .push(Diagnostic::new(kind, self.tag(child)).with(first, "the first one"));
+                        .push(Report::of(kind, self.tag(child)).with(first, "the first one"));
                 } else {
                     *slot = Some(child);
                 }
@@ -263,7 +263,7 @@ impl Reader<'_> {
     }
 
     pub(crate) fn fault(&mut self, kind: DiagnosticKind, span: Range<usize>) {
-        self.faults.push(Diagnostic::new(kind, span));
+        self.faults.push(Report::of(kind, span));
     }
 
     pub(crate) fn none<T>(&mut self, kind: DiagnosticKind, span: Range<usize>) -> Option<T> {

@@ -38,7 +38,7 @@ impl Reader<'_> {
             let help = "remove the attribute, and list the zone's paths in <files>";
             let report = Report::new("not-delegated", message, help, span);
             self.faults
-                .report(report.with(self.files.root.clone(), "the main document's setting"));
+                .push(report.with(self.files.root.clone(), "the main document's setting"));
         }
         self.files.zone_modes.insert(zone?, mode).map(drop)
     }
@@ -61,7 +61,7 @@ impl Reader<'_> {
             FileRole::OF_PATHS.map(|(role, name)| Some((role, name, self.attribute(node, name)?)));
         if lists.iter().all(Option::is_none) {
             let help = "add private, write or read, such as private=\"/var/lib/shop\"";
-            self.faults.report(Report::new(
+            self.faults.push(Report::new(
                 "empty",
                 "<files> lists no path",
                 help,
@@ -109,13 +109,13 @@ impl Reader<'_> {
     pub(crate) fn file_path(&mut self, value: &Value) -> Option<FilePath> {
         if value.text.starts_with(FOREIGN_SEPARATORS) {
             self.faults
-                .report(separator_report("bad-path", character(value, 0)));
+                .push(separator_report("bad-path", character(value, 0)));
             return None;
         }
         let path = FilePath::parse(&value.text);
         if let Err(error) = path {
             let message = format!("invalid path '{}': {error}", shown(&value.text));
-            self.faults.report(Report::new(
+            self.faults.push(Report::new(
                 "bad-path",
                 message,
                 error.help(),

@@ -5,7 +5,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, shown};
+use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
 use crate::language::MAX_GROUPED;
 use crate::model::members::{Nodes, Zones};
 use dsi_engine::ScId;
@@ -238,7 +238,7 @@ fn cycle(
     between: impl ExactSizeIterator<Item = usize>,
     (n, inner): (usize, usize),
     value: &Value,
-) -> Diagnostic {
+) -> Report {
     let name = |n: usize| groups[n].name.text.clone();
     let len = between.len();
     let mut path: Vec<String> = between.take(MAX_CYCLE - 3).map(name).collect();
@@ -247,8 +247,7 @@ fn cycle(
     }
     path.extend([name(n), name(inner)]);
     let first = groups[inner].name.span.clone();
-    Diagnostic::new(DiagnosticKind::GroupCycle { path }, value.span.clone())
-        .with(first, "the group")
+    Report::of(DiagnosticKind::GroupCycle { path }, value.span.clone()).with(first, "the group")
 }
 
 enum State {

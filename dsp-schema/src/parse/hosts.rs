@@ -37,7 +37,7 @@ impl Reader<'_> {
         };
         if let Some((message, help)) = problem {
             let report = Report::new("misplaced-names", message, help, list.span);
-            self.faults.report(report);
+            self.faults.push(report);
             return None;
         }
         let mut patterns = patterns?;
@@ -54,7 +54,7 @@ impl Reader<'_> {
         if pattern.is_none() {
             let message = format!("invalid host name '{}'", shown(&value.text));
             let report = Report::new("bad-name", message, fix(&value.text), value.span.clone());
-            self.faults.report(report);
+            self.faults.push(report);
         }
         pattern
     }
@@ -76,7 +76,7 @@ impl Reader<'_> {
             _ => return Some(peers),
         };
         self.faults
-            .report(Report::new("bad-resolvers", message, help, list.span));
+            .push(Report::new("bad-resolvers", message, help, list.span));
         None
     }
 }

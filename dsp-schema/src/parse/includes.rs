@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::groups::{self, range_of};
 use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Id, shown};
+use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
 use crate::input::files::{MAX_INCLUDES, is_href};
 use crate::model::members::{Zones, join};
 use crate::model::{Context, Delegated, Group, Part};
@@ -85,7 +85,7 @@ impl Reader<'_> {
                     href: href.text.clone(),
                 };
                 self.faults
-                    .push(Diagnostic::new(kind, href.span).with(first.clone(), "the first one"));
+                    .push(Report::of(kind, href.span).with(first.clone(), "the first one"));
                 continue;
             }
             seen.insert(href.text.clone(), href.span.clone());
@@ -276,8 +276,7 @@ impl Reader<'_> {
                     part: part.name.clone(),
                 };
                 self.faults.push(
-                    Diagnostic::new(kind, span.clone())
-                        .with(part.span.clone(), "the part's delegation"),
+                    Report::of(kind, span.clone()).with(part.span.clone(), "the part's delegation"),
                 );
             }
         }

@@ -65,7 +65,7 @@ impl Reader<'_> {
 
     fn bad_nodes<T>(&mut self, message: &str, help: &str, list: &Value) -> Option<T> {
         let report = Report::new("bad-nodes", message, help, list.span.clone());
-        self.faults.report(report);
+        self.faults.push(report);
         None
     }
 }

@@ -34,7 +34,7 @@ impl Reader<'_> {
         };
         let encryption = self.attribute(node, "encryption");
         if let Some(value) = encryption.filter(|it| it.text.eq_ignore_ascii_case("required")) {
-            self.faults.report(Report::new(
+            self.faults.push(Report::new(
                 "protocol-encryption",
                 "a rule with protocols cannot require encryption, because their packets have no labels",
                 "move protocols to a rule of its own",
@@ -79,7 +79,7 @@ impl Reader<'_> {
             Some(_) => format!("protocols cannot name {}", shown(&value.text)),
             None => format!("unknown protocol '{}'", shown(&value.text)),
         };
-        self.faults.report(Report::new(
+        self.faults.push(Report::new(
             "bad-protocol",
             message,
             help,

@@ -151,7 +151,7 @@ impl Reader<'_> {
                     name.span.clone(),
                 );
                 self.faults
-                    .report(report.with(set.name.span.clone(), "the set"));
+                    .push(report.with(set.name.span.clone(), "the set"));
                 break;
             }
             let inner = T::sets(&mut self.declared.sets).get(&name.text);
@@ -178,7 +178,7 @@ impl Reader<'_> {
         if self.declared.sets.is_empty() {
             return self.none(DiagnosticKind::GroupsTooLarge, at.span.clone());
         }
-        self.faults.report(Report::new(
+        self.faults.push(Report::new(
             DiagnosticKind::GroupsTooLarge.code(),
             format!("the uses of sets and groups add up to more than {MAX_GROUPED} members"),
             "merge the rules that name a large set, or its addresses into networks",
@@ -214,7 +214,7 @@ impl Reader<'_> {
                 Report::new("unknown-set", message, help, name.span.clone())
             }
         };
-        self.faults.report(report);
+        self.faults.push(report);
         None
     }
 

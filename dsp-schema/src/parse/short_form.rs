@@ -68,7 +68,7 @@ impl Reader<'_> {
         let word = self.keyword(&value, "mode", &modes.map(Mode::name))?;
         let mode = modes.into_iter().find(|mode| mode.name() == word);
         if self.part != 0 && mode == Some(Mode::Permissive) {
-            self.faults.report(Report::new(
+            self.faults.push(Report::new(
                 "not-delegated",
                 "an included file cannot make a zone permissive",
                 "remove the attribute, and get the zone's rules from `dsictl policy learn --enforced`",

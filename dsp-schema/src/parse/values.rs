@@ -4,9 +4,7 @@
 
 use super::elements::Value;
 use super::reader::Reader;
-use crate::diagnostics::{
-    Diagnostic, DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown,
-};
+use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown};
 use crate::language::MAX_NAME;
 use crate::model::Permissions;
 use crate::model::members::{Nodes, Zones};
@@ -228,7 +226,7 @@ impl Reader<'_> {
             );
         }
         if id == Id::ScId && self.declared.sets.addresses.contains_key(&value.text) {
-            self.faults.report(Report::new(
+            self.faults.push(Report::new(
                 "set-as-zone",
                 format!("{} is a set of addresses, not a zone", value.text),
                 "name it in from or to, or name outside here and the set in an <address>",
@@ -480,7 +478,7 @@ impl Reader<'_> {
                 found: key.to_string(),
             };
             self.faults
-                .push(Diagnostic::new(kind, span).with(first.clone(), "first declared here"));
+                .push(Report::of(kind, span).with(first.clone(), "first declared here"));
         } else {
             seen.insert(key, span);
         }

@@ -20,7 +20,7 @@ use super::compiled::Compiled;
 use super::files::{FileExpectation, FileQuestion};
 use super::protocols::{ProtocolExpectation, ProtocolQuestion};
 use super::question::{Expectation, Question, When, Within};
-use crate::diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Source};
+use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
 use crate::parse::Reader;
@@ -140,7 +140,7 @@ fn expectations(
     takes_all: bool,
 ) -> Result<Expectations, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
-        let fault = Diagnostic::new(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
+        let fault = Report::of(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
         return Err(Diagnostics::new(Source::new(name, ""), vec![fault]));
     }
     let text = encoding::decode(name, bytes)?;

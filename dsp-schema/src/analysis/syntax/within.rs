@@ -73,7 +73,7 @@ impl Reader<'_> {
             let message = format!("unknown set of addresses {}", shown(&name.text));
             let help = format!("did you mean {set}?");
             self.faults
-                .report(Report::new("unknown-set", message, help, name.span));
+                .push(Report::new("unknown-set", message, help, name.span));
             return None;
         }
         self.host(&name)

@@ -3,6 +3,7 @@
 
 use super::kind::DiagnosticKind;
 use super::source::Source;
+use crate::derived::Derived;
 use crate::text::escape_unprintable;
 use std::fmt;
 use std::ops::Range;
@@ -21,32 +22,6 @@ pub struct Related {
 
 /// An error or warning, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Diagnostic {
-    /// What is wrong.
-    pub kind: DiagnosticKind,
-    /// Range of the document's bytes.
-    pub span: Range<usize>,
-    /// The other locations that the diagnostic refers to.
-    pub related: Vec<Related>,
-}
-
-impl Diagnostic {
-    pub(crate) fn new(kind: DiagnosticKind, span: Range<usize>) -> Self {
-        Self {
-            kind,
-            span,
-            related: Vec::new(),
-        }
-    }
-
-    pub(crate) fn with(mut self, span: Range<usize>, note: &'static str) -> Self {
-        self.related.push(Related { span, note });
-        self
-    }
-}
-
-/// An error or warning in words, with its location.
-#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
     /// A short name that never changes, for scripts.
@@ -59,9 +34,23 @@ pub struct Report {
     pub span: Range<usize>,
     /// The other locations that it refers to.
     pub related: Vec<Related>,
+    /// The kind that the words were made from, if any.
+    pub(crate) kind: Option<Box<DiagnosticKind>>,
 }
 
 impl Report {
+    /// A report with the code, message and help of a kind.
+    pub(crate) fn of(kind: DiagnosticKind, span: Range<usize>) -> Self {
+        Self {
+            code: kind.code(),
+            message: kind.message(),
+            help: kind.help(),
+            span,
+            related: Vec::new(),
+            kind: Some(Box::new(kind)),
+        }
+    }
+
     pub(crate) fn new(
         code: &'static str,
         message: impl AsRef<str>,
@@ -74,6 +63,7 @@ impl Report {
             help: escape_unprintable(help.as_ref()).into_owned(),
             span,
             related: Vec::new(),
+            kind: None,
         }
     }
 
@@ -83,39 +73,16 @@ impl Report {
     }
 }
 
-/// A diagnostic of a released kind, or a later one.
-#[derive(Clone, Debug)]
-enum Finding {
-    Typed(Diagnostic),
-    Worded(Report),
-}
-
-impl Finding {
-    fn span(&self) -> &Range<usize> {
-        match self {
-            Self::Typed(Diagnostic { span, .. }) | Self::Worded(Report { span, .. }) => span,
-        }
-    }
-}
-
 /// Collects diagnostics in any order. It keeps only the first [`MAX_ERRORS`] of the document, so a document that is full
 /// of errors needs no more memory than any other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Collector {
-    faults: Vec<Finding>,
+    faults: Vec<Report>,
     omitted: usize,
 }
 
 impl Collector {
-    pub(crate) fn push(&mut self, fault: Diagnostic) {
-        self.add(Finding::Typed(fault));
-    }
-
-    pub(crate) fn report(&mut self, report: Report) {
-        self.add(Finding::Worded(report));
-    }
-
-    fn add(&mut self, fault: Finding) {
+    pub(crate) fn push(&mut self, fault: Report) {
         self.faults.push(fault);
         if self.faults.len() >= 10 * MAX_ERRORS {
             self.settle();
@@ -133,21 +100,14 @@ impl Collector {
 
     fn settle(&mut self) {
         self.faults
-            .sort_by_key(|fault| (fault.span().start, fault.span().end));
+            .sort_by_key(|fault| (fault.span.start, fault.span.end));
         self.omitted += self.faults.len().saturating_sub(MAX_ERRORS);
         self.faults.truncate(MAX_ERRORS);
     }
 }
 
-impl Extend<Diagnostic> for Collector {
-    fn extend<I: IntoIterator<Item = Diagnostic>>(&mut self, faults: I) {
-        faults.into_iter().for_each(|fault| self.push(fault));
-    }
-}
-
-impl From<Vec<Diagnostic>> for Collector {
-    fn from(faults: Vec<Diagnostic>) -> Self {
-        let faults = faults.into_iter().map(Finding::Typed).collect();
+impl From<Vec<Report>> for Collector {
+    fn from(faults: Vec<Report>) -> Self {
         Self { faults, omitted: 0 }
     }
 }
@@ -156,10 +116,11 @@ impl From<Vec<Diagnostic>> for Collector {
 /// [`render`](super::render) underlines the text, and `Serialize` gives JSON.
 #[derive(Clone, Debug)]
 pub struct Diagnostics {
-    source: Source,
-    faults: Vec<Finding>,
+    source: Box<Source>,
+    faults: Vec<Report>,
     omitted: usize,
     warnings: bool,
+    pub(crate) derived: Derived,
 }
 
 impl Diagnostics {
@@ -167,10 +128,11 @@ impl Diagnostics {
         let mut found: Collector = found.into();
         found.settle();
         Self {
-            source,
+            source: Box::new(source),
             faults: found.faults,
             omitted: found.omitted,
             warnings: false,
+            derived: Derived::default(),
         }
     }
 
@@ -192,31 +154,9 @@ impl Diagnostics {
         &self.source
     }
 
-    /// Iterates over the diagnostics that have a [`DiagnosticKind`]. Those about file rules have none, and come only from
-    /// a [`Document`](crate::Document).
-    pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
-        self.faults.iter().filter_map(|finding| match finding {
-            Finding::Typed(diagnostic) => Some(diagnostic),
-            Finding::Worded(_) => None,
-        })
-    }
-
     /// Iterates over all diagnostics; there is at least one.
     pub fn reports(&self) -> impl ExactSizeIterator<Item = Report> {
-        self.faults.iter().map(|finding| match finding {
-            Finding::Worded(report) => report.clone(),
-            Finding::Typed(Diagnostic {
-                kind,
-                span,
-                related,
-            }) => Report {
-                code: kind.code(),
-                message: kind.message(),
-                help: kind.help(),
-                span: span.clone(),
-                related: related.clone(),
-            },
-        })
+        self.faults.iter().cloned()
     }
 
     /// The number of further diagnostics that were only counted.

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The released types and functions that the crate no longer uses itself, as converters. Other modules only re-export
+//! them at their released paths, and no program imports them (`scripts/layers.py`).
+
+pub(crate) mod aliases;
+pub(crate) mod diagnostic;
