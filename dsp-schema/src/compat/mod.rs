@@ -4,3 +4,4 @@
 
 pub(crate) mod aliases;
 pub(crate) mod diagnostic;
+pub(crate) mod image;

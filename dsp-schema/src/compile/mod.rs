@@ -10,8 +10,7 @@ pub use tables::CompileInput;
 
 use crate::model::{Dsp, Files, View};
 use dsi_engine::image::ConditionEntry;
-use image::{Later, NetworkSettings, WriteError};
-use tables::contents;
+use image::WriteError;
 
 /// Why a policy cannot be compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,23 +58,16 @@ pub(crate) fn for_boot(
 }
 
 fn write(dsp: View<'_>, files: &Files, input: &CompileInput) -> Result<Vec<u8>, CompileError> {
-    let (mut contents, extensions) = contents(dsp, input);
-    contents.outsides.extend(protocols::entries(dsp));
-    contents.rules += files.rules.len() as u32;
+    let mut draft = tables::draft(dsp, input);
+    draft.outsides.extend(protocols::entries(dsp));
+    draft.rules += files.rules.len() as u32;
     let conditional = files.rules.iter().filter(|it| !it.condition.is_none());
-    contents
-        .conditions
-        .extend(conditional.map(|it| ConditionEntry::of(it.id, &it.condition)));
-    let network = NetworkSettings {
-        encrypt_all: dsp.encrypt_all,
-        perimeter: dsp.perimeter,
-    };
+    let conditions = conditional.map(|it| ConditionEntry::of(it.id, &it.condition));
+    draft.conditions.extend(conditions);
     let limits = dsp.scopes.iter().flat_map(|(id, it)| it.node_limits(*id));
-    let later = Later {
-        files: files.entries(),
-        limits: limits.collect(),
-        hosts: hosts::grants(dsp),
-        resolvers: hosts::resolvers(dsp),
-    };
-    Ok(contents.write_version_10(&extensions, network, &later)?)
+    draft.limits = limits.collect();
+    draft.files = files.entries();
+    draft.hosts = hosts::grants(dsp);
+    draft.resolvers = hosts::resolvers(dsp);
+    Ok(draft.write()?)
 }

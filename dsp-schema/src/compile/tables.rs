@@ -2,7 +2,7 @@
 //! Builds the tables of an image from rules. A rule about groups becomes one entry for each combination, and each entry
 //! carries the rule's number.
 
-use super::image::{ContainerRule, Contents, Extensions, Named, UnixRule, Workload};
+use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::model::expand::{Merged, Placed, accesses, tuples};
@@ -36,7 +36,7 @@ pub struct CompileInput {
 }
 
 /// The entries of a policy's image.
-pub(super) fn contents(view: View<'_>, input: &CompileInput) -> (Contents, Extensions) {
+pub(super) fn draft<'d>(view: View<'d>, input: &CompileInput) -> Draft<'d> {
     let dsp = view.dsp;
     let mut tables = Tables {
         rules: &dsp.rules,
@@ -257,10 +257,10 @@ impl<'d> Tables<'d> {
     }
 
     /// Drops repeated entries, and adds the policy's settings.
-    fn finish(self, view: View<'_>, input: &CompileInput) -> (Contents, Extensions) {
+    fn finish(self, view: View<'_>, input: &CompileInput) -> Draft<'d> {
         let dsp = view.dsp;
         let (ports, outsides) = self.placed.split();
-        let extensions = Extensions {
+        Draft {
             ports,
             workloads: self
                 .workloads
@@ -277,8 +277,8 @@ impl<'d> Tables<'d> {
             kernel_as_default: dsp.kernel_as_default,
             programs: programs(&dsp.rules),
             containers: containers(view),
-        };
-        let contents = Contents {
+            encrypt_all: dsp.encrypt_all,
+            perimeter: dsp.perimeter,
             version: input.version,
             cluster: input.cluster_uuid,
             source_sha256: dsp.source_sha256,
@@ -322,8 +322,8 @@ impl<'d> Tables<'d> {
                     rule,
                 })
                 .collect(),
-        };
-        (contents, extensions)
+            ..Draft::default()
+        }
     }
 }
 

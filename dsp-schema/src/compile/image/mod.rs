@@ -2,12 +2,11 @@
 //! Writes policy images. The engine defines the format (`dsi_engine::image`, `docs/internals/policy-image.md`). Every image that
 //! this module writes is valid.
 
-mod contents;
+mod draft;
 mod encode;
 mod write;
 
-pub(super) use contents::Later;
-pub use contents::{
-    ContainerRule, Contents, Extensions, Named, NetworkSettings, UnixRule, Workload,
-};
+pub use crate::compat::image::{Contents, Extensions, NetworkSettings};
+pub(crate) use draft::Draft;
+pub use draft::{ContainerRule, Named, UnixRule, Workload};
 pub use write::WriteError;

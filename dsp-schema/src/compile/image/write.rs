@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Lays out an image: chooses the format version and the hash seed, then writes the sections and the header.
 
-use super::contents::{Contents, Extensions, Later, Named, NetworkSettings};
+use super::draft::{Draft, Named};
 use super::encode::{Place, Write, host_grant, node_limit, resolver};
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
@@ -22,7 +22,7 @@ const GOOD_BUCKET_LEN: u32 = 16;
 /// The most hash seeds that are tried.
 const SEEDS: u32 = 64;
 
-/// The entries of [`Extensions`] that refer to texts, and the section of texts, which holds each once.
+/// The entries that refer to texts, and the section of texts, which holds each once.
 struct Texts {
     workloads: Vec<WorkloadEntry>,
     unix: Vec<UnixEntry>,
@@ -32,7 +32,7 @@ struct Texts {
 }
 
 impl Texts {
-    fn of<'e>(extensions: &'e Extensions, later: &Later<'e>) -> Self {
+    fn of<'e>(draft: &'e Draft<'_>) -> Self {
         let mut bytes = Vec::new();
         let mut known: HashMap<&[u8], Text> = HashMap::from([(&[][..], Text::default())]);
         let mut text = |text: &'e [u8]| {
@@ -43,7 +43,7 @@ impl Texts {
                 Text { offset, len }
             })
         };
-        let workloads = extensions.workloads.iter().map(|one| WorkloadEntry {
+        let workloads = draft.workloads.iter().map(|one| WorkloadEntry {
             zone: one.zone,
             user: one.user,
             hash: WorkloadEntry::hash_of(one.name.as_bytes(), one.path.as_bytes()),
@@ -52,7 +52,7 @@ impl Texts {
             rule: one.rule,
         });
         let workloads = workloads.collect();
-        let unix = extensions.unix.iter().map(|one| {
+        let unix = draft.unix.iter().map(|one| {
             let path = canonical(one.path.as_bytes());
             UnixEntry {
                 subject: one.subject,
@@ -66,7 +66,7 @@ impl Texts {
         });
         let unix = unix.collect();
         let mut counts = HashMap::new();
-        let containers = extensions.containers.iter().map(|one| {
+        let containers = draft.containers.iter().map(|one| {
             let [name, image, namespace, labels] =
                 one.selector.texts().map(|it| text(it.as_bytes()));
             let position = *counts.entry(one.zone).and_modify(|n| *n += 1).or_insert(0);
@@ -81,7 +81,7 @@ impl Texts {
             }
         });
         let containers = containers.collect();
-        let hosts = later.hosts.iter().map(|&(mut grant, pattern)| {
+        let hosts = draft.hosts.iter().map(|&(mut grant, pattern)| {
             grant.pattern = text(pattern.as_bytes());
             grant
         });
@@ -134,52 +134,29 @@ fn fullest<E: Entry>(entries: &[E], seed: u32) -> u32 {
     lens.into_iter().max().unwrap_or(0)
 }
 
-impl Contents {
-    /// Writes the image. The same contents give the same bytes, in whatever order they come.
-    pub fn write(&self) -> Result<Vec<u8>, WriteError> {
-        self.write_with(&Extensions::default())
-    }
-
-    /// The image with extensions, in the oldest version of the format that can hold it. Texts, and a rule's entries for
-    /// the same ends, stay in the order in which they come.
-    pub fn write_with(&self, extensions: &Extensions) -> Result<Vec<u8>, WriteError> {
-        self.write_all(extensions, NetworkSettings::default())
-    }
-
-    /// Like [`Self::write_with`], with the settings of image format version 7.
-    pub fn write_all(
-        &self,
-        extensions: &Extensions,
-        network: NetworkSettings,
-    ) -> Result<Vec<u8>, WriteError> {
-        self.write_version_10(extensions, network, &Later::default())
-    }
-
-    /// Like [`Self::write_all`], with the sections of image format version 10.
-    pub(crate) fn write_version_10(
-        &self,
-        extensions: &Extensions,
-        network: NetworkSettings,
-        later: &Later<'_>,
-    ) -> Result<Vec<u8>, WriteError> {
-        let (texts, Later { files, limits, .. }) = (Texts::of(extensions, later), later);
-        let has_hosts = !later.hosts.is_empty() || !later.resolvers.is_empty();
+impl Draft<'_> {
+    /// Writes the image, in the oldest version of the format that can hold it. The order of a table's entries does not
+    /// matter, except for texts, and for a rule's entries for the same ends.
+    pub(crate) fn write(&self) -> Result<Vec<u8>, WriteError> {
+        let (texts, Self { files, limits, .. }) = (Texts::of(self), self);
+        let has_hosts = !self.hosts.is_empty() || !self.resolvers.is_empty();
         let mut outsides = self.outsides.iter().map(|e| e.allow | e.deny);
         let needs_version_10 = !files.is_empty()
             || !limits.is_empty()
             || has_hosts
             || outsides.any(|bits| bits & protocols::MASK != 0)
             || self.systems.iter().any(|e| e.allow & PERMISSIVE != 0);
-        let flags = self.flags(extensions, network);
+        let flags = self.flags();
         let needs_version_7 = flags & flags::VERSION_7 != 0;
-        let extended = needs_version_10
-            || needs_version_7
-            || self.needs_version_6()
-            || *extensions != Extensions::default();
         let instances: Vec<(InstanceEntry, &str)> = self.instances.iter().map(named).collect();
-        let seed = self.seed(&instances, extensions, &texts)?;
-        let has_programs = !extensions.programs.is_empty();
-        let has_containers = !extensions.containers.is_empty();
+        let seed = self.seed(&instances, &texts)?;
+        let has_programs = !self.programs.is_empty();
+        let has_containers = !self.containers.is_empty();
+        let extended = needs_version_10
+            || has_containers
+            || has_programs
+            || needs_version_7
+            || self.needs_version_6();
         let conditional = !self.conditions.is_empty();
         let (magic, sections) = match (instances.is_empty(), conditional) {
             _ if has_hosts => (MAGIC_FILES, RESOLVERS as usize),
@@ -213,13 +190,13 @@ impl Contents {
             out.add_named(instances);
         }
         if extended {
-            out.add(&extensions.ports);
+            out.add(&self.ports);
             out.add(&texts.workloads);
             out.add(&texts.unix);
             out.add_plain(TEXTS, texts.bytes);
         }
         if sections >= Kind::Program as usize {
-            out.add(&extensions.programs);
+            out.add(&self.programs);
         }
         if sections >= Kind::Container as usize {
             out.add(&texts.containers);
@@ -240,7 +217,7 @@ impl Contents {
             );
             out.add_plain(
                 RESOLVERS,
-                later.resolvers.iter().flat_map(resolver).collect(),
+                self.resolvers.iter().flat_map(resolver).collect(),
             );
         }
 
@@ -276,20 +253,22 @@ impl Contents {
         let mut systems = self.systems.iter().map(|e| e.allow | e.deny);
         // Earlier versions of the image format allow only one range of ports for each rule and key.
         let mut seen = HashSet::new();
-        self.outsides.iter().any(|e| !seen.insert(e.order()))
+        self.kernel_as_default
+            || !(self.ports.is_empty() && self.workloads.is_empty() && self.unix.is_empty())
+            || self.outsides.iter().any(|e| !seen.insert(e.order()))
             || networks.chain(outsides).any(|bits| bits & REQUEST != 0)
             || systems.any(|bits| bits & CHROOT != 0)
     }
 
-    fn flags(&self, extensions: &Extensions, network: NetworkSettings) -> u32 {
-        let ports = &extensions.ports;
+    fn flags(&self) -> u32 {
+        let ports = &self.ports;
         let flag = |set: bool, bit: u32| if set { bit } else { 0 };
         flag(self.enforcing, flags::ENFORCING)
             | flag(self.default_allow, flags::DEFAULT_ALLOW)
             | flag(self.reject, flags::REJECT)
-            | flag(extensions.kernel_as_default, flags::KERNEL_AS_DEFAULT)
-            | flag(network.encrypt_all, flags::ENCRYPT_ALL)
-            | flag(network.perimeter, flags::PERIMETER)
+            | flag(self.kernel_as_default, flags::KERNEL_AS_DEFAULT)
+            | flag(self.encrypt_all, flags::ENCRYPT_ALL)
+            | flag(self.perimeter, flags::PERIMETER)
             | flag(
                 self.systems.iter().any(|e| e.allow & ENCRYPT != 0),
                 flags::ENCRYPT_ZONES,
@@ -319,12 +298,7 @@ impl Contents {
     }
 
     /// The first hash seed that gives short buckets, or else the seed whose longest bucket is shortest.
-    fn seed(
-        &self,
-        instances: &[(InstanceEntry, &str)],
-        extensions: &Extensions,
-        texts: &Texts,
-    ) -> Result<u32, WriteError> {
+    fn seed(&self, instances: &[(InstanceEntry, &str)], texts: &Texts) -> Result<u32, WriteError> {
         let instances: Vec<InstanceEntry> = instances.iter().map(|(entry, _)| *entry).collect();
         let mut best = (u32::MAX, 0);
         for seed in 0..SEEDS {
@@ -338,8 +312,8 @@ impl Contents {
                 .max(fullest(&self.outsides, seed))
                 .max(fullest(&self.conditions, seed))
                 .max(fullest(&instances, seed))
-                .max(fullest(&extensions.ports, seed))
-                .max(fullest(&extensions.programs, seed))
+                .max(fullest(&self.ports, seed))
+                .max(fullest(&self.programs, seed))
                 .max(fullest(&texts.workloads, seed))
                 .max(fullest(&texts.containers, seed))
                 .max(fullest(&texts.unix, seed));

@@ -1,14 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The input of the image writer: settings and the entries of each table.
+//! The released inputs of the image writer.
 
-use crate::model::ContainerSelector;
-use dsi_engine::ScId;
-use dsi_engine::image::ConditionEntry;
-use dsi_engine::image::OutsideEntry;
-use dsi_engine::image::PortEntry;
+use crate::compile::image::{ContainerRule, Draft, Named, UnixRule, Workload, WriteError};
 use dsi_engine::image::{
-    FileEntry, HostGrant, HostingEntry, NetworkEntry, NodeLimit, ProcessEntry, ProgramEntry,
-    Resolver, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+    ConditionEntry, HostingEntry, NetworkEntry, OutsideEntry, PortEntry, ProcessEntry,
+    ProgramEntry, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
 };
 
 /// The settings and table entries of an image.
@@ -54,23 +50,6 @@ pub struct Contents {
     pub instances: Vec<Named>,
 }
 
-/// A transition with a condition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
-    /// The process's ScID before the transition.
-    pub parent: ScId,
-    /// ScID of the binary.
-    pub binary: ScId,
-    /// The process's ScID after the transition.
-    pub new: ScId,
-    /// Real uid of the process, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
-    pub user: u32,
-    /// Unit, template or cgroup; empty for any.
-    pub name: String,
-    /// The number of the rule that the entry comes from.
-    pub rule: u32,
-}
-
 /// What versions 6, 8 and 9 of the image format add to [`Contents`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extensions {
@@ -89,16 +68,6 @@ pub struct Extensions {
     pub containers: Vec<ContainerRule>,
 }
 
-/// What version 10 adds, each list in the image's order.
-#[derive(Default)]
-pub(crate) struct Later<'d> {
-    pub(crate) files: Vec<FileEntry<'d>>,
-    pub(crate) limits: Vec<NodeLimit>,
-    /// The grants by host name, each with its pattern.
-    pub(crate) hosts: Vec<(HostGrant, &'d str)>,
-    pub(crate) resolvers: Vec<Resolver>,
-}
-
 /// The settings that version 7 of the image format adds to [`Contents`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetworkSettings {
@@ -108,45 +77,54 @@ pub struct NetworkSettings {
     pub perimeter: bool,
 }
 
-/// A workload selector.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Workload {
-    /// The zone of the processes that it selects.
-    pub zone: ScId,
-    /// The processes' real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
-    pub user: u32,
-    /// The processes' unit, template or cgroup; empty for any.
-    pub name: String,
-    /// The absolute path of the processes' program, of at most 512 bytes; empty for any.
-    pub path: String,
-    /// The number of the rule that the entry comes from.
-    pub rule: u32,
-}
+impl Contents {
+    /// Writes the image. The same contents give the same bytes, in whatever order they come.
+    pub fn write(&self) -> Result<Vec<u8>, WriteError> {
+        self.write_with(&Extensions::default())
+    }
 
-/// A container selector.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ContainerRule {
-    /// The zone of the containers that it selects.
-    pub zone: ScId,
-    /// The conditions that a container must meet.
-    pub selector: ContainerSelector,
-    /// The number of the rule that the entry comes from.
-    pub rule: u32,
-}
+    /// The image with extensions, in the oldest version of the format that can hold it. Texts, and a rule's entries for
+    /// the same ends, stay in the order in which they come.
+    pub fn write_with(&self, extensions: &Extensions) -> Result<Vec<u8>, WriteError> {
+        self.write_all(extensions, NetworkSettings::default())
+    }
 
-/// What a zone may do with the AF_UNIX sockets of one name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnixRule {
-    /// The client's zone.
-    pub subject: ScId,
-    /// The zone that owns the socket.
-    pub target: ScId,
-    /// An absolute path, a directory followed by `/*`, or `@` and an abstract name.
-    pub path: String,
-    /// Process permissions granted.
-    pub allow: u16,
-    /// Process permissions denied.
-    pub deny: u16,
-    /// The number of the rule that the entry comes from.
-    pub rule: u32,
+    /// Like [`Self::write_with`], with the settings of image format version 7.
+    pub fn write_all(
+        &self,
+        extensions: &Extensions,
+        network: NetworkSettings,
+    ) -> Result<Vec<u8>, WriteError> {
+        let draft = Draft {
+            version: self.version,
+            cluster: self.cluster,
+            source_sha256: self.source_sha256,
+            enforcing: self.enforcing,
+            default_allow: self.default_allow,
+            reject: self.reject,
+            unload: self.unload,
+            every_packet: self.every_packet,
+            rules: self.rules,
+            labels: self.labels.clone(),
+            sockets: self.sockets.clone(),
+            networks: self.networks.clone(),
+            transitions: self.transitions.clone(),
+            hostings: self.hostings.clone(),
+            processes: self.processes.clone(),
+            systems: self.systems.clone(),
+            outsides: self.outsides.clone(),
+            conditions: self.conditions.clone(),
+            instances: self.instances.clone(),
+            ports: extensions.ports.clone(),
+            workloads: extensions.workloads.clone(),
+            unix: extensions.unix.clone(),
+            kernel_as_default: extensions.kernel_as_default,
+            programs: extensions.programs.clone(),
+            containers: extensions.containers.clone(),
+            encrypt_all: network.encrypt_all,
+            perimeter: network.perimeter,
+            ..Draft::default()
+        };
+        draft.write()
+    }
 }

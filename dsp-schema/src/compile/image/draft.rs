@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! The input of the image writer: settings and the entries of each table.
+
+use crate::model::ContainerSelector;
+use dsi_engine::ScId;
+use dsi_engine::image::ConditionEntry;
+use dsi_engine::image::OutsideEntry;
+use dsi_engine::image::PortEntry;
+use dsi_engine::image::{
+    FileEntry, HostGrant, HostingEntry, NetworkEntry, NodeLimit, ProcessEntry, ProgramEntry,
+    Resolver, SocketEntry, SocketLabelEntry, SystemEntry, TransitionEntry,
+};
+
+/// The settings and table entries of an image.
+#[derive(Default)]
+pub(crate) struct Draft<'p> {
+    /// Version of the policy, 1 or more.
+    pub(crate) version: u64,
+    /// UUID of the cluster.
+    pub(crate) cluster: [u8; 16],
+    /// SHA-256 of the XML.
+    pub(crate) source_sha256: [u8; 32],
+    /// Whether denials are enforced.
+    pub(crate) enforcing: bool,
+    /// Whether an access that no rule covers is allowed.
+    pub(crate) default_allow: bool,
+    /// Whether denied packets are answered with a rejection.
+    pub(crate) reject: bool,
+    /// The module may be unloaded while the policy is enforcing.
+    pub(crate) unload: bool,
+    /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
+    pub(crate) every_packet: bool,
+    /// Number of rules: the largest rule id.
+    pub(crate) rules: u32,
+    /// The socket label entries. No two have the same key.
+    pub(crate) labels: Vec<SocketLabelEntry>,
+    /// The socket permission entries. No two have the same key and rule.
+    pub(crate) sockets: Vec<SocketEntry>,
+    /// The network permission entries. No two have the same key and rule.
+    pub(crate) networks: Vec<NetworkEntry>,
+    /// The transition entries. No two have the same key.
+    pub(crate) transitions: Vec<TransitionEntry>,
+    /// The hosting entries. No two have the same key. Each ScID also has an entry for node 0.
+    pub(crate) hostings: Vec<HostingEntry>,
+    /// The process permission entries. No two have the same key and rule.
+    pub(crate) processes: Vec<ProcessEntry>,
+    /// The system permission entries. No two have the same key and rule.
+    pub(crate) systems: Vec<SystemEntry>,
+    /// Network permissions for addresses outside.
+    pub(crate) outsides: Vec<OutsideEntry>,
+    /// The conditions, one for each rule whose entries have the conditional bit.
+    pub(crate) conditions: Vec<ConditionEntry>,
+    /// Transitions with conditions, no two with the same parent, binary, name and user.
+    pub(crate) instances: Vec<Named>,
+    /// Network permissions between zones for some ports.
+    pub(crate) ports: Vec<PortEntry>,
+    /// Workload selectors, one for each rule at most.
+    pub(crate) workloads: Vec<Workload>,
+    /// Permissions on AF_UNIX sockets by name; no two with the same zones, path and rule.
+    pub(crate) unix: Vec<UnixRule>,
+    /// The kernel's own sockets count as the default zone's.
+    pub(crate) kernel_as_default: bool,
+    /// The entries that restrict a zone's programs or pin a program, none twice. Each zone with a pin also has a
+    /// restriction. They need image format version 8.
+    pub(crate) programs: Vec<ProgramEntry>,
+    /// Container selectors in the order of their rules, one for each rule at most. They need image format version 9.
+    pub(crate) containers: Vec<ContainerRule>,
+    /// All traffic between nodes must use the tunnel.
+    pub(crate) encrypt_all: bool,
+    /// Whether each manager closes its node to machines that are not members of the cluster.
+    pub(crate) perimeter: bool,
+    /// The modes and paths of file rules, in the image's order. This list and those below need image format version 10.
+    pub(crate) files: Vec<FileEntry<'p>>,
+    /// The nodes that rules are limited to, in the image's order.
+    pub(crate) limits: Vec<NodeLimit>,
+    /// The grants by host name in the image's order, each with its pattern.
+    pub(crate) hosts: Vec<(HostGrant, &'p str)>,
+    /// The resolvers, in the image's order.
+    pub(crate) resolvers: Vec<Resolver>,
+}
+
+/// A transition with a condition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Named {
+    /// The process's ScID before the transition.
+    pub parent: ScId,
+    /// ScID of the binary.
+    pub binary: ScId,
+    /// The process's ScID after the transition.
+    pub new: ScId,
+    /// Real uid of the process, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    pub user: u32,
+    /// Unit, template or cgroup; empty for any.
+    pub name: String,
+    /// The number of the rule that the entry comes from.
+    pub rule: u32,
+}
+
+/// A workload selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workload {
+    /// The zone of the processes that it selects.
+    pub zone: ScId,
+    /// The processes' real uid, or [`ANY_USER`](dsi_engine::instance::ANY_USER).
+    pub user: u32,
+    /// The processes' unit, template or cgroup; empty for any.
+    pub name: String,
+    /// The absolute path of the processes' program, of at most 512 bytes; empty for any.
+    pub path: String,
+    /// The number of the rule that the entry comes from.
+    pub rule: u32,
+}
+
+/// A container selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContainerRule {
+    /// The zone of the containers that it selects.
+    pub zone: ScId,
+    /// The conditions that a container must meet.
+    pub selector: ContainerSelector,
+    /// The number of the rule that the entry comes from.
+    pub rule: u32,
+}
+
+/// What a zone may do with the AF_UNIX sockets of one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixRule {
+    /// The client's zone.
+    pub subject: ScId,
+    /// The zone that owns the socket.
+    pub target: ScId,
+    /// An absolute path, a directory followed by `/*`, or `@` and an abstract name.
+    pub path: String,
+    /// Process permissions granted.
+    pub allow: u16,
+    /// Process permissions denied.
+    pub deny: u16,
+    /// The number of the rule that the entry comes from.
+    pub rule: u32,
+}
