@@ -23,7 +23,7 @@ MODULES = {
         "engine",
     ],
     "dsictl/src": ["cli", "commands", "REST"],
-    "dsp-schema/src": ["analysis", "document", "compile", "parse", "check", "model", "input", "REST"],
+    "dsp-schema/src": ["analysis", "document", "compile", "parse", "check", "policy", "input", "REST"],
     "smd/src": [
         "driver",
         "machine",

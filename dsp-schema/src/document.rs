@@ -3,10 +3,10 @@
 
 use crate::compile::{self, CompileError, CompileInput};
 use crate::diagnostics::{Collector, Diagnostics};
-use crate::model::names::Names;
-use crate::model::short_form::Peers;
-use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets, View};
 use crate::parse::{self, Edition};
+use crate::policy::names::Names;
+use crate::policy::short_form::Peers;
+use crate::policy::{Dsp, Files, ProtocolRules, Scopes, Sets, View};
 
 /// A checked policy with all that the language can express. The functions that take or return a [`Dsp`] refuse a
 /// document that has more.

@@ -21,8 +21,8 @@ pub mod diagnostics;
 mod document;
 pub mod input;
 mod language;
-pub mod model;
 mod parse;
+pub mod policy;
 pub mod text;
 
 pub use check::warnings;
@@ -32,10 +32,11 @@ pub use compile::{CompileError, CompileInput, compile, compile_for_boot};
 pub use diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
 pub use document::Document;
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
-pub use model::members::{Nodes, Zones};
-pub use model::names::Names;
-pub use model::{Dsp, Rule, RuleBody};
 pub use parse::{IncrementalParser, parse};
+pub use policy as model;
+pub use policy::members::{Nodes, Zones};
+pub use policy::names::Names;
+pub use policy::{Dsp, Rule, RuleBody};
 
 /// Limits on a policy beyond those of the XML schema: what is counted, and its maximum.
 pub const LIMITS: &[(&str, usize)] = &[

@@ -5,7 +5,7 @@
 use super::operation::Operation;
 use super::question::{End, Question};
 use super::set::Set;
-use crate::model::spell_protocol;
+use crate::policy::spell_protocol;
 use dsi_engine::{ProcessPermission, ScId, SnId};
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use super::programs::Programs;
 use super::question::Question;
 use super::set::Set;
 use super::space::Space;
-use crate::model::{ContainerSelector, ProgramDigest};
+use crate::policy::{ContainerSelector, ProgramDigest};
 use dsi_engine::{ScId, SnId};
 use std::collections::BTreeSet;
 

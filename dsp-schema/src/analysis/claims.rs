@@ -12,7 +12,7 @@ use super::set::Set;
 use super::space::{
     ADDRESS, DIMENSIONS, OWN_PORT, PHASE, REMOTE_PORT, SOURCE_NODE, TARGET_NODE, TIME, network,
 };
-use crate::model::ProcessFilter;
+use crate::policy::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::InstanceEntry;
 use dsi_engine::image::OutsideEntry;

@@ -4,8 +4,8 @@
 use super::claims::Claims;
 use crate::Document;
 use crate::compile::{CompileError, CompileInput};
-use crate::model::names::Names;
-use crate::model::{Dsp, Files, ProcessFilter, ProtocolRules, Rule, Scopes};
+use crate::policy::names::Names;
+use crate::policy::{Dsp, Files, ProcessFilter, ProtocolRules, Rule, Scopes};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};

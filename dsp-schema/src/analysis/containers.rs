@@ -6,7 +6,7 @@ use super::change::{Change, ChangeKind};
 use super::compiled::Compiled;
 use super::set::Set;
 use super::workloads::by_nodes;
-use crate::model::ContainerSelector;
+use crate::policy::ContainerSelector;
 use dsi_engine::image::ContainerEntry;
 use dsi_engine::{ScId, SnId};
 use std::collections::{BTreeMap, BTreeSet};

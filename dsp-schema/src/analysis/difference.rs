@@ -15,7 +15,7 @@ use super::processes::{conditions, describe_outcomes, jobs};
 use super::set::{Ranges, Set};
 use super::space::Space;
 use super::{containers, programs, workloads};
-use crate::model::ProcessFilter;
+use crate::policy::ProcessFilter;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{Image, SocketLabelEntry, SystemEntry, port_mask};
 use dsi_engine::permission::ENCRYPT;

@@ -9,7 +9,7 @@ use super::processes::conditions;
 use super::question::Question;
 use super::set::Set;
 use crate::input::files;
-use crate::model::{Rule, RuleBody};
+use crate::policy::{Rule, RuleBody};
 use crate::text::is_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 

@@ -9,7 +9,7 @@ use super::compiled::Compiled;
 use super::operation::Operation;
 use super::paths::WORKLOAD_SOCKET;
 use super::question::{End, Question};
-use crate::model::{ProcessFilter, RuleBody, is_of_init};
+use crate::policy::{ProcessFilter, RuleBody, is_of_init};
 use crate::text::attribute;
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};

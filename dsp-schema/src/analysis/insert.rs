@@ -4,7 +4,7 @@
 use super::grant::Grant;
 use super::question::Question;
 use crate::language::NAMESPACE;
-use crate::model::FilePath;
+use crate::policy::FilePath;
 use crate::text::attribute;
 use dsi_engine::image::FileRole;
 use roxmltree::Node;

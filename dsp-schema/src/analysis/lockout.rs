@@ -10,7 +10,7 @@ use super::operation::Operation;
 use super::question::{End, Question, When};
 use super::set::Set;
 use super::space::{Space, TARGET_NODE};
-use crate::model::Dsp;
+use crate::policy::Dsp;
 use dsi_engine::{Condition, Image, Phase, Policy, ScId, SnId, SocketPermission};
 use std::{fmt, iter};
 

@@ -6,7 +6,7 @@
 //! module lists the classes and never computes their zones.
 
 use super::claims::Claim;
-use crate::model::ProcessFilter;
+use crate::policy::ProcessFilter;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -3,7 +3,7 @@
 
 use super::change::{Change, ChangeKind};
 use super::compiled::Compiled;
-use crate::model::ProgramDigest;
+use crate::policy::ProgramDigest;
 use dsi_engine::image::ProgramEntry;
 use dsi_engine::{Image, ProgramRule, ScId};
 use std::collections::{BTreeMap, BTreeSet};

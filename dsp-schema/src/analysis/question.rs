@@ -6,7 +6,7 @@ use super::paths::SocketPath;
 use super::set::Set;
 use super::sets::addresses_of;
 use super::space::{ADDRESS, PHASE, SOURCE_NODE, Space, TARGET_NODE, TIME};
-use crate::model::ProcessFilter;
+use crate::policy::ProcessFilter;
 use dsi_engine::{Phase, ProcessPermission, ScId, SnId};
 use std::net::IpAddr;
 

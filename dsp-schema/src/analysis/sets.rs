@@ -3,8 +3,8 @@
 
 use super::set::Set;
 use super::space::network;
-use crate::model::expand::stored_network;
-use crate::model::{NamedSet, Network, PortRange};
+use crate::policy::expand::stored_network;
+use crate::policy::{NamedSet, Network, PortRange};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@ use super::nodes::node_classes;
 use super::processes::{Job, describe_outcomes, jobs};
 use super::question::Program;
 use super::set::Set;
-use crate::model::ProcessFilter;
+use crate::policy::ProcessFilter;
 use dsi_engine::workload::file_name;
 use dsi_engine::{Policy, Reason, ScId, SnId};
 use std::borrow::Cow;

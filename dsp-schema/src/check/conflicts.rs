@@ -3,8 +3,8 @@
 
 use super::{containers, nodes, workloads};
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::model::members::Zones;
-use crate::model::{Permissions, Rule, RuleBody, View};
+use crate::policy::members::Zones;
+use crate::policy::{Permissions, Rule, RuleBody, View};
 use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;

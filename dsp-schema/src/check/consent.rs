@@ -6,8 +6,8 @@
 //! A grant that the other part does not match is not an error, because an operator must be able to withdraw a grant
 //! unilaterally. It has no effect and causes a warning.
 
-use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Ends, Permissions, Place, Rule, RuleBody, View};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::{Dsp, Ends, Permissions, Place, Rule, RuleBody, View};
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, SnId};
 use std::collections::{BTreeMap, HashMap};

@@ -6,7 +6,7 @@
 //! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
 
 use crate::diagnostics::{Collector, ContainerError, DiagnosticKind, Report, shown};
-use crate::model::{ContainerSelector, Dsp, Part, Rule, RuleBody, View};
+use crate::policy::{ContainerSelector, Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::container::pattern::{matches, overlap};
 use dsi_engine::container::{Requirement, Selector};

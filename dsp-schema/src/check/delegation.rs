@@ -3,9 +3,9 @@
 //! zones.
 
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::model::members::Zones;
-use crate::model::short_form::Access;
-use crate::model::{Part, Permissions, RuleBody, View, lower};
+use crate::policy::members::Zones;
+use crate::policy::short_form::Access;
+use crate::policy::{Part, Permissions, RuleBody, View, lower};
 use dsi_engine::ScId;
 
 /// Reports rules that go beyond what is delegated to their part.

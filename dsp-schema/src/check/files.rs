@@ -2,8 +2,8 @@
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::model::names::Names;
-use crate::model::{Dsp, FilePath, FileRule, Files, ListedPath};
+use crate::policy::names::Names;
+use crate::policy::{Dsp, FilePath, FileRule, Files, ListedPath};
 use crate::text::rfc3339;
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};

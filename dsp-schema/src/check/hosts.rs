@@ -2,11 +2,11 @@
 //! The errors and warnings about rules with `names`.
 
 use crate::diagnostics::{Collector, Report};
-use crate::model::expand::stored_network;
-use crate::model::members::Zones;
-use crate::model::names::Names;
-use crate::model::short_form::Access;
-use crate::model::{Hosts, Rule, RuleBody, View};
+use crate::policy::expand::stored_network;
+use crate::policy::members::Zones;
+use crate::policy::names::Names;
+use crate::policy::short_form::Access;
+use crate::policy::{Hosts, Rule, RuleBody, View};
 use dsi_engine::host::{DNS_PORT, required_prefix};
 use dsi_engine::image::{HostGrant, MAX_LEN};
 use dsi_engine::outside::Address;

@@ -2,8 +2,8 @@
 //! Checks of the rules that are limited to some nodes.
 
 use crate::diagnostics::{Collector, Report};
-use crate::model::names::Names;
-use crate::model::{Rule, RuleBody, View};
+use crate::policy::names::Names;
+use crate::policy::{Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::image::MAX_BUCKET_LEN;
 use std::collections::{BTreeMap, HashMap};

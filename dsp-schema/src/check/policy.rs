@@ -6,7 +6,7 @@ use super::consent::Sides;
 use super::size::{Size, crowded};
 use super::{containers, delegation, nodes, workloads};
 use crate::diagnostics::Collector;
-use crate::model::{Rule, View};
+use crate::policy::{Rule, View};
 
 /// Reports the errors of a policy as a whole.
 pub(crate) fn policy(view: View<'_>, faults: &mut Collector) {

@@ -4,10 +4,10 @@
 use super::consent::Sides;
 use super::warnings::across;
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::model::members::Zones;
-use crate::model::names::Names;
-use crate::model::short_form::{Access, Peers};
-use crate::model::{Dsp, ProtocolRules, Rule, RuleBody, View, as_ports};
+use crate::policy::members::Zones;
+use crate::policy::names::Names;
+use crate::policy::short_form::{Access, Peers};
+use crate::policy::{Dsp, ProtocolRules, Rule, RuleBody, View, as_ports};
 use dsi_engine::outside::Address;
 use dsi_engine::{ScId, SocketPermission};
 use std::collections::{BTreeMap, BTreeSet};

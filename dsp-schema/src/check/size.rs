@@ -2,9 +2,9 @@
 //! Checks that the rules fit in an image, and that no pair of zones has more port ranges than the kernel scans.
 
 use crate::diagnostics::{DiagnosticKind, Report};
-use crate::model::expand::{Merged, Placed};
-use crate::model::names::Names;
-use crate::model::{Permissions, Rule, RuleBody, Scope, View};
+use crate::policy::expand::{Merged, Placed};
+use crate::policy::names::Names;
+use crate::policy::{Permissions, Rule, RuleBody, Scope, View};
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::{MAX_BUCKET_LEN, MAX_LEN};
 

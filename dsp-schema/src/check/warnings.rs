@@ -7,8 +7,8 @@ use super::{containers, workloads};
 use crate::Document;
 use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::{encoding, files};
-use crate::model::members::{Nodes, Zones};
-use crate::model::{Dsp, Permissions, Place, ProtocolRules, Rule, RuleBody, Sets, View};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::{Dsp, Permissions, Place, ProtocolRules, Rule, RuleBody, Sets, View};
 use crate::text::rfc3339;
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{

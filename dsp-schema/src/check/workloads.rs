@@ -6,8 +6,8 @@
 //! selector of a part outranks a claim of another file.
 
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::model::short_form::Selector;
-use crate::model::{Dsp, Part, Rule, RuleBody, View};
+use crate::policy::short_form::Selector;
+use crate::policy::{Dsp, Part, Rule, RuleBody, View};
 use dsi_engine::ScId;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{HashMap, HashSet};

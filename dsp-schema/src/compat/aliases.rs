@@ -3,8 +3,8 @@
 
 pub use crate::compile::image;
 pub use crate::input::{encoding, files};
-pub use crate::model::{members, names, short_form as short};
 pub use crate::parse::IncrementalParser as Reading;
+pub use crate::policy::{members, names, short_form as short};
 pub use fault::{Fault, FaultKind, Faults};
 
 /// Alias of [`crate::diagnostics`].

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Builds the image's grants by host name, and its resolvers.
 
-use crate::model::View;
-use crate::model::expand::stored_network;
-use crate::model::members::Zones;
+use crate::policy::View;
+use crate::policy::expand::stored_network;
+use crate::policy::members::Zones;
 use dsi_engine::ScId;
 use dsi_engine::host::HostId;
 use dsi_engine::image::{HostGrant, Resolver, Text};

@@ -8,7 +8,7 @@ mod tables;
 
 pub use tables::CompileInput;
 
-use crate::model::{Dsp, Files, View};
+use crate::policy::{Dsp, Files, View};
 use dsi_engine::image::ConditionEntry;
 use image::WriteError;
 

@@ -2,9 +2,9 @@
 //! Builds the image entries for the attribute `protocols`. [`dsi_engine::protocols`] defines them.
 
 use crate::check::protocols::{Peer, effects};
-use crate::model::expand::{Merged, Placed};
-use crate::model::members::{Nodes, Zones};
-use crate::model::{Ends, Permissions, Place, View};
+use crate::policy::expand::{Merged, Placed};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::{Ends, Permissions, Place, View};
 use dsi_engine::ScId;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::protocols::{GRANTED, WITH_NODES, WITH_OUTSIDE};

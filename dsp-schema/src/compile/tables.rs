@@ -5,10 +5,10 @@
 use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
-use crate::model::expand::{Merged, Placed, accesses, tuples};
-use crate::model::members::{Nodes, Zones};
-use crate::model::short_form::Selector;
-use crate::model::{Permissions, ProcessFilter, Rule, RuleBody, View};
+use crate::policy::expand::{Merged, Placed, accesses, tuples};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::short_form::Selector;
+use crate::policy::{Permissions, ProcessFilter, Rule, RuleBody, View};
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;

@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use crate::check::exclude_each_other;
 use crate::diagnostics::{ContainerError, DiagnosticKind, shown};
-use crate::model::ContainerSelector;
+use crate::policy::ContainerSelector;
 use crate::text::is_blank;
 use dsi_engine::container::{Reference, Requirement, normalise_image_pattern};
 use dsi_engine::image::ContainerEntry;

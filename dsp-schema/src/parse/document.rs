@@ -11,7 +11,7 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::{Dsp, Files, ProtocolRules, Scopes};
+use crate::policy::{Dsp, Files, ProtocolRules, Scopes};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;

@@ -4,9 +4,9 @@
 use super::elements::Value;
 use super::reader::Reader;
 use crate::diagnostics::{Report, shown};
-use crate::model::members::Zones;
-use crate::model::short_form::{Access, Peers};
-use crate::model::{Hosts, host_pattern};
+use crate::policy::members::Zones;
+use crate::policy::short_form::{Access, Peers};
+use crate::policy::{Hosts, host_pattern};
 use roxmltree::Node;
 use std::net::IpAddr;
 

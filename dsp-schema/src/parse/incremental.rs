@@ -25,7 +25,7 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::Tally;
 use crate::language::MAX_SOURCE_LEN;
-use crate::model::{Dsp, Files, Rule, RuleBody, View};
+use crate::policy::{Dsp, Files, Rule, RuleBody, View};
 use dsi_engine::{Condition, ScId};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;

@@ -4,8 +4,8 @@
 use super::elements::Value;
 use super::reader::Reader;
 use crate::diagnostics::Report;
-use crate::model::members::Nodes;
-use crate::model::short_form::{Access, Peers};
+use crate::policy::members::Nodes;
+use crate::policy::short_form::{Access, Peers};
 use roxmltree::Node;
 
 impl Reader<'_> {

@@ -6,8 +6,8 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
 use crate::diagnostics::{DiagnosticKind, shown};
-use crate::model::short_form::cgroup_of_slice;
-use crate::model::{ProcessFilter, is_of_init};
+use crate::policy::short_form::cgroup_of_slice;
+use crate::policy::{ProcessFilter, is_of_init};
 use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
 use roxmltree::Node;
 

@@ -5,8 +5,8 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
 use crate::diagnostics::{Report, nearest, shown};
-use crate::model::ProtocolRule;
-use crate::model::short_form::{Access, Peers};
+use crate::policy::ProtocolRule;
+use crate::policy::short_form::{Access, Peers};
 use dsi_engine::protocols::{NAMED, from_name, is_nameable};
 use roxmltree::Node;
 

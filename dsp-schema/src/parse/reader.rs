@@ -4,9 +4,9 @@
 
 use super::document::Edition;
 use crate::diagnostics::{Collector, Id, Source};
-use crate::model::members::{Nodes, Zones};
-use crate::model::short_form::Peers;
-use crate::model::{Dsp, Files, ProtocolRules, Scopes, Sets};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::short_form::Peers;
+use crate::policy::{Dsp, Files, ProtocolRules, Scopes, Sets};
 use dsi_engine::ScId;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

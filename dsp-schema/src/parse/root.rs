@@ -8,7 +8,7 @@ use super::reader::Reader;
 use crate::diagnostics::{DiagnosticKind, shown};
 use crate::input::files::File;
 use crate::language::NAMESPACE;
-use crate::model::Dsp;
+use crate::policy::Dsp;
 use dsi_engine::Mode;
 use roxmltree::{Document, Node};
 

@@ -8,8 +8,8 @@ use super::reader::Reader;
 use super::sets::Member;
 use super::values::Zone;
 use crate::diagnostics::{DiagnosticKind, Position};
-use crate::model::members::Zones;
-use crate::model::{Ends, Place, Rule, RuleBody, Scope};
+use crate::policy::members::Zones;
+use crate::policy::{Ends, Place, Rule, RuleBody, Scope};
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };

@@ -7,9 +7,11 @@ use super::reader::Reader;
 use super::sets::Member;
 use super::values::{Zone, is_netmask};
 use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
-use crate::model::members::{Nodes, Zones};
-use crate::model::short_form::{Access, Peers, Selector, Traffic, is_program_path, is_socket_path};
-use crate::model::{ContainerSelector, Context, PortRange, ProgramDigest, RuleBody};
+use crate::policy::members::{Nodes, Zones};
+use crate::policy::short_form::{
+    Access, Peers, Selector, Traffic, is_program_path, is_socket_path,
+};
+use crate::policy::{ContainerSelector, Context, PortRange, ProgramDigest, RuleBody};
 use dsi_engine::{Mode, ScId};
 use roxmltree::Node;
 use std::collections::HashSet;

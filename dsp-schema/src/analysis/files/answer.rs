@@ -4,7 +4,7 @@
 use crate::analysis::partition::Parts;
 use crate::analysis::space::{PHASE, TIME};
 use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
-use crate::model::{FilePath, FileRule};
+use crate::policy::{FilePath, FileRule};
 use dsi_engine::files::{
     Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components,
 };

@@ -7,7 +7,7 @@
 use super::answer::{FileAnalysis, FileQuestion, always, periods};
 use crate::analysis::partition::Parts;
 use crate::analysis::{Compiled, Outcome, Space};
-use crate::model::FilePath;
+use crate::policy::FilePath;
 use dsi_engine::files::{Access, FileMode};
 use dsi_engine::image::FileRole;
 use dsi_engine::{Condition, ScId};

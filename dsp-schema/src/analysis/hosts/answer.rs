@@ -154,7 +154,7 @@ impl Compiled {
             },
             None => None,
         };
-        let traffic = Traffic::of(&request).named(crate::model::host_pattern(name)?);
+        let traffic = Traffic::of(&request).named(crate::policy::host_pattern(name)?);
         self.allow(traffic, &source, &End { network, ..target })
             .ok()
     }

@@ -11,8 +11,8 @@ use crate::analysis::{
     Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
-use crate::model::Scope;
-use crate::model::short_form::Peers;
+use crate::policy::Scope;
+use crate::policy::short_form::Peers;
 use dsi_engine::image::{NodeLimit, OutsideEntry};
 use dsi_engine::protocols::{Far, MASK, Opener, SCTP};
 use dsi_engine::{Condition, Decision, Image, Reason, ScId, SnId, SocketPermission};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The input of the image writer: settings and the entries of each table.
 
-use crate::model::ContainerSelector;
+use crate::policy::ContainerSelector;
 use dsi_engine::ScId;
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;

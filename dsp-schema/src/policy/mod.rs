@@ -3,6 +3,7 @@
 //! parser creates one.
 
 mod container;
+mod declarations;
 pub(crate) mod expand;
 pub(crate) mod files;
 mod hazard;
@@ -10,7 +11,6 @@ mod hosts;
 pub(crate) mod lower;
 pub mod members;
 pub mod names;
-mod policy;
 mod process;
 mod program;
 mod protocols;
@@ -22,10 +22,10 @@ mod size;
 mod view;
 
 pub use container::ContainerSelector;
+pub use declarations::{Context, Delegated, Dsp, Group, Node, Part};
 pub use files::{FilePath, FileRule, Files, ListedPath, PathError};
 pub use hosts::Hosts;
 pub(crate) use hosts::host_pattern;
-pub use policy::{Context, Delegated, Dsp, Group, Node, Part};
 pub use process::ProcessFilter;
 #[doc(hidden)]
 pub use process::ProcessFilter as Whose;

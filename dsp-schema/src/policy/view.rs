@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A policy's rules with all that is kept beside them, as the checks and the compiler read them.
 
+use super::declarations::Dsp;
 use super::lower;
-use super::policy::Dsp;
 use super::protocols::ProtocolRules;
 use super::rule::{Rule, RuleBody};
 use super::scope::{Scope, Scopes};

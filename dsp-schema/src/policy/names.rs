@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The names of a policy's zones, nodes and rules, for the audit and the tools. No decision depends on them.
 
+use super::declarations::Dsp;
 use super::files::Files;
-use super::policy::Dsp;
 use super::sets::Sets;
 use super::view::View;
 use dsi_engine::ScId;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The model of the attribute `protocols` of `<allow>` and `<deny>`.
 
+use super::declarations::Dsp;
 use super::members::join;
-use super::policy::Dsp;
 use super::rule::{Rule, RuleBody};
 use super::short_form::{Access, Traffic};
 use dsi_engine::protocols::name_of;
