@@ -3,11 +3,11 @@
 //! the compiler to the image that the kernel reads, and policy analysis.
 //!
 //! ```text
-//! bytes ──parse──▶ Document (model, checked) ──compile──▶ image ──dsi_engine::Image::validate──▶ view
-//!                                                                   view ──analysis──▶ answers, differences
+//! bytes ──parse──▶ Policy (model, checked) ──compile──▶ image ──dsi_engine::Image::validate──▶ view
+//!                                                                 view ──analysis──▶ answers, differences
 //! ```
 //!
-//! An [`IncrementalParser`] gives the same model of a changed document as [`Document::parse`] does, and parses only the changes.
+//! An [`IncrementalPolicy`] gives the same model of a changed document as [`Policy::parse`] does, and parses only the changes.
 //!
 //! All functions are pure: nothing here reads a file, a clock or the network, and equal input gives equal bytes.
 
@@ -18,25 +18,23 @@ mod compat;
 pub mod compile;
 mod derived;
 pub mod diagnostics;
-mod document;
 pub mod input;
 mod language;
 mod parse;
 pub mod policy;
 pub mod text;
 
-pub use check::warnings;
 #[doc(hidden)]
 pub use compat::aliases::*;
-pub use compile::{CompileError, CompileInput, compile, compile_for_boot};
-pub use diagnostics::{Diagnostic, DiagnosticKind, Diagnostics, Position, Source};
-pub use document::Document;
+pub use compat::diagnostic::Diagnostic;
+pub use compat::document::Document;
+pub use compat::functions::{IncrementalParser, compile, compile_for_boot, parse, warnings};
+pub use compat::model::{self, Dsp, Rule, RuleBody};
+pub use compile::{CompileError, CompileInput};
+pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
-pub use parse::{IncrementalParser, parse};
-pub use policy as model;
-pub use policy::members::{Nodes, Zones};
-pub use policy::names::Names;
-pub use policy::{Dsp, Rule, RuleBody};
+pub use parse::IncrementalPolicy;
+pub use policy::{Names, Nodes, Policy, Zones};
 
 /// Limits on a policy beyond those of the XML schema: what is counted, and its maximum.
 pub const LIMITS: &[(&str, usize)] = &[

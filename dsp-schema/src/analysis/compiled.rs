@@ -2,10 +2,9 @@
 //! A policy together with its image and the indexes that the analysis builds from it.
 
 use super::claims::Claims;
-use crate::Document;
 use crate::compile::{CompileError, CompileInput};
-use crate::policy::names::Names;
-use crate::policy::{Dsp, Files, ProcessFilter, ProtocolRules, Rule, Scopes};
+use crate::derived::Derived;
+use crate::policy::{self, Names, ProcessFilter};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
@@ -32,10 +31,8 @@ pub enum AnalysisError {
 /// A policy with its image, ready for analysis.
 #[derive(Debug)]
 pub struct Compiled {
-    pub(super) dsp: Dsp,
-    pub(super) files: Files,
-    protocols: ProtocolRules,
-    scopes: Scopes,
+    pub(super) model: policy::Policy,
+    pub(crate) derived: Derived,
     pub(super) names: Names,
     pub(super) image: Vec<u8>,
     pub(super) meta: PolicyMeta,
@@ -47,45 +44,38 @@ pub struct Compiled {
 }
 
 impl Compiled {
-    /// Compiles a document.
-    pub fn new(document: impl Into<Document>) -> Result<Self, AnalysisError> {
-        let document = document.into();
+    /// Compiles a policy.
+    pub fn of(model: policy::Policy) -> Result<Self, AnalysisError> {
         // Neither the cluster nor the version affects a decision.
         let input = CompileInput {
             cluster_uuid: [0; 16],
             version: 1,
         };
-        let image = document.compile(&input)?;
-        Self::with_image(document, image)
+        let image = model.compile(&input)?;
+        Self::of_signed(model, image)
     }
 
-    /// Pairs a document with the image that was compiled from it, as a server stores them.
-    pub fn with_image(
-        document: impl Into<Document>,
-        bytes: Vec<u8>,
-    ) -> Result<Self, AnalysisError> {
-        let document = document.into();
+    /// Pairs a policy with the image that was compiled from it, as a server stores them.
+    pub fn of_signed(model: policy::Policy, bytes: Vec<u8>) -> Result<Self, AnalysisError> {
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
-        if *image.meta().source_sha256() != document.dsp.source_sha256 {
+        if *image.meta().source_sha256() != model.source_sha256 {
             return Err(AnalysisError::OtherDocument);
         }
-        Ok(Self::about(document, &image, |_| true).holding(bytes))
+        Ok(Self::about(model, &image, |_| true).holding(bytes))
     }
 
     /// Indexes only the image's claims among the zones that satisfy `zones`. The result does not hold the image's bytes
     /// yet.
     pub(super) fn about(
-        document: Document,
+        model: policy::Policy,
         image: &Image<'_>,
         zones: impl Fn(ScId) -> bool,
     ) -> Self {
         Self {
-            names: document.names(),
-            short_form: document.dsp.uses_short_form(),
-            dsp: document.dsp,
-            files: document.files,
-            protocols: document.protocols,
-            scopes: document.scopes,
+            names: model.names(),
+            short_form: model.uses_short_form(),
+            model,
+            derived: Derived::default(),
             image: Vec::new(),
             meta: image.meta(),
             host_claims: Claims::of_hosts(image, &zones),
@@ -98,42 +88,20 @@ impl Compiled {
         Self { image, ..self }
     }
 
-    /// The file rules of the document.
-    pub fn files(&self) -> &Files {
-        &self.files
-    }
-
-    /// The rules of the document that have `protocols`.
-    pub fn protocols(&self) -> &ProtocolRules {
-        &self.protocols
-    }
-
-    /// What the rules of the document cover beyond their bodies.
-    pub fn scopes(&self) -> &Scopes {
-        &self.scopes
-    }
-
     /// The zones that have `mode="permissive"`.
     pub fn permissive_zones(&self) -> BTreeSet<ScId> {
         let image = Image::from_validated(&self.image, self.meta);
         image.permissive_zones().collect()
     }
 
-    /// The parsed document, without its file rules, protocols and scopes.
-    pub fn document(&self) -> &Dsp {
-        &self.dsp
+    /// The policy as it was written.
+    pub const fn model(&self) -> &policy::Policy {
+        &self.model
     }
 
     /// The names of the policy's zones, nodes and rules.
     pub fn names(&self) -> &Names {
         &self.names
-    }
-
-    /// The rule that a decision names.
-    pub fn rule(&self, id: u32) -> Option<&Rule> {
-        self.dsp
-            .rules
-            .get(usize::try_from(id.checked_sub(1)?).ok()?)
     }
 
     /// The bytes of the compiled image.

@@ -6,7 +6,7 @@ use super::operation::AccessRequest;
 use super::set::Set;
 use super::sets::{Vocabulary, addresses_of, ports_of};
 use super::space::{IPV4, Space};
-use crate::policy::names::Names;
+use crate::policy::Names;
 use crate::text::rfc3339;
 use dsi_engine::{Phase, ScId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -35,7 +35,7 @@ const STEPS_PER_RULE: usize = 1_000;
 
 /// Compares two policies, except for their file rules, which [`file_difference`](super::file_difference) compares.
 pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
-    let rules = before.dsp.rules.len() + after.dsp.rules.len();
+    let rules = before.model.rules.len() + after.model.rules.len();
     let mut comparison = Comparison {
         before,
         after,
@@ -86,7 +86,7 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
             ),
             (
                 "copied_key",
-                word(policy.dsp.quarantine, "quarantine", "alarm"),
+                word(policy.model.quarantine, "quarantine", "alarm"),
             ),
             (
                 "kernel_sockets",

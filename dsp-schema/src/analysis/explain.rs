@@ -9,27 +9,12 @@ use super::processes::conditions;
 use super::question::Question;
 use super::set::Set;
 use crate::input::files;
-use crate::policy::{Rule, RuleBody};
+use crate::policy::{Body, Class, Permission};
 use crate::text::is_unprintable;
 use dsi_engine::{NetworkPermission, Reason, ScId};
 
-impl Rule {
-    /// Describes a rule by its element, ID, location and comment. `file` is the file that contains it.
-    pub fn in_words(&self, file: &str) -> String {
-        self.called(self.xml_id.as_deref(), file)
-    }
-
-    fn called(&self, name: Option<&str>, file: &str) -> String {
-        called(
-            self.body.kind(),
-            name,
-            (file, self.line),
-            self.comment.as_deref(),
-        )
-    }
-}
-
-fn called(
+/// Describes a rule by its element, name, location and comment.
+pub(crate) fn rule_called(
     kind: &str,
     name: Option<&str>,
     (file, line): (&str, usize),
@@ -45,27 +30,19 @@ fn called(
 impl Compiled {
     /// A rule in words. `file` is what the main document is called.
     pub fn rule_in_words(&self, id: u32, file: &str) -> String {
-        let Some(rule) = self.rule(id) else {
-            let Some(rule) = self.names.rule(id) else {
-                return "no rule".to_owned();
-            };
-            let part = rule.file.as_ref().map(|part| files::beside(file, part));
-            let place = (part.as_deref().unwrap_or(file), rule.line);
-            return called(
-                &rule.kind,
-                rule.id.as_deref(),
-                place,
-                rule.comment.as_deref(),
-            );
+        let Some(rule) = self.model.rule(id) else {
+            return "no rule".to_owned();
         };
         let name = match &rule.body {
-            RuleBody::Zone { zone, .. } => self.names.context(zone.0),
-            _ => rule.xml_id.as_deref(),
+            Body::Zone { zone, .. } => self.names.context(zone.0),
+            _ => rule.xml_id(),
         };
-        match self.dsp.part(rule) {
-            Some(part) => rule.called(name, &files::beside(file, &part.name)),
-            None => rule.called(name, file),
-        }
+        let part = self
+            .model
+            .part(rule)
+            .map(|part| files::beside(file, &part.name));
+        let place = (part.as_deref().unwrap_or(file), rule.line);
+        rule_called(rule.body.kind(), name, place, rule.comment.as_deref())
     }
 
     /// Whether the answer depends on the process's unit, cgroup or user.
@@ -83,11 +60,11 @@ impl Compiled {
             runs.eq(zones.ranges().iter().copied())
         };
         let range = self
-            .dsp
+            .model
             .contexts
             .iter()
             .find(|c| is(&[(c.scid.0, c.last.0)]));
-        let group = || self.dsp.groups.iter().find(|g| is(g.members.runs()));
+        let group = || self.model.groups.iter().find(|g| is(g.members.runs()));
         (range.map(|range| &*range.name)).or_else(|| Some(&group()?.name))
     }
 
@@ -172,10 +149,16 @@ impl Compiled {
                 target,
                 ..
             },
-            Some(RuleBody::NetworkPermission {
-                ends, permissions, ..
-            }),
-        ) = (question, self.rule(finding.rule).map(|rule| &rule.body))
+            Some(Body::Permission(Permission {
+                class: Class::Network,
+                ends,
+                permissions,
+                ..
+            })),
+        ) = (
+            question,
+            self.model.rule(finding.rule).map(|rule| &rule.body),
+        )
         else {
             return String::new();
         };

@@ -9,7 +9,7 @@ use super::compiled::Compiled;
 use super::operation::Operation;
 use super::paths::WORKLOAD_SOCKET;
 use super::question::{End, Question};
-use crate::policy::{ProcessFilter, RuleBody, is_of_init};
+use crate::policy::{Body, Class, Permission, ProcessFilter, is_of_init};
 use crate::text::attribute;
 use dsi_engine::instance::ANY_USER;
 use dsi_engine::{NetworkPermission, Reason, ScId, SnId, SystemPermission};
@@ -468,8 +468,8 @@ impl Compiled {
     /// Whether a rule explicitly denies setting the clock. A rule that denies only `sys_admin` does so only while no
     /// rule names `set_time`.
     fn denies_the_clock(&self, rule: u32) -> bool {
-        let body = self.rule(rule).map(|rule| &rule.body);
-        matches!(body, Some(RuleBody::SystemPermission { permissions, .. })
+        let body = self.model.rule(rule).map(|rule| &rule.body);
+        matches!(body, Some(Body::Permission(Permission { class: Class::System, permissions, .. }))
             if permissions.deny & SystemPermission::SetTime.bit() != 0)
     }
 }

@@ -6,20 +6,12 @@ use std::collections::BTreeSet;
 use dsi_engine::image::{NodeLimit, ProcessEntry, SystemEntry, UnixEntry};
 use dsi_engine::{Image, Moment, Phase, Policy, Reason, ScId, SnId};
 
-use crate::Dsp;
+pub use crate::compat::functions::named;
 
 /// The most zones that have an identity. Every manager gets the roots of all of them.
 pub const MAX_ZONES: usize = 1024;
 
-/// The zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
-pub fn named(document: &Dsp) -> Vec<(u32, String)> {
-    let single = document.contexts.iter().filter(|it| it.scid == it.last);
-    let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
-    zones.sort_unstable();
-    zones
-}
-
-/// The [`named`] zones that may ask for an identity on some node and in some phase, at `time` in seconds since 1970.
+/// The [named zones](crate::Policy::named_zones) that may ask for an identity on some node and in some phase, at `time` in seconds since 1970.
 /// `named` is called only if the image permits this to any zone.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ use super::operation::Operation;
 use super::question::{End, Question, When};
 use super::set::Set;
 use super::space::{Space, TARGET_NODE};
-use crate::policy::Dsp;
+use crate::policy;
 use dsi_engine::{Condition, Image, Phase, Policy, ScId, SnId, SocketPermission};
 use std::{fmt, iter};
 
@@ -63,8 +63,11 @@ impl Compiled {
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
         let meta = image.meta();
         let zones: Vec<ScId> = zones(&image.policy(), ports).collect();
-        let unread = Dsp::unread(*meta.source_sha256());
-        Ok(Self::about(unread.into(), &image, |zone| zones.contains(&zone)).holding(bytes))
+        let unread = policy::Policy {
+            source_sha256: *meta.source_sha256(),
+            ..policy::Policy::empty()
+        };
+        Ok(Self::about(unread, &image, |zone| zones.contains(&zone)).holding(bytes))
     }
 
     /// The accesses that a client's connection to a service needs: reaching its socket and its process, and that

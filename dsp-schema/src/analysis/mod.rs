@@ -45,6 +45,7 @@ pub use compiled::{AnalysisError, Compiled};
 pub use containers::container_changes;
 pub use describe::{Describer, SetSummary, Span};
 pub use difference::difference;
+pub(crate) use explain::rule_called;
 pub use files::{
     FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileDifference, FileExpectation,
     FileFinding, FileQuestion, FileSubject, ModeChange, file_difference,

@@ -3,7 +3,7 @@
 
 use super::operation::Operation;
 use super::partition::Held;
-use crate::policy::short_form::is_socket_path;
+use crate::policy::is_socket_path;
 use dsi_engine::identity;
 use dsi_engine::unix::{MAX_SOCKET_PATH, canonical};
 use std::collections::BTreeMap;

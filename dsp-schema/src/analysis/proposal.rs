@@ -110,9 +110,9 @@ impl Compiled {
         let (text, rules) = with_rules(&text, additions).ok_or(ProposalError::NoPlace)?;
         main.bytes = encoding::encode(&main.bytes, &text);
         let source = files::pack(&files);
-        let document = crate::Document::parse("proposal", &source)
+        let document = crate::Policy::parse("proposal", &source)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
-        let policy = Self::new(document)?;
+        let policy = Self::of(document)?;
         if questions
             .iter()
             .any(|question| !policy.answer(question).goes_ahead())

@@ -3,38 +3,50 @@
 
 use super::{containers, nodes, workloads};
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::policy::members::Zones;
-use crate::policy::{Permissions, Rule, RuleBody, View};
-use dsi_engine::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
+use crate::policy::{Body, Class, Peers, Permissions, Rule, Zones};
+use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission};
 use std::collections::{HashMap, HashSet};
-use std::hash::Hash;
 
 const OTHER: &str = "the other rule";
 
-/// A 128-bit key that is equal for any two rules that contradict each other or count toward the same limit of ports,
-/// and for few others.
+/// Calls `each` with 128-bit keys. Two rules outside `<zone>` share a key if they contradict each other or count toward
+/// the limits of one pair of zones, and few others do. The rule must have passed the size check.
 #[inline]
-pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
-    let first = |zones: &Zones| zones.first().map_or(0, |zone| u64::from(zone.0));
+pub(crate) fn topics(body: &Body, mut each: impl FnMut((u64, u64))) {
+    const PAIR: u64 = u64::MAX;
+    let pair = |source: ScId, target: ScId| u64::from(source.0) << 32 | u64::from(target.0);
     match body {
-        RuleBody::SocketLabel { .. } => (0, 0),
-        RuleBody::Transition { .. } => (0, 1),
-        RuleBody::Zone { .. }
-        | RuleBody::Workload { .. }
-        | RuleBody::Container { .. }
-        | RuleBody::Program { .. } => (0, 7),
-        RuleBody::Access(_) | RuleBody::NetworkPermission { place: Some(_), .. } => (0, 8),
-        RuleBody::Hosting { zones, .. } => (first(zones), 2),
-        RuleBody::SystemPermission { source, .. } => (first(source), 3),
-        RuleBody::SocketPermission { source, target, .. } => {
-            (first(source) << 32 | first(target), 4)
+        Body::SocketLabel { .. } => each((0, PAIR - 1)),
+        Body::Transition { .. } => each((0, PAIR - 2)),
+        Body::Permission(it) if it.is_placed() => {
+            let (sources, targets) = (&it.ends.source, &it.ends.target);
+            sources.each(|source| targets.each(|target| each((pair(source, target), PAIR))));
         }
-        RuleBody::ProcessPermission { source, target, .. } => {
-            (first(source) << 32 | first(target), 5)
+        Body::Permission(it) => {
+            let first = |zones: &Zones| zones.first().unwrap_or(ScId::KERNEL);
+            each((
+                pair(first(&it.ends.source), first(&it.ends.target)),
+                it.class as u64,
+            ));
         }
-        RuleBody::NetworkPermission { ends, .. } => {
-            (first(&ends.source) << 32 | first(&ends.target), 6)
+        // No `<deny>` has names, and names have limits of their own.
+        Body::Access(it) if !it.has_names() => {
+            ends(&it.from, |source| {
+                ends(&it.to, |target| each((pair(source, target), PAIR)))
+            });
         }
+        _ => {}
+    }
+}
+
+/// Calls `each` with the zones of one end of a rule, and with `outside` if it has any peer there.
+#[inline]
+fn ends(peers: &Peers, mut each: impl FnMut(ScId)) {
+    if let Some(zones) = &peers.zones {
+        zones.each(&mut each);
+    }
+    if peers.has_outside() {
+        each(ScId::OUTSIDE);
     }
 }
 
@@ -42,115 +54,70 @@ pub(crate) fn topic(body: &RuleBody) -> (u64, u64) {
 /// file and cover exactly the same zones and nodes, by whatever names, under the same conditions. A narrower rule is an
 /// exception instead. Between two files, a deny overrides a grant as usual, so that no author can make another's file
 /// invalid.
-pub(super) fn contradictions(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+pub(super) fn contradictions(rules: &[&Rule], faults: &mut Collector) {
     transitions(rules, faults);
-    labels(view, rules, faults);
-    workloads::ties(view, rules, faults);
-    containers::ties(view, rules, faults);
-    nodes::ties(view, rules, faults);
-    accesses(view, rules, faults);
-
-    let of_sockets = rules.iter().filter_map(|&rule| match &rule.body {
-        RuleBody::SocketPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        } => Some((
-            (rule.part, rule.condition, source, source_nodes, target),
-            *permissions,
-            rule,
-        )),
-        _ => None,
-    });
-    permissions(of_sockets, SocketPermission::NAMED, faults);
-
-    let of_networks = rules.iter().filter_map(|&rule| match &rule.body {
-        RuleBody::NetworkPermission {
-            ends,
-            place,
-            permissions,
-        } => Some((
-            (rule.part, rule.condition, ends, *place, view.scope(rule)),
-            *permissions,
-            rule,
-        )),
-        _ => None,
-    });
-    permissions(of_networks, NetworkPermission::NAMED, faults);
-
-    let of_processes = rules.iter().filter_map(|&rule| match &rule.body {
-        RuleBody::ProcessPermission {
-            source,
-            source_nodes,
-            target,
-            permissions,
-        } => Some((
-            (rule.part, rule.condition, source, source_nodes, target),
-            *permissions,
-            rule,
-        )),
-        _ => None,
-    });
-    permissions(of_processes, ProcessPermission::NAMED, faults);
-
-    let of_systems = rules.iter().filter_map(|&rule| match &rule.body {
-        RuleBody::SystemPermission {
-            source,
-            source_nodes,
-            permissions,
-        } => Some((
-            (rule.part, rule.condition, source, source_nodes),
-            *permissions,
-            rule,
-        )),
-        _ => None,
-    });
-    permissions(of_systems, SystemPermission::NAMED, faults);
+    labels(rules, faults);
+    workloads::ties(rules, faults);
+    containers::ties(rules, faults);
+    nodes::ties(rules, faults);
+    accesses(rules, faults);
+    permissions(rules, faults);
 }
 
 /// Reports an `<allow>` and a `<deny>` with the same lists. If any list differs, the `<deny>` is an exception.
-fn accesses(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+fn accesses(rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for &rule in rules {
-        let RuleBody::Access(access) = &rule.body else {
+        let Body::Access(it) = &rule.body else {
             continue;
         };
-        let written = view.protocols.get(&rule.id);
-        let access = written.map_or(&**access, |it| &it.access);
-        let key = (
-            rule.part,
-            rule.condition,
-            &access.from,
-            &access.to,
-            &access.traffic,
-            written.map(|it| &it.protocols),
-            view.scope(rule),
+        let lists = (
+            &it.from,
+            &it.to,
+            &it.from_nodes,
+            &it.to_nodes,
+            &it.names,
+            &it.traffic,
         );
-        let (allow, first) = *seen.entry(key).or_insert((access.allow, rule));
-        if allow != access.allow {
+        let (allow, first) = *seen
+            .entry((rule.part, rule.condition, lists))
+            .or_insert((it.allow, rule));
+        if allow != it.allow {
             let fault = Report::of(DiagnosticKind::AllowAndDeny, rule.span.clone());
             faults.push(fault.with(first.span.clone(), OTHER));
         }
     }
 }
 
+/// The names of a class's permissions, with their bits.
+pub(super) const fn named(class: Class) -> &'static [(&'static str, u16)] {
+    match class {
+        Class::Protocol | Class::Network => NetworkPermission::NAMED,
+        Class::Process => ProcessPermission::NAMED,
+        Class::Socket => SocketPermission::NAMED,
+        Class::System => SystemPermission::NAMED,
+    }
+}
+
 /// Reports permissions that are both granted and denied for the same zones and nodes, with the first rule that grants
 /// each and the first rule that denies it.
-fn permissions<'r, K: Hash + Eq>(
-    rules: impl Iterator<Item = (K, Permissions, &'r Rule)>,
-    names: &[(&'static str, u16)],
-    faults: &mut Collector,
-) {
-    let all = names.iter().fold(0, |bits, (_, bit)| bits | bit);
+fn permissions(rules: &[&Rule], faults: &mut Collector) {
     // Reserves room for all rules, because most have a unique key and a growing table rehashes repeatedly.
-    let most = rules.size_hint().1.unwrap_or_default();
-    let mut seen: HashMap<K, Vec<(Permissions, &'r Rule)>> = HashMap::with_capacity(most);
-    for (key, permissions, rule) in rules {
-        let own = Permissions {
-            grant: permissions.grant,
-            deny: permissions.deny,
+    let mut seen: HashMap<_, Vec<(Permissions, &Rule)>> = HashMap::with_capacity(rules.len());
+    for &rule in rules {
+        let Body::Permission(it) = &rule.body else {
+            continue;
         };
+        let (own, names) = (it.permissions, named(it.class));
+        let all = names.iter().fold(0, |bits, (_, bit)| bits | bit);
+        let key = (
+            rule.part,
+            rule.condition,
+            it.class,
+            &it.ends,
+            &it.networks,
+            &it.ports,
+        );
         let earlier = seen.entry(key).or_default();
         // Checks the rule against itself first, and then against each earlier rule that added a permission.
         for (other, other_rule) in std::iter::once((own, rule)).chain(earlier.iter().copied()) {
@@ -192,7 +159,7 @@ fn permissions<'r, K: Hash + Eq>(
 fn transitions(rules: &[&Rule], faults: &mut Collector) {
     let mut seen: HashMap<_, (u32, &Rule)> = HashMap::new();
     for &rule in rules {
-        let RuleBody::Transition {
+        let Body::Transition {
             parent,
             binary,
             new,
@@ -222,19 +189,22 @@ fn transitions(rules: &[&Rule], faults: &mut Collector) {
 
 /// Reports port ranges that overlap with different ScIDs. In the order of first ports, a range conflicts if it starts
 /// within the furthest-reaching range so far, or within the furthest-reaching range of another ScID.
-fn labels(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+fn labels(rules: &[&Rule], faults: &mut Collector) {
     for (protocol, name) in [(6, "tcp"), (17, "udp")] {
         let mut ranges = Vec::new();
         for &rule in rules {
-            if matches!(rule.body, RuleBody::SocketLabel { protocol: own, .. } if own == protocol) {
-                view.pieces(rule, |piece, _| {
-                    if let RuleBody::SocketLabel {
-                        first, last, new, ..
-                    } = *piece
-                    {
-                        ranges.push((first, last, new.0, rule));
-                    }
-                });
+            if let Body::SocketLabel {
+                protocol: own,
+                ports,
+                new,
+            } = &rule.body
+                && *own == protocol
+            {
+                ranges.extend(
+                    ports
+                        .iter()
+                        .map(|&(first, last)| (first, last, new.0, rule)),
+                );
             }
         }
         ranges.sort_by_key(|(first, _, _, rule)| (*first, rule.id));

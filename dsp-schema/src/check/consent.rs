@@ -6,8 +6,7 @@
 //! A grant that the other part does not match is not an error, because an operator must be able to withdraw a grant
 //! unilaterally. It has no effect and causes a warning.
 
-use crate::policy::members::{Nodes, Zones};
-use crate::policy::{Dsp, Ends, Permissions, Place, Rule, RuleBody, View};
+use crate::policy::{Body, Class, Ends, Nodes, Permissions, Piece, Place, Policy, Rule, Zones};
 use dsi_engine::permission::REQUEST;
 use dsi_engine::{Condition, NetworkPermission, SnId};
 use std::collections::{BTreeMap, HashMap};
@@ -20,134 +19,122 @@ type Ports = Option<(u16, u16)>;
 
 /// The grants of each part to other parts, indexed to find the matching grant.
 pub(crate) struct Sides<'d> {
-    view: View<'d>,
+    policy: &'d Policy,
     owners: Owners,
     granted: HashMap<Side<'d>, (United, Places)>,
 }
 
-/// The number of a part, and the kind, condition and socket path of some of its rules, and whether they have node limits.
-type Side<'d> = (usize, Kind, Condition, Option<&'d str>, bool);
+/// The number of a part, and the class, condition and socket path of some of its rules, and whether they have node limits.
+type Side<'d> = (usize, Class, Condition, Option<&'d str>, bool);
 
 impl<'d> Sides<'d> {
-    pub(crate) fn of(view: View<'d>) -> Self {
-        let dsp = view.dsp;
-        let owners = Owners::of(dsp);
-        let mut sides: HashMap<_, United> = HashMap::new();
-        // The main document's rules come before those of the parts in the rule list.
-        let main = dsp.rules.partition_point(|rule| rule.part == 0);
-        for rule in &dsp.rules[main..] {
-            view.pieces(rule, |piece, path| {
-                let Some(said) = Said::of(piece, path) else {
-                    return;
-                };
-                // A grant among a part's own zones needs no consent.
-                if said.permissions.grant != 0 && !owners.met(rule.part, &said.ends).is_empty() {
-                    let is_limited = view.limited(rule).is_some();
-                    let key = (rule.part, said.kind, rule.condition, path, is_limited);
-                    sides.entry(key).or_default().consent(said);
+    pub(crate) fn of(policy: &'d Policy) -> Self {
+        let mut this = Self {
+            policy,
+            owners: Owners::of(policy),
+            granted: HashMap::new(),
+        };
+        if policy.parts.is_empty() {
+            return this;
+        }
+        let mut sides: HashMap<Side<'d>, United> = HashMap::new();
+        for rule in &policy.rules {
+            rule.body.pieces(|piece| {
+                if !this.met(rule, &piece).is_empty() {
+                    let key = (
+                        rule.part,
+                        piece.class,
+                        rule.condition,
+                        piece.path,
+                        rule.is_limited(),
+                    );
+                    sides.entry(key).or_default().consent(piece);
                 }
             });
         }
-        let placed = |(key, side): (Side<'d>, United)| {
+        this.granted.extend(sides.into_iter().map(|(key, side)| {
             let places = Places::of(&side, key.4);
             (key, (side, places))
-        };
-        Self {
-            view,
-            owners,
-            granted: sides.into_iter().map(placed).collect(),
-        }
+        }));
+        this
     }
 
     /// Calls `each` with the effective pieces of a rule, as the image stores them. The main document's rules, and a part's rules about its own
     /// zones, apply as written. On another part's zones, a part grants only what that part grants too.
     #[inline]
-    pub(crate) fn effects<'r>(
-        &self,
-        rule: &'r Rule,
-        mut each: impl FnMut(&RuleBody, Option<&'r str>),
-    ) {
-        let dsp = self.view.dsp;
-        let mut each = |piece: &RuleBody, path| each(&self.view.stored(rule, piece), path);
-        self.view.pieces(rule, |piece, path| {
-            match dsp
-                .part(rule)
-                .and_then(|_| self.narrowed(dsp, rule, piece, path))
-            {
-                Some(effects) => effects.iter().for_each(|effect| each(effect, path)),
-                None => each(piece, path),
-            }
+    pub(crate) fn effects<'r>(&self, rule: &'r Rule, mut each: impl FnMut(Piece<'r>)) {
+        let mut each = |piece| each(stored(rule, piece));
+        rule.body.pieces(|piece| match self.met(rule, &piece) {
+            met if met.is_empty() => each(piece),
+            met => self.narrow(rule, &piece, &met, &mut each),
         });
     }
 
-    /// The effect of a piece that needs another part's consent; `None` if the piece applies as written.
-    fn narrowed(
+    /// Calls `each` with the effects of a piece that needs the consent of the parts in `met`.
+    fn narrow<'r>(
         &self,
-        dsp: &Dsp,
         rule: &Rule,
-        piece: &RuleBody,
-        path: Option<&str>,
-    ) -> Option<Vec<RuleBody>> {
-        let said = Said::of(piece, path)?;
-        let met = self.met(rule, &said);
-        if met.is_empty() {
-            return None;
-        }
-        let mut effects = Vec::new();
-        let Permissions { grant, deny } = said.permissions;
+        piece: &Piece<'r>,
+        met: &[usize],
+        each: &mut dyn FnMut(Piece<'r>),
+    ) {
+        let mut add = |ends, ports, grant, deny| {
+            let (place, permissions) = (Place::of(None, ports), Permissions { grant, deny });
+            each(Piece {
+                ends,
+                place,
+                permissions,
+                ..*piece
+            });
+        };
+        let Permissions { grant, deny } = piece.permissions;
         // Denies hold without anybody's consent.
         if deny != 0 {
-            effects.push(said.with(
-                said.ends.clone(),
-                said.ports,
-                Permissions { grant: 0, deny },
-            ));
+            add(piece.ends.clone(), piece.ports(), 0, deny);
         }
         let alone = |zones: &Zones| {
             met.iter().fold(zones.clone(), |zones, n| {
-                zones.minus(&dsp.parts[n - 1].zones)
+                zones.minus(&self.policy.parts[n - 1].zones)
             })
         };
         let ends = Ends {
-            source: alone(&said.ends.source),
-            target: alone(&said.ends.target),
-            ..said.ends.clone()
+            source: alone(&piece.ends.source),
+            target: alone(&piece.ends.target),
+            ..piece.ends.clone()
         };
         if !ends.source.is_empty() && !ends.target.is_empty() {
-            effects.push(said.with(ends, said.ports, Permissions { grant, deny: 0 }));
+            add(ends, piece.ports(), grant, 0);
         }
         for part in met {
-            for (ends, grants) in self.agreements(rule, &said, part, false).said {
+            for (ends, grants) in self.agreements(rule, piece, *part, false).said {
                 for (ports, grant) in grants {
-                    effects.push(said.with(ends.clone(), ports, Permissions { grant, deny: 0 }));
+                    add(ends.clone(), ports, grant, 0);
                 }
             }
         }
-        Some(effects)
     }
 
-    /// The numbers of the other parts on whose zones a part's rule grants something, in ascending order.
-    fn met(&self, rule: &Rule, said: &Said<'_>) -> Vec<usize> {
-        match said.permissions.grant {
-            0 => Vec::new(),
-            _ => self.owners.met(rule.part, &said.ends),
+    /// The numbers of the other parts on whose zones a piece of a part's rule grants something, in ascending order.
+    #[inline]
+    fn met(&self, rule: &Rule, piece: &Piece<'_>) -> Vec<usize> {
+        let grants = rule.part != 0 && piece.permissions.grant != 0;
+        match grants && piece.class != Class::System && !piece.ends.has_outside() {
+            true => self.owners.met(rule.part, &piece.ends),
+            false => Vec::new(),
         }
     }
 
     /// The permission bits that a part's rule grants on another part's zones without consent, by the other part's
-    /// number and the long-form element.
-    pub(crate) fn unanswered(&self, rule: &Rule) -> BTreeMap<(usize, &'static str), u16> {
+    /// number and the class.
+    pub(crate) fn unanswered(&self, rule: &Rule) -> BTreeMap<(usize, Class), u16> {
         let mut unanswered = BTreeMap::new();
-        self.view.pieces(rule, |piece, path| {
-            let Some(said) = Said::of(piece, path) else {
-                return;
-            };
-            for part in self.met(rule, &said) {
-                let agreed = self.agreements(rule, &said, part, true).said;
+        rule.body.pieces(|piece| {
+            for part in self.met(rule, &piece) {
+                let agreed = self.agreements(rule, &piece, part, true).said;
                 let grants = agreed.iter().flat_map(|(_, grants)| grants.values());
-                let bits = grants.fold(said.permissions.grant, |bits, grant| bits & !grant);
+                let bits = grants.fold(piece.permissions.grant, |bits, grant| bits & !grant);
                 if bits != 0 {
-                    *unanswered.entry((part, piece.kind())).or_default() |= bits;
+                    *unanswered.entry((part, piece.class)).or_default() |= bits;
                 }
             }
         });
@@ -158,18 +145,24 @@ impl<'d> Sides<'d> {
     ///
     /// If only the other rule has node limits, its own entries grant all of that. This rule would need an entry for each
     /// pair of nodes, so such *mirrored* grants are left out unless they are asked for.
-    fn agreements(&self, rule: &Rule, said: &Said<'_>, part: usize, with_mirrored: bool) -> United {
+    fn agreements(
+        &self,
+        rule: &Rule,
+        piece: &Piece<'_>,
+        part: usize,
+        with_mirrored: bool,
+    ) -> United {
         let mut agreed = United::default();
         // A grant without a condition matches any condition, and a grant without a path matches any path.
         let own = Some(rule.condition).filter(|condition| !condition.is_none());
         let conditions = std::iter::once(Condition::NONE).chain(own);
-        let paths = || std::iter::once(None).chain(said.path.map(Some));
+        let paths = || std::iter::once(None).chain(piece.path.map(Some));
         let keys = conditions.flat_map(|c| paths().map(move |path| (c, path)));
         let keys =
-            keys.flat_map(|(c, path)| [false, true].map(|it| (part, said.kind, c, path, it)));
-        let is_limited = self.view.limited(rule).is_some();
-        let sought = indexed(&said.ends, is_limited);
-        let mirror = (part, said.kind, rule.condition, said.path, true);
+            keys.flat_map(|(c, path)| [false, true].map(|it| (part, piece.class, c, path, it)));
+        let is_limited = rule.is_limited();
+        let sought = indexed(&piece.ends, is_limited);
+        let mirror = (part, piece.class, rule.condition, piece.path, true);
         for (key, (theirs, places)) in keys.filter_map(|key| Some((key, self.granted.get(&key)?))) {
             let is_mirrored = key == mirror && rule.body.is_short() && !is_limited;
             if is_mirrored && !with_mirrored {
@@ -178,16 +171,16 @@ impl<'d> Sides<'d> {
             for (ends, grants) in places.near(&sought).into_iter().map(|n| &theirs.said[n]) {
                 // An image entry with an AF_UNIX socket path has no nodes but those of its rule.
                 let fits = |ends: &Ends| {
-                    said.path.is_none()
+                    piece.path.is_none()
                         || is_mirrored
-                        || ends.source_nodes == said.ends.source_nodes
+                        || ends.source_nodes == piece.ends.source_nodes
                 };
-                let Some(ends) = both(&said.ends, ends).filter(fits) else {
+                let Some(ends) = both(&piece.ends, ends).filter(fits) else {
                     continue;
                 };
                 for (ports, grant) in grants {
-                    if let Some(ports) = common_ports(said.ports, *ports) {
-                        agreed.add(&ends, ports, grant & said.permissions.grant);
+                    if let Some(ports) = common_ports(piece.ports(), *ports) {
+                        agreed.add(&ends, ports, grant & piece.permissions.grant);
                     }
                 }
             }
@@ -209,8 +202,8 @@ fn common_ports(a: Ports, b: Ports) -> Option<Ports> {
 struct Owners(Vec<(u32, u32, usize)>);
 
 impl Owners {
-    fn of(dsp: &Dsp) -> Self {
-        let parts = (1..).zip(&dsp.parts);
+    fn of(policy: &Policy) -> Self {
+        let parts = (1..).zip(&policy.parts);
         let runs =
             parts.flat_map(|(n, part)| part.zones.runs().iter().map(move |run| (run.0, run.1, n)));
         let mut runs: Vec<_> = runs.collect();
@@ -303,7 +296,7 @@ impl Places {
 /// zones have them, so they count as any node.
 fn indexed(ends: &Ends, is_limited: bool) -> Ends {
     match is_limited {
-        true => local(&ends.source, &Nodes::any(), &ends.target),
+        true => Ends::between(&ends.source, &ends.target),
         false => ends.clone(),
     }
 }
@@ -342,23 +335,27 @@ impl United {
     }
 
     /// Adds a grant, and the equivalent or narrower grants that it implies.
-    fn consent(&mut self, said: Said<'_>) {
-        let grant = said.permissions.grant;
-        if said.kind != Kind::Network {
-            return self.add(&said.ends, said.ports, grant);
+    fn consent(&mut self, piece: Piece<'_>) {
+        let grant = piece.permissions.grant;
+        if piece.class != Class::Network {
+            return self.add(&piece.ends, piece.ports(), grant);
         }
         let has = |bits: u16, then: u16| if grant & bits == bits { then } else { 0 };
         // The request bit allows more than `send`, and less than `send` with `receive`.
         let request = has(SEND | RECEIVE, REQUEST);
-        self.add(&said.ends, said.ports, grant | request | has(REQUEST, SEND));
+        self.add(
+            &piece.ends,
+            piece.ports(),
+            grant | request | has(REQUEST, SEND),
+        );
         // The source's `send` equals the target's `receive`. Ports belong to the target, so a grant with ports cannot
         // be reversed.
-        if said.ports.is_none() {
+        if piece.ports().is_none() {
             let turned = Ends {
-                source: said.ends.target,
-                source_nodes: said.ends.target_nodes,
-                target: said.ends.source,
-                target_nodes: said.ends.source_nodes,
+                source: piece.ends.target,
+                source_nodes: piece.ends.target_nodes,
+                target: piece.ends.source,
+                target_nodes: piece.ends.source_nodes,
             };
             let receive = has(SEND, RECEIVE) | has(REQUEST, RECEIVE);
             self.add(&turned, None, receive | has(RECEIVE, SEND) | request);
@@ -376,100 +373,19 @@ fn both(a: &Ends, b: &Ends) -> Option<Ends> {
     (!ends.source.is_empty() && !ends.target.is_empty()).then_some(ends)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Kind {
-    Socket,
-    Process,
-    Network,
-}
-
-/// A rule between two zones of the cluster.
-struct Said<'r> {
-    kind: Kind,
-    ends: Ends,
-    ports: Ports,
-    /// The AF_UNIX socket that a process permission is limited to.
-    path: Option<&'r str>,
-    permissions: Permissions,
-}
-
-impl<'r> Said<'r> {
-    fn of(body: &RuleBody, path: Option<&'r str>) -> Option<Self> {
-        let mut ports = None;
-        let (kind, ends, permissions) = match body {
-            RuleBody::NetworkPermission {
-                ends,
-                place,
-                permissions,
-            } if !ends.has_outside() => {
-                ports = place.and_then(|place| place.ports);
-                (Kind::Network, ends.clone(), permissions)
-            }
-            RuleBody::SocketPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            } => (
-                Kind::Socket,
-                local(source, source_nodes, target),
-                permissions,
-            ),
-            RuleBody::ProcessPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            } => (
-                Kind::Process,
-                local(source, source_nodes, target),
-                permissions,
-            ),
-            _ => return None,
-        };
-        Some(Self {
-            kind,
-            ends,
-            ports,
-            path,
-            permissions: *permissions,
-        })
-    }
-
-    fn with(&self, ends: Ends, ports: Ports, permissions: Permissions) -> RuleBody {
-        let Ends {
-            source,
-            source_nodes,
-            target,
-            target_nodes: _,
-        } = ends.clone();
-        match self.kind {
-            Kind::Network => RuleBody::NetworkPermission {
-                ends,
-                place: Place::of(None, ports),
-                permissions,
-            },
-            Kind::Socket => RuleBody::SocketPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            },
-            Kind::Process => RuleBody::ProcessPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            },
+/// A piece of a rule as the image stores it: without the nodes that the records of the whole rule stand for.
+#[inline]
+pub(super) fn stored<'r>(rule: &Rule, mut piece: Piece<'r>) -> Piece<'r> {
+    if let Body::Access(access) = &rule.body
+        && rule.is_limited()
+    {
+        let ends = &mut piece.ends;
+        if piece.class == Class::Process || ends.source_nodes == access.from_nodes {
+            ends.source_nodes = Nodes::any();
+        }
+        if ends.target_nodes == access.to_nodes {
+            ends.target_nodes = Nodes::any();
         }
     }
-}
-
-fn local(source: &Zones, source_nodes: &Nodes, target: &Zones) -> Ends {
-    Ends {
-        source: source.clone(),
-        source_nodes: source_nodes.clone(),
-        target: target.clone(),
-        target_nodes: Nodes::any(),
-    }
+    piece
 }

@@ -6,7 +6,7 @@
 //! the main document whose scope lies within a delegation keeps its containers: the part cannot outrank or tie it.
 
 use crate::diagnostics::{Collector, ContainerError, DiagnosticKind, Report, shown};
-use crate::policy::{ContainerSelector, Dsp, Part, Rule, RuleBody, View};
+use crate::policy::{Body, ContainerSelector, Part, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::container::pattern::{matches, overlap};
 use dsi_engine::container::{Requirement, Selector};
@@ -35,7 +35,7 @@ const ENGINES: [&str; 10] = [
 
 fn selector(rule: &Rule) -> Option<(&Rule, ScId, &ContainerSelector)> {
     match &rule.body {
-        RuleBody::Container { zone, selector } => Some((rule, *zone, selector)),
+        Body::Container { zone, selector, .. } => Some((rule, *zone, selector)),
         _ => None,
     }
 }
@@ -45,12 +45,10 @@ fn error(error: ContainerError, span: &Range<usize>) -> Report {
 }
 
 /// Reports identical selectors in two zones, and the first selector beyond the limit.
-pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, zone, selector) in rules.iter().filter_map(|rule| selector(rule)) {
-        let (other, first) = *seen
-            .entry((selector, view.apart(rule)))
-            .or_insert((zone, rule));
+        let (other, first) = *seen.entry((selector, rule.apart())).or_insert((zone, rule));
         if other != zone {
             let tie = error(ContainerError::Tie, &rule.span);
             faults.push(tie.with(first.span.clone(), "the other workload"));
@@ -63,12 +61,12 @@ pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
 }
 
 /// Warns of a workload that selects an engine's unit, in a policy with container selectors.
-pub(super) fn engines(dsp: &Dsp, found: &mut Collector) {
-    if !dsp.rules.iter().any(|rule| selector(rule).is_some()) {
+pub(super) fn engines(policy: &Policy, found: &mut Collector) {
+    if !policy.rules.iter().any(|rule| selector(rule).is_some()) {
         return;
     }
-    for rule in &dsp.rules {
-        if let RuleBody::Workload { selector, .. } = &rule.body
+    for rule in &policy.rules {
+        if let Body::Workload { selector, .. } = &rule.body
             && let name = selector.whose.name.trim_start_matches("/system.slice/")
             && let Some(unit) = ENGINES.into_iter().find(|unit| *unit == name)
         {
@@ -78,10 +76,10 @@ pub(super) fn engines(dsp: &Dsp, found: &mut Collector) {
 }
 
 /// Warns of a container selector that is repeated within its zone.
-pub(super) fn repeated(view: View<'_>, found: &mut Collector) {
+pub(super) fn repeated(policy: &Policy, found: &mut Collector) {
     let mut seen = HashMap::new();
-    for (rule, _, selector) in view.dsp.rules.iter().filter_map(selector) {
-        let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
+    for (rule, _, selector) in policy.rules.iter().filter_map(selector) {
+        let first = *seen.entry((selector, rule.body.limits())).or_insert(rule);
         if first.id != rule.id {
             let warning = Report::of(DiagnosticKind::Repeated, rule.span.clone());
             found.push(warning.with(first.span.clone(), "the earlier rule"));
@@ -90,17 +88,22 @@ pub(super) fn repeated(view: View<'_>, found: &mut Collector) {
 }
 
 /// Reports what is delegated to two parts, and selectors of a part beyond what is delegated to it.
-pub(super) fn delegated(dsp: &Dsp, faults: &mut Collector) {
-    let names = are_disjoint(dsp, "containers", |it| &it.workloads.containers, faults);
-    let namespaces = are_disjoint(dsp, "k8s_namespaces", |it| &it.workloads.namespaces, faults);
+pub(super) fn delegated(policy: &Policy, faults: &mut Collector) {
+    let names = are_disjoint(policy, "containers", |it| &it.workloads.containers, faults);
+    let namespaces = are_disjoint(
+        policy,
+        "k8s_namespaces",
+        |it| &it.workloads.namespaces,
+        faults,
+    );
     if !names || !namespaces {
         return;
     }
-    let all: Vec<_> = dsp.rules.iter().filter_map(selector).collect();
+    let all: Vec<_> = policy.rules.iter().filter_map(selector).collect();
     // The main document's rules come first, and those of each part are adjacent.
     let (main, others) = all.split_at(all.partition_point(|(rule, ..)| rule.part == 0));
     for own in others.chunk_by(|a, b| a.0.part == b.0.part) {
-        let Some(part) = dsp.part(own[0].0) else {
+        let Some(part) = policy.part(own[0].0) else {
             continue;
         };
         let kept = main.iter().filter(|(.., it)| is_within(it, part));
@@ -131,14 +134,14 @@ pub(super) fn delegated(dsp: &Dsp, faults: &mut Collector) {
 
 /// Whether no name matches patterns of two parts in one attribute of their `<include>`s. Reports those that overlap.
 fn are_disjoint(
-    dsp: &Dsp,
+    policy: &Policy,
     attribute: &'static str,
     patterns: fn(&Part) -> &Vec<String>,
     faults: &mut Collector,
 ) -> bool {
     let mut earlier: Vec<(&String, &Part)> = Vec::new();
     let mut are_disjoint = true;
-    for part in &dsp.parts {
+    for part in &policy.parts {
         if earlier.len() + patterns(part).len() > MAX_DELEGATED {
             let (what, most) = ("delegated patterns of one kind", MAX_DELEGATED);
             faults.push(error(ContainerError::TooMany { what, most }, &part.span));

@@ -3,40 +3,30 @@
 //! zones.
 
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::policy::members::Zones;
-use crate::policy::short_form::Access;
-use crate::policy::{Part, Permissions, RuleBody, View, lower};
+use crate::policy::{Access, Body, Class, Part, Permission, Policy, Zones};
 use dsi_engine::ScId;
 
 /// Reports rules that go beyond what is delegated to their part.
-pub(crate) fn faults(view: View<'_>, faults: &mut Collector) {
-    let dsp = view.dsp;
-    let parts = dsp.parts.iter().flat_map(|part| part.zones.runs());
+pub(crate) fn faults(policy: &Policy, faults: &mut Collector) {
+    let parts = policy.parts.iter().flat_map(|part| part.zones.runs());
     let given = Zones::of(parts.copied().collect());
-    for rule in &dsp.rules {
-        let Some(part) = dsp.part(rule) else { continue };
+    for rule in &policy.rules {
+        let Some(part) = policy.part(rule) else {
+            continue;
+        };
         // Encryption moves other zones' traffic into the tunnel too, and needs image version 7 on every node.
         let encryption = rule.encrypted.then(|| DiagnosticKind::NotDelegated {
             what: "a rule that requires encryption".to_owned(),
         });
-        // What a name opens depends only on who may reach outside, so one piece stands for all.
-        let named = view.hosts_of(rule).map(|(access, _)| to_outside(access));
-        let body = named.as_ref().unwrap_or(&rule.body);
-        if let Some(kind) = encryption.or_else(|| beyond(&given, part, body)) {
+        if let Some(kind) = encryption.or_else(|| beyond(&given, part, &rule.body)) {
             let granted = part.span.clone();
             faults.push(Report::of(kind, rule.span.clone()).with(granted, "the part's delegation"));
         }
     }
 }
 
-fn to_outside(access: &Access) -> RuleBody {
-    let mut access = access.clone();
-    access.to.outside = true;
-    RuleBody::Access(Box::new(access))
-}
-
 /// The error for a rule that exceeds its part's delegation. `given` holds the zones that are delegated to any part.
-fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind> {
+fn beyond(given: &Zones, part: &Part, body: &Body) -> Option<DiagnosticKind> {
     let own = &part.zones;
     let not_own = |zones: &Zones| {
         zones
@@ -48,21 +38,20 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
             })
     };
     match body {
-        RuleBody::SocketLabel { .. } | RuleBody::Hosting { .. } => {
-            Some(DiagnosticKind::NotDelegated {
-                what: format!("a <{}>", body.kind()),
-            })
-        }
-        RuleBody::SystemPermission {
-            source,
+        Body::SocketLabel { .. } | Body::Hosting { .. } => Some(DiagnosticKind::NotDelegated {
+            what: format!("a <{}>", body.kind()),
+        }),
+        Body::Permission(Permission {
+            class: Class::System,
+            ends,
             permissions,
             ..
-        } => not_own(source).or_else(|| {
+        }) => not_own(&ends.source).or_else(|| {
             (permissions.grant != 0).then(|| DiagnosticKind::NotDelegated {
                 what: "a grant of system permissions".to_owned(),
             })
         }),
-        RuleBody::Transition {
+        Body::Transition {
             parent,
             binary,
             new,
@@ -70,34 +59,44 @@ fn beyond(given: &Zones, part: &Part, body: &RuleBody) -> Option<DiagnosticKind>
         } => not_own(parent)
             .or_else(|| not_own(binary))
             .or_else(|| not_own(&Zones::one(*new))),
-        RuleBody::SocketPermission {
-            source,
-            target,
+        Body::Permission(Permission {
+            class,
+            ends,
             permissions,
             ..
+        }) => {
+            let (grants, network) = (permissions.grant != 0, *class == Class::Network);
+            between(given, part, &ends.source, &ends.target, grants, network)
         }
-        | RuleBody::ProcessPermission {
-            source,
-            target,
-            permissions,
-            ..
-        } => between(given, part, source, target, permissions, false),
-        RuleBody::NetworkPermission {
-            ends, permissions, ..
-        } => between(given, part, &ends.source, &ends.target, permissions, true),
-        // A part declares only its own zones, and `workloads` and `containers` check their selectors.
-        RuleBody::Workload { .. } | RuleBody::Container { .. } | RuleBody::Program { .. } => None,
-        RuleBody::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
+        // A part declares only its own zones, and `workloads`, `containers` and `files` check their children.
+        Body::Workload { .. }
+        | Body::Container { .. }
+        | Body::Program { .. }
+        | Body::Files { .. } => None,
+        Body::Zone { nodes, .. } => (!nodes.is_any()).then(|| DiagnosticKind::NotDelegated {
             what: "the nodes attribute of a <zone>".to_owned(),
         }),
-        RuleBody::Access(_) => {
-            let mut first = None;
-            lower::pieces(body, |piece, _| {
-                first = first.take().or_else(|| beyond(given, part, piece));
-            });
-            first
-        }
+        Body::Access(access) => access_beyond(given, part, access),
     }
+}
+
+/// The same for an `<allow>` or a `<deny>`. Ports, addresses and names make no difference, so the rule is not expanded.
+fn access_beyond(given: &Zones, part: &Part, access: &Access) -> Option<DiagnosticKind> {
+    let Access {
+        from, to, traffic, ..
+    } = access;
+    let check = |source: Option<&Zones>, target: Option<&Zones>, network| {
+        between(given, part, source?, target?, access.allow, network)
+    };
+    let outside = Zones::one(ScId::OUTSIDE);
+    let [clients, servers] = [from, to].map(|end| end.zones.as_ref());
+    let [remote_clients, remote_servers] =
+        [from, to].map(|end| end.has_outside().then_some(&outside));
+    let has_packets = !traffic.services().is_empty() || !traffic.protocols.is_empty();
+    check(clients.filter(|_| has_packets), servers, true)
+        .or_else(|| check(clients.filter(|_| !traffic.unix.is_empty()), servers, false))
+        .or_else(|| check(clients, remote_servers, true))
+        .or_else(|| check(remote_clients, servers, true))
 }
 
 /// Checks a part's rule that has a source and a target. One of them must be the part's own zones, and a grant to
@@ -107,7 +106,7 @@ fn between(
     part: &Part,
     source: &Zones,
     target: &Zones,
-    permissions: &Permissions,
+    grants: bool,
     network: bool,
 ) -> Option<DiagnosticKind> {
     let own = &part.zones;
@@ -123,7 +122,7 @@ fn between(
             });
         }
     };
-    if permissions.grant == 0 {
+    if !grants {
         return None;
     }
     let mut main = other.minus(given);

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Checks of file rules against each other and against what is delegated, and the warnings about them.
 
-use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::policy::names::Names;
-use crate::policy::{Dsp, FilePath, FileRule, Files, ListedPath};
-use crate::text::rfc3339;
+use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report};
+use crate::policy::{FilePath, ListedPath, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::files::{AREAS, Area, is_within};
 use dsi_engine::image::{FileEntry, FileRole};
@@ -26,11 +24,14 @@ const SYSTEM: &[&str] = &[
 pub(crate) const MAX_PATH_BYTES: usize = 3 << 20;
 
 /// Reports the errors of a policy's file rules.
-pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
-    let room = FileEntry::MAX_COUNT.saturating_sub(files.zone_modes.len() + 1);
-    let bytes: usize = files.paths().map(|(_, it)| it.path.as_bytes().len()).sum();
-    let is_too_many =
-        files.paths().count() > room || files.zone_modes.len() >= FileEntry::MAX_COUNT;
+pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
+    let modes = policy.file_modes().len();
+    let room = FileEntry::MAX_COUNT.saturating_sub(modes + 1);
+    let bytes: usize = policy
+        .paths()
+        .map(|(.., it)| it.path.as_bytes().len())
+        .sum();
+    let is_too_many = policy.paths().count() > room || modes >= FileEntry::MAX_COUNT;
     if is_too_many || bytes > MAX_PATH_BYTES {
         let (what, most) = match is_too_many {
             true => ("paths and modes of files", FileEntry::MAX_COUNT),
@@ -38,14 +39,17 @@ pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
         };
         return faults.push(Report::of(
             DiagnosticKind::TooMany { what, most },
-            files.root.clone(),
+            policy.root.clone(),
         ));
     }
-    let mut private: HashMap<&FilePath, (&FileRule, &ListedPath)> = HashMap::new();
-    for (rule, listed) in files.paths().filter(|(_, it)| it.role == FileRole::Private) {
-        let (first, other) = *private.entry(&listed.path).or_insert((rule, listed));
+    let mut private: HashMap<&FilePath, (&Rule, ScId, &ListedPath)> = HashMap::new();
+    for (rule, zone, listed) in policy
+        .paths()
+        .filter(|(.., it)| it.role == FileRole::Private)
+    {
+        let (_, first, other) = *private.entry(&listed.path).or_insert((rule, zone, listed));
         let (path, span) = (&listed.path, listed.span.clone());
-        if first.zone != rule.zone {
+        if first != zone {
             let help = "keep it private in one zone, and list it under write or read in the other";
             let report = Report::new(
                 "private-twice",
@@ -69,28 +73,27 @@ pub(crate) fn errors(dsp: &Dsp, files: &Files, faults: &mut Collector) {
             ));
         }
     }
-    delegation(dsp, files, &private, faults);
+    delegation(policy, &private, faults);
 }
 
 /// A part may list a path if the closest claim at or above it is its own delegation. The main document's private paths
 /// and the built-in ones are claims too, and DSI's own are never delegated.
 fn delegation(
-    dsp: &Dsp,
-    files: &Files,
-    private: &HashMap<&FilePath, (&FileRule, &ListedPath)>,
+    policy: &Policy,
+    private: &HashMap<&FilePath, (&Rule, ScId, &ListedPath)>,
     faults: &mut Collector,
 ) {
     let mut owners: HashMap<&FilePath, usize> = HashMap::new();
-    for (part, paths) in (1..).zip(&files.delegated) {
-        for path in paths {
-            owners.entry(path).or_insert(part);
+    for (number, part) in (1..).zip(&policy.parts) {
+        for path in &part.paths {
+            owners.entry(path).or_insert(number);
         }
     }
-    for (number, (part, paths)) in (1..).zip(dsp.parts.iter().zip(&files.delegated)) {
-        for path in paths {
+    for (number, part) in (1..).zip(&policy.parts) {
+        for path in &part.paths {
             let mut above = path.ancestors().filter_map(|it| owners.get(&it));
             let other = above.find(|owner| **owner != number);
-            if let Some(other) = other.and_then(|other| dsp.parts.get(other - 1)) {
+            if let Some(other) = other.and_then(|other| policy.parts.get(other - 1)) {
                 let fault = Report::of(
                     DiagnosticKind::DelegatedTwice {
                         found: path.to_string(),
@@ -102,7 +105,7 @@ fn delegation(
         }
     }
     let claim = |path: FilePath| {
-        let is_mains = private.get(&path).is_some_and(|(rule, _)| rule.part == 0);
+        let is_mains = private.get(&path).is_some_and(|(rule, ..)| rule.part == 0);
         let is_built_in = || {
             AREAS
                 .iter()
@@ -113,12 +116,14 @@ fn delegation(
             _ => (is_mains || is_built_in()).then_some(0),
         }
     };
-    for (rule, ListedPath { path, span, .. }) in files.paths().filter(|(rule, _)| rule.part != 0) {
+    for (rule, _, ListedPath { path, span, .. }) in
+        policy.paths().filter(|(rule, ..)| rule.part != 0)
+    {
         let is_dsi = AREAS
             .iter()
             .any(|(area, kind)| *kind == Area::Dsi && path.is_within(area));
         let (Some(part), true) = (
-            dsp.parts.get(rule.part - 1),
+            policy.parts.get(rule.part - 1),
             is_dsi || path.ancestors().find_map(claim) != Some(rule.part),
         ) else {
             continue;
@@ -156,33 +161,50 @@ pub(crate) fn separator_report(
     )
 }
 
+impl Policy {
+    /// Rejects paths that look like several paths with a `:` or `;` between them, unless the `active` policy has them too.
+    /// [`Self::parse`] accepts them, because stored policies may have some. The policy was parsed from `bytes` under `name`.
+    pub fn check_separators(
+        &self,
+        name: &str,
+        bytes: &[u8],
+        active: Option<&Self>,
+    ) -> Result<(), Diagnostics> {
+        let mut found = Collector::default();
+        separators(self, active, &mut found);
+        match found.is_empty() {
+            true => Ok(()),
+            false => Err(Diagnostics::new(
+                super::warnings::source(name, bytes),
+                found,
+            )),
+        }
+    }
+}
+
 /// Reports the paths that look like several paths with a `:` or `;` between them, except those that `accepted` lists too.
-pub(crate) fn separators(files: &Files, accepted: Option<&Files>, found: &mut Collector) {
-    let accepted = accepted.into_iter().flat_map(Files::paths);
-    let accepted: HashSet<&FilePath> = accepted.map(|(_, it)| &it.path).collect();
-    let new = files.paths().filter(|(_, it)| !accepted.contains(&it.path));
-    for separator in new.filter_map(|(_, it)| it.separator.clone()) {
+fn separators(policy: &Policy, accepted: Option<&Policy>, found: &mut Collector) {
+    let accepted = accepted.into_iter().flat_map(Policy::paths);
+    let accepted: HashSet<&FilePath> = accepted.map(|(.., it)| &it.path).collect();
+    let new = policy
+        .paths()
+        .filter(|(.., it)| !accepted.contains(&it.path));
+    for separator in new.filter_map(|(.., it)| it.separator.clone()) {
         found.push(separator_report("path-separator", separator));
     }
 }
 
-/// Warns of expired rules, of paths that lead out of a zone, and once of the zones that nobody has confined.
-pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector) {
-    for rule in files.rules.iter().filter(|it| it.condition.until <= now) {
-        let until = rfc3339(rule.condition.until.into());
-        found.push(Report::of(
-            DiagnosticKind::Ended { until },
-            rule.span.clone(),
-        ));
-    }
-    separators(files, None, found);
-    let names = Names::of(dsp);
+/// Warns of paths that lead out of a zone, and once of the zones that nobody has confined.
+pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
+    separators(policy, None, found);
+    let names = policy.names();
     for (
-        rule,
+        _,
+        zone,
         ListedPath {
             role, path, span, ..
         },
-    ) in files.paths()
+    ) in policy.paths()
     {
         if let Some(reason) = path.hazard(*role) {
             let verb = if *role == FileRole::Read {
@@ -192,19 +214,20 @@ pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector
             };
             let message = format!(
                 "{} may {verb} {path}, which is a way out: {reason}",
-                names.spell_context(rule.zone.0)
+                names.spell_context(zone.0)
             );
             let help =
                 "list only the files that the service needs, or trust this zone as you trust root";
             found.push(Report::new("way-out", message, help, span.clone()));
         }
     }
-    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !files.zone_modes.contains_key(&zone);
-    let mut open = dsp
+    let modes = policy.file_modes();
+    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !modes.contains_key(&zone);
+    let mut open = policy
         .contexts
         .iter()
         .filter(|it| it.scid != it.last || is_undecided(it.scid));
-    if let Some(first) = open.next().filter(|_| files.mode.is_none()) {
+    if let Some(first) = open.next().filter(|_| policy.file_mode.is_none()) {
         let zones = match open.count() {
             0 => format!("the zone {}", first.name),
             more => format!(
@@ -216,6 +239,11 @@ pub(crate) fn warnings(dsp: &Dsp, files: &Files, now: u64, found: &mut Collector
         let message = format!("{zones} can be left through files, for example by a cron job");
         let help = "add files=\"audit\" to <DSP>, run `dsictl policy learn`, and then change it to \"confined\" \
                     (docs/policy/files.md); files=\"open\" accepts the risk";
-        found.push(Report::new("files-open", message, help, files.root.clone()));
+        found.push(Report::new(
+            "files-open",
+            message,
+            help,
+            policy.root.clone(),
+        ));
     }
 }

@@ -2,11 +2,7 @@
 //! The errors and warnings about rules with `names`.
 
 use crate::diagnostics::{Collector, Report};
-use crate::policy::expand::stored_network;
-use crate::policy::members::Zones;
-use crate::policy::names::Names;
-use crate::policy::short_form::Access;
-use crate::policy::{Hosts, Rule, RuleBody, View};
+use crate::policy::{Access, Body, Class, Policy, Rule, Zones, expand::stored_network};
 use dsi_engine::host::{DNS_PORT, required_prefix};
 use dsi_engine::image::{HostGrant, MAX_LEN};
 use dsi_engine::outside::Address;
@@ -22,11 +18,12 @@ const LOOKUP_SOCKETS: [&str; 2] = [
 ];
 
 /// Reports the first rule that gives a zone, or the image, more grants by name than it has room for.
-pub(crate) fn errors(view: View<'_>, faults: &mut Collector) {
+pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
     let (mut counts, mut all) = (HashMap::<ScId, u64>::new(), 0_u64);
-    for (rule, access, hosts) in view.host_rules() {
-        let [zones, _, services] = access.factors();
-        let each = [hosts.patterns.len(), hosts.networks().count()].into_iter();
+    for (rule, access) in policy.host_rules() {
+        let zones = access.from.zones.as_ref().map_or(0, Zones::count);
+        let services = access.traffic.services().len() as u64;
+        let each = [access.names.len(), access.to.remotes().count()].into_iter();
         let each = each.fold(services, |product, it| product.saturating_mul(it as u64));
         all = all.saturating_add(each.saturating_mul(zones));
         let is_full = |zone: &ScId| {
@@ -39,7 +36,7 @@ pub(crate) fn errors(view: View<'_>, faults: &mut Collector) {
         } else if let Some(zone) = clients(access).find(is_full) {
             format!(
                 "{} has more than {} combinations of a name, a network and a range of ports",
-                Names::of(view.dsp).spell_context(zone.0),
+                policy.names().spell_context(zone.0),
                 HostGrant::MAX_COUNT
             )
         } else {
@@ -56,19 +53,19 @@ fn clients(access: &Access) -> impl Iterator<Item = ScId> {
 }
 
 /// Warns of names that open more than they seem to, or nothing.
-pub(super) fn warnings(view: View<'_>, found: &mut Collector) {
-    for (rule, _, hosts) in view.host_rules() {
-        public_suffixes(rule, hosts, found);
-        closed_networks(rule, hosts, found);
+pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
+    for (rule, access) in policy.host_rules() {
+        public_suffixes(rule, access, found);
+        closed_networks(rule, access, found);
     }
-    if view.host_rules().next().is_some() {
-        unresolved(view, found);
+    if policy.host_rules().next().is_some() {
+        unresolved(policy, found);
     }
 }
 
 /// This is only a warning because the list changes, and a stored policy must stay valid.
-fn public_suffixes(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
-    for name in hosts.patterns.iter().filter_map(|it| it.strip_prefix("*.")) {
+fn public_suffixes(rule: &Rule, access: &Access, found: &mut Collector) {
+    for name in access.names.iter().filter_map(|it| it.strip_prefix("*.")) {
         let is_public = |name: &str| {
             let suffix = psl::suffix(name.as_bytes());
             suffix.is_some_and(|it| it.is_known() && it.as_bytes() == name.as_bytes())
@@ -86,14 +83,14 @@ fn public_suffixes(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
     }
 }
 
-fn closed_networks(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
+fn closed_networks(rule: &Rule, access: &Access, found: &mut Collector) {
     let is_closed = |network: &&(IpAddr, u8)| {
         let (Address(high, low), bits) = stored_network(**network);
         let rest = u128::MAX.checked_shr(bits.into()).unwrap_or(0);
         let last = Address(high | (rest >> 64) as u64, low | rest as u64);
         network.1 != 0 && [Address(high, low), last].map(required_prefix) == [None; 2]
     };
-    if let Some((address, bits)) = hosts.to.networks.iter().find(is_closed) {
+    if let Some((address, bits)) = access.to.networks.iter().find(is_closed) {
         found.push(Report::new(
             "idle-names",
             format!(
@@ -106,46 +103,33 @@ fn closed_networks(rule: &Rule, hosts: &Hosts, found: &mut Collector) {
 }
 
 /// Warns once of each zone that has names, and no rule to reach a resolver whose answers count.
-fn unresolved(view: View<'_>, found: &mut Collector) {
-    let mut served = Vec::from_iter(view.default_allow.then_some((0, u32::MAX)));
+fn unresolved(policy: &Policy, found: &mut Collector) {
+    let mut served = Vec::from_iter(policy.default_allow.then_some((0, u32::MAX)));
     // The clients and the zone of each resolver whose answers do not count.
     let mut unlisted = Vec::new();
-    for rule in &view.dsp.rules {
-        if matches!(rule.body, RuleBody::Zone { .. }) {
+    for rule in &policy.rules {
+        if matches!(rule.body, Body::Zone { .. }) {
             continue;
         }
-        view.pieces(rule, |piece, path| match piece {
-            RuleBody::ProcessPermission {
-                source,
-                permissions,
-                ..
-            } if permissions.grant != 0 && path.is_some_and(|it| LOOKUP_SOCKETS.contains(&it)) => {
-                served.extend_from_slice(source.runs());
+        rule.body.pieces(|piece| {
+            let (ends, grant, ports) = (&piece.ends, piece.permissions.grant, piece.ports());
+            if grant != 0 && piece.path.is_some_and(|it| LOOKUP_SOCKETS.contains(&it)) {
+                served.extend_from_slice(ends.source.runs());
             }
-            RuleBody::NetworkPermission {
-                ends,
-                place,
-                permissions,
-            } => {
-                let asks =
-                    REQUEST | NetworkPermission::Send.bit() | NetworkPermission::Connect.bit();
-                let ports = place.and_then(|it| it.ports);
-                if permissions.grant & asks == 0
-                    || ports.is_some_and(|(first, last)| !(first..=last).contains(&DNS_PORT))
-                {
-                    return;
-                }
-                if counts(view, &ends.target, place.and_then(|it| it.network)) {
-                    served.extend_from_slice(ends.source.runs());
-                } else if ports.is_some() {
-                    unlisted.extend(ends.target.first().map(|it| (ends.source.clone(), it)));
-                }
+            let asks = REQUEST | NetworkPermission::Send.bit() | NetworkPermission::Connect.bit();
+            let has_port = ports.is_none_or(|(first, last)| (first..=last).contains(&DNS_PORT));
+            if piece.class != Class::Network || grant & asks == 0 || !has_port {
+                return;
             }
-            _ => {}
+            if counts(policy, &ends.target, piece.place.and_then(|it| it.network)) {
+                served.extend_from_slice(ends.source.runs());
+            } else if ports.is_some() {
+                unlisted.extend(ends.target.first().map(|it| (ends.source.clone(), it)));
+            }
         });
     }
-    let (mut served, names) = (Zones::of(served), Names::of(view.dsp));
-    for (rule, access, _) in view.host_rules() {
+    let (mut served, names) = (Zones::of(served), policy.names());
+    for (rule, access) in policy.host_rules() {
         let zones = access.from.zones.as_ref().map(|it| it.minus(&served));
         let Some((zone, zones)) = zones.and_then(|it| Some((it.first()?, it))) else {
             continue;
@@ -171,8 +155,8 @@ fn unresolved(view: View<'_>, found: &mut Collector) {
 }
 
 /// Whether the answers of a server among these can count. `network` limits those outside.
-fn counts(view: View<'_>, servers: &Zones, network: Option<(IpAddr, u8)>) -> bool {
-    let Some(listed) = view.resolvers else {
+fn counts(policy: &Policy, servers: &Zones, network: Option<(IpAddr, u8)>) -> bool {
+    let Some(listed) = &policy.resolvers else {
         return servers.is_outside() || servers.contains(ScId::DEFAULT);
     };
     let mut zones = listed.zones.iter();

@@ -14,10 +14,9 @@ mod size;
 mod warnings;
 mod workloads;
 
-pub(crate) use conflicts::topic;
+pub(crate) use conflicts::topics;
 pub(crate) use consent::Sides;
 pub(crate) use containers::{MAX_SELECTORS, exclude_each_other};
-pub(crate) use policy::{expanded, policy};
+pub(crate) use policy::{errors, expanded};
 pub(crate) use size::Size;
-pub use warnings::warnings;
-pub(crate) use warnings::{all_warnings, source};
+pub(crate) use warnings::rule_warnings;

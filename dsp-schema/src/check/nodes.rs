@@ -2,8 +2,7 @@
 //! Checks of the rules that are limited to some nodes.
 
 use crate::diagnostics::{Collector, Report};
-use crate::policy::names::Names;
-use crate::policy::{Rule, RuleBody, View};
+use crate::policy::{Body, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::image::MAX_BUCKET_LEN;
 use std::collections::{BTreeMap, HashMap};
@@ -12,18 +11,27 @@ use std::collections::{BTreeMap, HashMap};
 const MOST_ALIKE: u32 = MAX_BUCKET_LEN * 3 / 4;
 
 /// Reports selectors that are identical and share a node, but belong to different zones.
-pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
     let mut ranges: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for &rule in rules {
-        let (zone, selector) = match &rule.body {
-            RuleBody::Workload { zone, selector } => (*zone, Ok(selector)),
-            RuleBody::Container { zone, selector } => (*zone, Err(selector)),
+        let (zone, selector, nodes) = match &rule.body {
+            Body::Workload {
+                zone,
+                selector,
+                nodes,
+            } => (*zone, Ok(selector), nodes),
+            Body::Container {
+                zone,
+                selector,
+                nodes,
+            } => (*zone, Err(selector), nodes),
             _ => continue,
         };
-        if let Some(scope) = view.limited(rule) {
-            let runs = scope.source_nodes.runs().iter();
-            let own = runs.map(|&(first, last)| (first, last, zone, rule));
-            ranges.entry(selector).or_default().extend(own);
+        for &(first, last) in nodes.runs() {
+            ranges
+                .entry(selector)
+                .or_default()
+                .push((first, last, zone, rule));
         }
     }
     for mut ranges in ranges.into_values() {
@@ -49,7 +57,7 @@ pub(super) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
 }
 
 /// The error for the first selector or pair of zones that has more limited rules than the kernel scans.
-pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
+pub(super) fn crowded(policy: &Policy, rules: &[&Rule]) -> Option<Report> {
     let report = |what: String, rule: &Rule| {
         Report::new(
             "too-many-node-rules",
@@ -59,8 +67,8 @@ pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
         )
     };
     let (mut selectors, mut counts) = (HashMap::new(), HashMap::<_, u32>::new());
-    for rule in rules.iter().filter(|rule| view.limited(rule).is_some()) {
-        if let RuleBody::Workload { selector, .. } = &rule.body
+    for rule in rules.iter().filter(|rule| rule.is_limited()) {
+        if let Body::Workload { selector, .. } = &rule.body
             && *selectors
                 .entry(selector)
                 .and_modify(|n| *n += 1)
@@ -69,9 +77,12 @@ pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
         {
             return Some(report("workloads with this selector".to_owned(), rule));
         }
-        let RuleBody::Access(access) = &rule.body else {
+        let Body::Access(access) = &rule.body else {
             continue;
         };
+        if access.has_names() {
+            continue;
+        }
         let [sources, targets] = [&access.from, &access.to].map(|end| {
             let outside = (end.outside && access.traffic.is_all()).then_some(ScId::OUTSIDE);
             Vec::from_iter(end.zones.iter().flat_map(|it| it.iter()).chain(outside))
@@ -83,7 +94,7 @@ pub(super) fn crowded(view: View<'_>, rules: &[&Rule]) -> Option<Report> {
             let count = counts.entry((*source, *target)).or_default();
             *count += 1;
             if *count > MOST_ALIKE {
-                let names = Names::of(view.dsp);
+                let names = policy.names();
                 let [source, target] = [source, target].map(|it| names.spell_context(it.0));
                 return Some(report(format!("rules from {source} to {target}"), rule));
             }

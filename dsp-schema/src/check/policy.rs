@@ -4,52 +4,47 @@
 use super::conflicts::contradictions;
 use super::consent::Sides;
 use super::size::{Size, crowded};
-use super::{containers, delegation, nodes, workloads};
+use super::{containers, delegation, files, hosts, nodes, workloads};
 use crate::diagnostics::Collector;
-use crate::policy::{Rule, View};
+use crate::policy::{Body, Policy, Rule};
 
-/// Reports the errors of a policy as a whole.
-pub(crate) fn policy(view: View<'_>, faults: &mut Collector) {
-    // A policy that is too large to expand gets no further checks, because they would expand it.
-    let mut size = Size::default();
-    let mut rules = view.dsp.rules.iter();
-    match rules.find_map(|rule| size.overflow(rule, &rule.body, None, view.scope(rule))) {
+/// Reports the errors of a policy as a whole, and returns the size of its rules.
+pub(crate) fn errors(policy: &Policy, faults: &mut Collector) -> Size {
+    // A policy that is too large to expand gets none of the checks that would expand it.
+    let (mut size, mut rules) = (Size::default(), policy.rules.iter());
+    match rules.find_map(|rule| size.add(rule, &rule.body.extent())) {
         Some(fault) => faults.push(fault),
-        None => expanded(view, view.dsp.rules.iter(), faults),
+        None => expanded(policy, &Vec::from_iter(&policy.rules), faults),
     }
+    hosts::errors(policy, faults);
+    files::errors(policy, faults);
+    size
 }
 
-/// Runs the remaining checks on a policy that has passed the size check. Only `suspects` are searched for contradictions.
-pub(crate) fn expanded<'d>(
-    view: View<'d>,
-    suspects: impl Iterator<Item = &'d Rule>,
-    faults: &mut Collector,
-) {
-    let (dsp, suspects) = (view.dsp, Vec::from_iter(suspects));
+/// Runs the checks that expand a policy, which must have passed the size check. Only `suspects` are searched for
+/// contradictions and crowding.
+pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collector) {
     // The limit on port ranges is checked first, because it also bounds the work of matching the grants of two parts.
-    if let Some(fault) = crowded(view, &suspects) {
-        return faults.push(fault);
-    }
-    if let Some(fault) = nodes::crowded(view, &suspects) {
+    if let Some(fault) = crowded(policy, suspects).or_else(|| nodes::crowded(policy, suspects)) {
         return faults.push(fault);
     }
     // Without parts, every rule applies as written.
-    if !dsp.parts.is_empty() {
-        delegation::faults(view, faults);
-        workloads::delegated(dsp, faults);
-        containers::delegated(dsp, faults);
-        let (sides, mut size) = (Sides::of(view), Size::default());
-        for rule in &dsp.rules {
+    if !policy.parts.is_empty() {
+        delegation::faults(policy, faults);
+        workloads::delegated(policy, faults);
+        containers::delegated(policy, faults);
+        let (sides, mut size) = (Sides::of(policy), Size::default());
+        for rule in &policy.rules {
             let mut overflow = None;
-            sides.effects(rule, |piece, path| {
-                overflow = overflow
-                    .take()
-                    .or_else(|| size.overflow(rule, piece, path, None));
-            });
+            let mut add = |extent| overflow = overflow.take().or_else(|| size.add(rule, &extent));
+            match &rule.body {
+                Body::Permission(_) | Body::Access(_) => sides.effects(rule, |it| add(it.extent())),
+                body => add(body.extent()),
+            }
             if let Some(fault) = overflow {
                 return faults.push(fault);
             }
         }
     }
-    contradictions(view, &suspects, faults);
+    contradictions(suspects, faults);
 }

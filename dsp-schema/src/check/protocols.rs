@@ -1,13 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! What the rules with `protocols` mean for each zone, and the errors and warnings about them.
+//! What the rules with `protocols` mean for each zone, and the warnings about them.
 
 use super::consent::Sides;
-use super::warnings::across;
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::policy::members::Zones;
-use crate::policy::names::Names;
-use crate::policy::short_form::{Access, Peers};
-use crate::policy::{Dsp, ProtocolRules, Rule, RuleBody, View, as_ports};
+use crate::policy::{Access, Body, Class, Peers, Permission, Piece, Policy, Rule, Zones};
 use dsi_engine::outside::Address;
 use dsi_engine::{ScId, SocketPermission};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,29 +49,26 @@ pub(crate) struct Effect<'d> {
 
 /// The effects of all rules on protocols, in the order of the rules. There are none on `default`, whose sockets are not
 /// checked.
-pub(crate) fn effects(view: View<'_>) -> Vec<Effect<'_>> {
-    let View { dsp, protocols, .. } = view;
+pub(crate) fn effects<'d>(policy: &'d Policy, sides: &Sides<'_>) -> Vec<Effect<'d>> {
     let mut found = Vec::new();
-    if protocols.is_empty() {
-        return found;
+    for (rule, _) in with_protocols(policy) {
+        sides.effects(rule, |piece| {
+            if piece.class == Class::Protocol {
+                add(policy, rule, &piece, &mut found);
+            }
+        });
     }
-    let ports = as_ports(dsp, protocols);
-    let sides = Sides::of(View {
-        dsp: &ports,
-        ..view
-    });
-    for shadow in &ports.rules {
-        let rule = &dsp.rules[shadow.id as usize - 1];
-        sides.effects(shadow, |piece, _| add(dsp, rule, piece, &mut found));
+    if found.is_empty() {
+        return found;
     }
     // A `<deny>` without traffic attributes covers every protocol, but only with addresses: it must not cut a zone off
     // from all nodes. Zones without a grant need no entries for it.
     let granted = BTreeSet::from_iter(found.iter().filter(|it| it.allow).map(|it| it.zone));
-    for (rule, _) in bare_denies(dsp) {
+    for (rule, _) in bare_denies(policy) {
         let mut all = Vec::new();
-        view.pieces(rule, |piece, _| {
-            if matches!(piece, RuleBody::NetworkPermission { ends, .. } if ends.has_outside()) {
-                add(dsp, rule, piece, &mut all);
+        rule.body.pieces(|piece| {
+            if piece.ends.has_outside() {
+                add(policy, rule, &piece, &mut all);
             }
         });
         found.extend(all.into_iter().filter(|it| granted.contains(&it.zone)));
@@ -85,23 +78,26 @@ pub(crate) fn effects(view: View<'_>) -> Vec<Effect<'_>> {
 }
 
 /// Each `<deny>` without traffic attributes.
-pub(crate) fn bare_denies(dsp: &Dsp) -> impl Iterator<Item = (&Rule, &Access)> {
-    dsp.rules.iter().filter_map(|rule| match &rule.body {
-        RuleBody::Access(it) if !it.allow && it.traffic.is_all() => Some((rule, &**it)),
-        _ => None,
-    })
+pub(crate) fn bare_denies(policy: &Policy) -> impl Iterator<Item = (&Rule, &Access)> {
+    policy
+        .accesses()
+        .filter(|(_, it)| !it.allow && it.traffic.is_all())
+}
+
+fn with_protocols(policy: &Policy) -> impl Iterator<Item = (&Rule, &Access)> {
+    policy
+        .accesses()
+        .filter(|(_, it)| !it.traffic.protocols.is_empty())
 }
 
 /// Adds the effects of a piece whose ports are protocols.
-fn add<'d>(dsp: &Dsp, rule: &'d Rule, piece: &RuleBody, found: &mut Vec<Effect<'d>>) {
-    let RuleBody::NetworkPermission {
+fn add<'d>(policy: &Policy, rule: &'d Rule, piece: &Piece<'_>, found: &mut Vec<Effect<'d>>) {
+    let Piece {
         ends,
         place,
         permissions,
-    } = piece
-    else {
-        return;
-    };
+        ..
+    } = piece;
     let allow = permissions.grant != 0;
     let peer = match ends.has_outside() {
         true => Peer::Outside(place.and_then(|it| it.network)),
@@ -111,7 +107,7 @@ fn add<'d>(dsp: &Dsp, rule: &'d Rule, piece: &RuleBody, found: &mut Vec<Effect<'
     // A part's deny would cut another file's zone off from all nodes, and not only from the part's zones.
     let is_affected = |zone: &ScId| {
         ![ScId::DEFAULT, ScId::OUTSIDE].contains(zone)
-            && (allow || dsp.part(rule).is_none_or(|it| it.zones.contains(*zone)))
+            && (allow || policy.part(rule).is_none_or(|it| it.zones.contains(*zone)))
     };
     for (zones, is_client) in [(&ends.source, true), (&ends.target, false)] {
         found.extend(zones.iter().filter(is_affected).map(|zone| Effect {
@@ -125,47 +121,15 @@ fn add<'d>(dsp: &Dsp, rule: &'d Rule, piece: &RuleBody, found: &mut Vec<Effect<'
     }
 }
 
-/// Reports rules that are too large or exceed their part's delegation. It waits until the policy has no other errors,
-/// which it would repeat.
-pub(crate) fn errors(view: View<'_>, faults: &mut Collector) {
-    if !view.protocols.is_empty() && faults.is_empty() {
-        let dsp = &as_ports(view.dsp, view.protocols);
-        super::policy(View { dsp, ..view }, faults);
-    }
-}
-
 /// Warns of rules that do less, or more, than they seem to.
-pub(super) fn warnings(view: View<'_>, found: &mut Collector) {
-    let View { dsp, protocols, .. } = view;
-    if protocols.is_empty() {
+pub(super) fn warnings(policy: &Policy, sides: &Sides<'_>, found: &mut Collector) {
+    if with_protocols(policy).next().is_none() {
         return;
     }
-    let effects = effects(view);
-    between_parts(view, found);
-    without_effect(dsp, protocols, found);
-    without_labels(dsp, protocols, &effects, found);
-    overridden(view, &effects, found);
-}
-
-fn between_parts(view: View<'_>, found: &mut Collector) {
-    let View { dsp, protocols, .. } = view;
-    let mut ports = as_ports(dsp, protocols);
-    let sides = Sides::of(View {
-        dsp: &ports,
-        ..view
-    });
-    for rule in ports.rules.iter().filter(|rule| rule.part != 0) {
-        for (part, _) in sides.unanswered(rule).into_keys() {
-            let kind = DiagnosticKind::Unanswered {
-                permissions: vec!["protocols"],
-                part: dsp.parts[part - 1].name.clone(),
-            };
-            found.push(Report::of(kind, rule.span.clone()));
-        }
-    }
-    // A rule with other traffic has this warning already.
-    ports.rules.retain(|rule| protocols[&rule.id].is_alone());
-    across(&ports, found);
+    let effects = effects(policy, sides);
+    without_effect(policy, found);
+    without_labels(policy, &effects, found);
+    overridden(&effects, found);
 }
 
 /// The zones at both ends of a rule, without `default`.
@@ -175,23 +139,24 @@ fn checked_zones(access: &Access) -> Zones {
 }
 
 /// The zones that may create any socket, on some node or at some time.
-fn unmediated(dsp: &Dsp) -> Zones {
+fn unmediated(policy: &Policy) -> Zones {
     let bit = SocketPermission::CreateUnmediated.bit();
-    let mut granted = Vec::from_iter(dsp.default_allow.then_some((0, u32::MAX)));
+    let mut granted = Vec::from_iter(policy.default_allow.then_some((0, u32::MAX)));
     let mut denied = Vec::new();
-    for rule in &dsp.rules {
-        if let RuleBody::SocketPermission {
-            source,
-            source_nodes,
-            target,
+    for rule in &policy.rules {
+        if let Body::Permission(Permission {
+            class: Class::Socket,
+            ends,
             permissions,
-        } = &rule.body
+            ..
+        }) = &rule.body
         {
-            let own = source.intersection(target);
+            let own = ends.source.intersection(&ends.target);
             if permissions.grant & bit != 0 {
                 granted.extend_from_slice(own.runs());
             }
-            if permissions.deny & bit != 0 && source_nodes.is_any() && rule.condition.is_none() {
+            if permissions.deny & bit != 0 && ends.source_nodes.is_any() && rule.condition.is_none()
+            {
                 denied.extend_from_slice(own.runs());
             }
         }
@@ -199,10 +164,10 @@ fn unmediated(dsp: &Dsp) -> Zones {
     Zones::of(granted).minus(&Zones::of(denied))
 }
 
-fn without_effect(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
-    let (names, unmediated) = (Names::of(dsp), unmediated(dsp));
-    for (id, written) in protocols {
-        let (access, zones) = (&written.access, checked_zones(&written.access));
+fn without_effect(policy: &Policy, found: &mut Collector) {
+    let (names, unmediated) = (policy.names(), unmediated(policy));
+    for (rule, access) in with_protocols(policy) {
+        let zones = checked_zones(access);
         let is_group = |(address, _): &(IpAddr, u8)| address.is_multicast();
         let (message, help) = match zones.intersection(&unmediated).first() {
             _ if zones.is_empty() => (
@@ -222,18 +187,13 @@ fn without_effect(dsp: &Dsp, protocols: &ProtocolRules, found: &mut Collector) {
             ),
             _ => continue,
         };
-        let span = dsp.rules[*id as usize - 1].span.clone();
+        let span = rule.span.clone();
         found.push(Report::new("idle-protocols", message, help, span));
     }
 }
 
 /// Warns of denies between zones and of required encryption, which both depend on labels.
-fn without_labels(
-    dsp: &Dsp,
-    protocols: &ProtocolRules,
-    effects: &[Effect<'_>],
-    found: &mut Collector,
-) {
+fn without_labels(policy: &Policy, effects: &[Effect<'_>], found: &mut Collector) {
     let mut warn = |rule: &Rule, message: &str, help: &str, grant: Option<&Rule>| {
         let report = Report::new("unlabelled-protocols", message, help, rule.span.clone());
         found.push(match grant {
@@ -245,13 +205,16 @@ fn without_labels(
         let zones = end.zones.as_ref();
         zones.is_some_and(|it| it.only() != Some(ScId::DEFAULT))
     };
-    for (id, written) in protocols {
-        let Access {
+    for (
+        rule,
+        Access {
             allow, from, to, ..
-        } = &written.access;
+        },
+    ) in with_protocols(policy)
+    {
         if !allow && has_checked(from) && has_checked(to) {
             warn(
-                &dsp.rules[*id as usize - 1],
+                rule,
                 "these packets have no labels, so the deny cuts its zones off from all nodes",
                 "if that is intended, write one end as default",
                 None,
@@ -269,7 +232,7 @@ fn without_labels(
         let mut runs = zones.runs().iter();
         runs.find_map(|(a, b)| Some(*with_nodes.range(ScId(*a)..=ScId(*b)).next()?.1))
     };
-    for (rule, access) in bare_denies(dsp) {
+    for (rule, access) in bare_denies(policy) {
         let Some((from, to)) = access.from.zones.as_ref().zip(access.to.zones.as_ref()) else {
             continue;
         };
@@ -286,15 +249,13 @@ fn without_labels(
     }
     let help = "these packets have no labels and may bypass the tunnel, so send no secrets in them";
     let message = "required encryption does not cover the protocols of a zone";
-    if let Some(grant) = with_nodes.values().next().filter(|_| dsp.encrypt_all) {
+    if let Some(grant) = with_nodes.values().next().filter(|_| policy.encrypt_all) {
         warn(grant, message, help, None);
     }
-    for rule in dsp.rules.iter().filter(|rule| rule.encrypted) {
+    for rule in policy.rules.iter().filter(|rule| rule.encrypted) {
         let grant = match &rule.body {
-            RuleBody::Access(access) => grant_in(&checked_zones(access)),
-            RuleBody::NetworkPermission { ends, .. } => {
-                grant_in(&ends.source).or_else(|| grant_in(&ends.target))
-            }
+            Body::Access(access) => grant_in(&checked_zones(access)),
+            Body::Permission(it) => grant_in(&it.ends.source).or_else(|| grant_in(&it.ends.target)),
             _ => None,
         };
         if grant.is_some() {
@@ -304,11 +265,11 @@ fn without_labels(
 }
 
 /// Warns of grants whose far ends are all denied. A deny applies in both directions, which is easy to overlook.
-fn overridden(view: View<'_>, effects: &[Effect<'_>], found: &mut Collector) {
+fn overridden(effects: &[Effect<'_>], found: &mut Collector) {
     let mut denies: BTreeMap<ScId, Vec<&Effect<'_>>> = BTreeMap::new();
     for deny in effects
         .iter()
-        .filter(|it| !it.allow && !it.rule.condition.staged && view.limited(it.rule).is_none())
+        .filter(|it| !it.allow && !it.rule.condition.staged && !it.rule.is_limited())
     {
         denies.entry(deny.zone).or_default().push(deny);
     }

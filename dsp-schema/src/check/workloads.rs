@@ -6,8 +6,7 @@
 //! selector of a part outranks a claim of another file.
 
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
-use crate::policy::short_form::Selector;
-use crate::policy::{Dsp, Part, Rule, RuleBody, View};
+use crate::policy::{Body, Part, Policy, Rule, Selector};
 use dsi_engine::ScId;
 use dsi_engine::instance::{ANY_USER, Instance, Name};
 use std::collections::{HashMap, HashSet};
@@ -15,18 +14,16 @@ use std::collections::{HashMap, HashSet};
 /// The selector of a rule that is a `<workload>`.
 fn workload(rule: &Rule) -> Option<(&Rule, ScId, &Selector)> {
     match &rule.body {
-        RuleBody::Workload { zone, selector } => Some((rule, *zone, selector)),
+        Body::Workload { zone, selector, .. } => Some((rule, *zone, selector)),
         _ => None,
     }
 }
 
 /// Reports identical selectors in two zones. Precedence orders all others.
-pub(crate) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
+pub(crate) fn ties(rules: &[&Rule], faults: &mut Collector) {
     let mut seen = HashMap::new();
     for (rule, zone, selector) in rules.iter().filter_map(|rule| workload(rule)) {
-        let (other, first) = *seen
-            .entry((selector, view.apart(rule)))
-            .or_insert((zone, rule));
+        let (other, first) = *seen.entry((selector, rule.apart())).or_insert((zone, rule));
         if other != zone {
             let fault = Report::of(DiagnosticKind::WorkloadTie, rule.span.clone());
             faults.push(fault.with(first.span.clone(), "the other workload"));
@@ -35,10 +32,10 @@ pub(crate) fn ties(view: View<'_>, rules: &[&Rule], faults: &mut Collector) {
 }
 
 /// Warns of a workload selector that is repeated within its zone.
-pub(crate) fn repeated(view: View<'_>, found: &mut Collector) {
+pub(crate) fn repeated(policy: &Policy, found: &mut Collector) {
     let mut seen = HashMap::new();
-    for (rule, _, selector) in view.dsp.rules.iter().filter_map(workload) {
-        let first = *seen.entry((selector, view.scope(rule))).or_insert(rule);
+    for (rule, _, selector) in policy.rules.iter().filter_map(workload) {
+        let first = *seen.entry((selector, rule.body.limits())).or_insert(rule);
         if first.id != rule.id {
             let fault = Report::of(DiagnosticKind::Repeated, rule.span.clone());
             found.push(fault.with(first.span.clone(), "the earlier rule"));
@@ -47,20 +44,20 @@ pub(crate) fn repeated(view: View<'_>, found: &mut Collector) {
 }
 
 /// Reports what is delegated to two parts, and selectors of a part beyond what is delegated to it.
-pub(crate) fn delegated(dsp: &Dsp, faults: &mut Collector) {
+pub(crate) fn delegated(policy: &Policy, faults: &mut Collector) {
     let mut claims = Claims::default();
-    for (number, part) in (1..).zip(&dsp.parts) {
+    for (number, part) in (1..).zip(&policy.parts) {
         for name in &part.workloads.names {
             claims.add(name, number);
         }
     }
-    shared_names(&dsp.parts, &claims, faults);
-    shared_users(&dsp.parts, faults);
+    shared_names(&policy.parts, &claims, faults);
+    shared_users(&policy.parts, faults);
 
     // The main document's rules come before those of the parts in the rule list.
     let mut main_users = HashSet::new();
-    for (rule, _, Selector { whose, .. }) in dsp.rules.iter().filter_map(workload) {
-        let Some(part) = dsp.part(rule) else {
+    for (rule, _, Selector { whose, .. }) in policy.rules.iter().filter_map(workload) {
+        let Some(part) = policy.part(rule) else {
             if whose.name.is_empty() {
                 main_users.insert(whose.user);
             } else {

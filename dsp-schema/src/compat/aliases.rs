@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Aliases that keep released module paths and type names compiling. New code does not use them.
 
+pub use super::functions::IncrementalParser as Reading;
+pub use super::model::{members, names, short_form as short};
 pub use crate::compile::image;
 pub use crate::input::{encoding, files};
-pub use crate::parse::IncrementalParser as Reading;
-pub use crate::policy::{members, names, short_form as short};
 pub use fault::{Fault, FaultKind, Faults};
 
 /// Alias of [`crate::diagnostics`].

@@ -3,5 +3,13 @@
 //! them at their released paths, and no program imports them (`scripts/layers.py`).
 
 pub(crate) mod aliases;
+mod analysis;
 pub(crate) mod diagnostic;
+pub(crate) mod document;
+mod dsp;
+mod editions;
+mod export;
+pub(crate) mod functions;
 pub(crate) mod image;
+mod import;
+pub mod model;

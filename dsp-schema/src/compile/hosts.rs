@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Builds the image's grants by host name, and its resolvers.
 
-use crate::policy::View;
-use crate::policy::expand::stored_network;
-use crate::policy::members::Zones;
+use crate::policy::{Policy, Zones, expand::stored_network};
 use dsi_engine::ScId;
 use dsi_engine::host::HostId;
 use dsi_engine::image::{HostGrant, Resolver, Text};
@@ -11,13 +9,13 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 
 /// The grants in the image's order, each with its pattern, whose place in the image is not set yet.
-pub(super) fn grants(view: View<'_>) -> Vec<(HostGrant, &str)> {
+pub(super) fn grants(policy: &Policy) -> Vec<(HostGrant, &str)> {
     let mut rules: BTreeMap<(ScId, &str), Vec<_>> = BTreeMap::new();
-    for (rule, access, hosts) in view.host_rules() {
+    for (rule, access) in policy.host_rules() {
         for zone in access.from.zones.iter().flat_map(Zones::iter) {
-            for pattern in &hosts.patterns {
+            for pattern in &access.names {
                 let alike = rules.entry((zone, pattern)).or_default();
-                alike.push((view.number(rule), access, hosts));
+                alike.push((rule.number(), access));
             }
         }
     }
@@ -29,11 +27,11 @@ pub(super) fn grants(view: View<'_>) -> Vec<(HostGrant, &str)> {
         while !id.is_pattern() || !taken.insert((zone, id)) {
             id = HostId::new(id.get().wrapping_add(1));
         }
-        for (rule, access, hosts) in rules {
+        for (rule, access) in rules {
             for (ports, allow) in access.traffic.services() {
                 let (key, ports) = ((zone, id, Text::default()), ports.unwrap_or((0, u16::MAX)));
                 let grant = |network| (HostGrant::new(key, network, ports, allow, rule), pattern);
-                grants.extend(hosts.networks().map(|it| grant(it.map(stored_network))));
+                grants.extend(access.to.remotes().map(|it| grant(it.map(stored_network))));
             }
         }
     }
@@ -42,9 +40,9 @@ pub(super) fn grants(view: View<'_>) -> Vec<(HostGrant, &str)> {
 }
 
 /// The resolvers in the image's order.
-pub(super) fn resolvers(view: View<'_>) -> Vec<Resolver> {
+pub(super) fn resolvers(policy: &Policy) -> Vec<Resolver> {
     let mut all = Vec::new();
-    if let Some(listed) = view.resolvers {
+    if let Some(listed) = &policy.resolvers {
         let zones = listed.zones.iter().flat_map(Zones::iter);
         all.extend(zones.map(Resolver::of_zone));
         let networks = listed.networks.iter().copied().map(stored_network);

@@ -5,16 +5,17 @@
 use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
-use crate::policy::expand::{Merged, Placed, accesses, tuples};
-use crate::policy::members::{Nodes, Zones};
-use crate::policy::short_form::Selector;
-use crate::policy::{Permissions, ProcessFilter, Rule, RuleBody, View};
+use crate::policy::{
+    Body, Class, Nodes, Permission, Permissions, Piece, Policy, ProcessFilter, Rule, Selector,
+    Zones,
+    expand::{Merged, Placed, accesses, tuples},
+};
 use dsi_engine::image::ConditionEntry;
 use dsi_engine::image::OutsideEntry;
 use dsi_engine::image::PortEntry;
 use dsi_engine::image::{
-    AccessEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketLabelEntry, SystemEntry,
-    TransitionEntry,
+    AccessEntry, Entry, HostingEntry, NetworkEntry, NodeLimit, ProgramEntry, SocketLabelEntry,
+    SystemEntry, TransitionEntry,
 };
 use dsi_engine::instance::Name;
 use dsi_engine::permission::{ENCRYPT, PERMISSIVE, Tuple};
@@ -36,32 +37,17 @@ pub struct CompileInput {
 }
 
 /// The entries of a policy's image.
-pub(super) fn draft<'d>(view: View<'d>, input: &CompileInput) -> Draft<'d> {
-    let dsp = view.dsp;
+pub(super) fn draft<'d>(policy: &'d Policy, sides: &Sides<'_>, input: &CompileInput) -> Draft<'d> {
     let mut tables = Tables {
-        rules: &dsp.rules,
+        rules: &policy.rules,
         ..Tables::default()
     };
-    let sides = Sides::of(view);
-    for rule in &dsp.rules {
-        if !rule.condition.is_none() {
-            tables
-                .conditions
-                .push(ConditionEntry::of(rule.id, &rule.condition));
-        }
-        sides.effects(rule, |piece, path| tables.add(view, rule, piece, path));
-        if rule.encrypted {
-            tables.add_encryption(rule);
-        }
-        if let RuleBody::Zone { zone, .. } = rule.body
-            && view
-                .scope(rule)
-                .is_some_and(|it| it.mode == Some(Mode::Permissive))
-        {
-            tables.mark(zone, PERMISSIVE, rule);
-        }
+    for rule in &policy.rules {
+        let number = rule.number();
+        sides.effects(rule, |piece| tables.add_piece(rule, number, &piece));
+        tables.add_rule(rule);
     }
-    tables.finish(view, input)
+    tables.finish(policy, input)
 }
 
 /// The entries that the rules so far expand to. A `u32` beside a zone is the number of the rule that gave it.
@@ -87,84 +73,85 @@ struct Tables<'d> {
     instances: BTreeMap<(ScId, ScId, ProcessFilter), (ScId, u32)>,
     hostings: Vec<HostingEntry>,
     conditions: Vec<ConditionEntry>,
+    limits: Vec<NodeLimit>,
 }
 
 impl<'d> Tables<'d> {
-    /// Adds one piece of the rule `of`, with its socket path if it has one.
-    fn add(&mut self, view: View<'_>, of: &Rule, body: &RuleBody, path: Option<&'d str>) {
-        let rule = view.number(of);
-        match body {
-            RuleBody::SocketLabel {
+    /// Adds one piece of the rule `of`, whose entries have the number `rule`.
+    fn add_piece(&mut self, of: &Rule, rule: u32, piece: &Piece<'d>) {
+        let (ends, permissions) = (&piece.ends, piece.permissions);
+        let (source, nodes, target) = (&ends.source, &ends.source_nodes, &ends.target);
+        match (piece.class, piece.place) {
+            (Class::Socket, _) => accesses(source, nodes, target, |key| {
+                self.sockets.add(key, permissions, rule)
+            }),
+            (Class::Network, None) => {
+                tuples(ends, |tuple| self.networks.add(tuple, permissions, rule))
+            }
+            (Class::Network, Some(place)) => {
+                self.placed.add_placed(ends, &place, permissions, rule)
+            }
+            (Class::Process, _) => accesses(source, nodes, target, |key| match piece.path {
+                Some(path) => {
+                    let permissions = with_activation(permissions, of, key.2, path);
+                    self.unix.add((key.0, key.2, path), permissions, rule);
+                }
+                None => self.processes.add(key, permissions, rule),
+            }),
+            (Class::System, _) => self.add_system(source, nodes, permissions, rule),
+            // The module `protocols` builds these entries.
+            (Class::Protocol, _) => {}
+        }
+    }
+
+    /// Adds what a rule says beside its pieces.
+    fn add_rule(&mut self, rule: &Rule) {
+        if !rule.condition.is_none() {
+            self.conditions
+                .push(ConditionEntry::of(rule.id, &rule.condition));
+        }
+        self.limits.extend(rule.node_limits());
+        if rule.encrypted {
+            self.add_encryption(rule);
+        }
+        let number = rule.number();
+        match &rule.body {
+            Body::SocketLabel {
                 protocol,
-                first,
-                last,
+                ports,
                 new,
             } => {
-                for (prefix, port) in prefixes(*first, *last) {
+                for (prefix, port) in ports.iter().flat_map(|it| prefixes(it.0, it.1)) {
                     self.labels
                         .entry((*protocol, prefix, port))
-                        .or_insert((*new, rule));
+                        .or_insert((*new, number));
                 }
             }
-            RuleBody::SocketPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            } => {
-                accesses(source, source_nodes, target, |key| {
-                    self.sockets.add(key, *permissions, rule)
-                });
-            }
-            RuleBody::NetworkPermission {
-                ends,
-                place: None,
-                permissions,
-            } => {
-                tuples(ends, |tuple| self.networks.add(tuple, *permissions, rule));
-            }
-            RuleBody::NetworkPermission {
-                ends,
-                place: Some(place),
-                permissions,
-            } => {
-                self.placed.add_placed(ends, place, *permissions, rule);
-            }
-            RuleBody::ProcessPermission {
-                source,
-                source_nodes,
-                target,
-                permissions,
-            } => {
-                accesses(source, source_nodes, target, |key| match path {
-                    Some(path) => {
-                        let permissions = with_activation(*permissions, of, key.2, path);
-                        self.unix.add((key.0, key.2, path), permissions, rule);
-                    }
-                    None => self.processes.add(key, *permissions, rule),
-                });
-            }
-            RuleBody::SystemPermission {
-                source,
-                source_nodes,
-                permissions,
-            } => self.add_system(source, source_nodes, *permissions, rule),
-            RuleBody::Transition {
+            Body::Transition {
                 parent,
                 binary,
                 new,
                 whose,
-            } => self.add_transition(parent, binary, *new, whose, rule),
-            RuleBody::Hosting { nodes, zones } => self.add_hosting(nodes, zones, rule),
-            RuleBody::Workload { zone, selector } => {
-                self.workloads
-                    .entry(((**selector).clone(), view.apart(of)))
-                    .or_insert((*zone, rule));
+            } => self.add_transition(parent, binary, *new, whose, number),
+            Body::Hosting { nodes, zones } => self.add_hosting(nodes, zones, number),
+            Body::Zone {
+                zone, nodes, mode, ..
+            } => {
+                if !nodes.is_any() {
+                    self.add_hosting(nodes, &Zones::one(*zone), number);
+                }
+                if *mode == Some(Mode::Permissive) {
+                    self.mark(*zone, PERMISSIVE, rule);
+                }
             }
-            // `<zone>`, `<allow>` and `<deny>` rules arrive here already lowered to long-form pieces.
-            RuleBody::Zone { .. } | RuleBody::Access(_) => {}
-            // The functions `programs` and `containers` build the entries of these rules.
-            RuleBody::Program { .. } | RuleBody::Container { .. } => {}
+            Body::Workload { zone, selector, .. } => {
+                self.workloads
+                    .entry(((**selector).clone(), rule.apart()))
+                    .or_insert((*zone, number));
+            }
+            Body::Permission(_) | Body::Access(_) => {}
+            // `programs`, `containers` and the module `files` build the entries of these rules.
+            Body::Program { .. } | Body::Container { .. } | Body::Files { .. } => {}
         }
     }
 
@@ -190,11 +177,7 @@ impl<'d> Tables<'d> {
     /// Requires the tunnel for both ends of a rule. A sender does not know the receiver's zone, so the requirement covers
     /// whole zones.
     fn add_encryption(&mut self, rule: &Rule) {
-        let ends = match &rule.body {
-            RuleBody::NetworkPermission { ends, .. } => [Some(&ends.source), Some(&ends.target)],
-            RuleBody::Access(access) => [access.from.zones.as_ref(), access.to.zones.as_ref()],
-            _ => [None; 2],
-        };
+        let ends = rule.body.granted_ends().unwrap_or_default();
         for zone in ends.into_iter().flatten().flat_map(Zones::iter) {
             if self.encrypted.insert(zone) {
                 self.mark(zone, ENCRYPT, rule);
@@ -206,14 +189,14 @@ impl<'d> Tables<'d> {
     fn mark(&mut self, zone: ScId, grant: u16, rule: &Rule) {
         let permissions = Permissions { grant, deny: 0 };
         self.systems
-            .add((zone, SnId::NONE), permissions, rule.number());
+            .add((zone, SnId::NONE), permissions, rule.number_on_all_nodes());
     }
 
     /// Whether any rule grants the permission to set the clock.
     fn clock_is_granted(&self) -> bool {
         *self.clock_is_granted.get_or_init(|| {
             self.rules.iter().any(|rule| {
-                matches!(&rule.body, RuleBody::SystemPermission { permissions, .. } if permissions.grant & CLOCK != 0)
+                matches!(&rule.body, Body::Permission(Permission { class: Class::System, permissions, .. }) if permissions.grant & CLOCK != 0)
             })
         })
     }
@@ -257,8 +240,7 @@ impl<'d> Tables<'d> {
     }
 
     /// Drops repeated entries, and adds the policy's settings.
-    fn finish(self, view: View<'_>, input: &CompileInput) -> Draft<'d> {
-        let dsp = view.dsp;
+    fn finish(self, policy: &Policy, input: &CompileInput) -> Draft<'d> {
         let (ports, outsides) = self.placed.split();
         Draft {
             ports,
@@ -274,21 +256,21 @@ impl<'d> Tables<'d> {
                 })
                 .collect(),
             unix: self.unix.rules(),
-            kernel_as_default: dsp.kernel_as_default,
-            programs: programs(&dsp.rules),
-            containers: containers(view),
-            encrypt_all: dsp.encrypt_all,
-            perimeter: dsp.perimeter,
+            kernel_as_default: policy.kernel_as_default,
+            programs: programs(&policy.rules),
+            containers: containers(policy),
+            encrypt_all: policy.encrypt_all,
+            perimeter: policy.perimeter,
             version: input.version,
             cluster: input.cluster_uuid,
-            source_sha256: dsp.source_sha256,
-            enforcing: dsp.mode == Mode::Enforcing,
-            default_allow: dsp.default_allow,
-            reject: dsp.reject,
-            unload: dsp.unload,
-            every_packet: dsp.every_packet,
+            source_sha256: policy.source_sha256,
+            enforcing: policy.mode == Mode::Enforcing,
+            default_allow: policy.default_allow,
+            reject: policy.reject,
+            unload: policy.unload,
+            every_packet: policy.every_packet,
             // A document has fewer rules than bytes, and those are bounded far below 2^32.
-            rules: dsp.rules.len() as u32,
+            rules: policy.rules.len() as u32,
             labels: self
                 .labels
                 .into_iter()
@@ -310,6 +292,7 @@ impl<'d> Tables<'d> {
             processes: self.processes.access(),
             systems: self.systems.systems(),
             conditions: self.conditions,
+            limits: self.limits,
             instances: self
                 .instances
                 .into_iter()
@@ -342,16 +325,16 @@ fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
             rule: rule.id,
         };
         match rule.body {
-            RuleBody::Zone {
+            Body::Zone {
                 zone, signed: true, ..
             } => {
                 pending = None;
                 entries.push(entry(zone, ProgramEntry::SIGNED, [0; 32]));
             }
-            RuleBody::Zone { zone, .. } => {
+            Body::Zone { zone, .. } => {
                 pending = Some(entry(zone, ProgramEntry::ONLY_PINNED, [0; 32]));
             }
-            RuleBody::Program { zone, sha256 } => {
+            Body::Program { zone, sha256 } => {
                 entries.extend(pending.take());
                 entries.push(entry(zone, ProgramEntry::PIN, sha256.0));
             }
@@ -362,10 +345,10 @@ fn programs(rules: &[Rule]) -> Vec<ProgramEntry> {
 }
 
 /// The container selectors, without repetitions.
-fn containers(view: View<'_>) -> Vec<ContainerRule> {
+fn containers(policy: &Policy) -> Vec<ContainerRule> {
     let mut seen = BTreeSet::new();
-    let selectors = view.dsp.rules.iter().filter_map(|rule| match &rule.body {
-        RuleBody::Container { zone, selector } if seen.insert((selector, view.apart(rule))) => {
+    let selectors = policy.rules.iter().filter_map(|rule| match &rule.body {
+        Body::Container { zone, selector, .. } if seen.insert((selector, rule.apart())) => {
             Some(ContainerRule {
                 zone: *zone,
                 selector: (**selector).clone(),

@@ -2,56 +2,35 @@
 //! The stages of a full parse: unpack the files, decode them, parse the XML, read the elements, and check the rules
 //! against each other.
 
-use super::reader::{Declared, Reader};
-use super::root::Namespaces;
-use crate::Document;
-use crate::check;
+use super::reader::{CURRENT, Declared, Edition, Reader};
+use super::root::Outline;
+use crate::check::{self, Size};
 use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Position, Report, Source};
 use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
 use crate::language::MAX_SOURCE_LEN;
-use crate::policy::{Dsp, Files, ProtocolRules, Scopes};
+use crate::policy::Policy;
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
-use std::collections::HashMap;
 use std::ops::Range;
 
-/// The first elements and attributes that were added to their lists after [`Dsp`] was released.
-const LATER: &[&str] = &["files", "paths", "protocols", "addresses"];
-
-/// Which elements and attributes a parser knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Edition {
-    /// Those that a [`Dsp`] can hold.
-    Released,
-    /// All.
-    Current,
-}
-
-impl Edition {
-    /// The known ones of a list of names. Those that a [`Dsp`] cannot hold come last, and begin with one of [`LATER`].
-    pub(super) fn known(self, names: &'static [&'static str]) -> &'static [&'static str] {
-        let later = names.iter().position(|name| LATER.contains(name));
-        &names[..later
-            .filter(|_| self == Self::Released)
-            .unwrap_or(names.len())]
+impl Policy {
+    /// Parses and checks a document, or several files that [`pack`](crate::input::files::pack) has packed. `name` is the
+    /// document's name in error messages, usually its file name. Included files are named relative to it.
+    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
+        Self::parse_edition(name, bytes, CURRENT)
     }
-}
 
-/// Parses and checks a document that a [`Dsp`] can hold, as [`Document::parse`] does. It refuses any other.
-pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
-    Ok(document(name, bytes, Edition::Released)?.dsp)
-}
-
-pub(crate) fn document(
-    name: &str,
-    bytes: &[u8],
-    edition: Edition,
-) -> Result<Document, Diagnostics> {
-    let (mut document, _) = checked(name, bytes, edition)?;
-    document.dsp.source_sha256 = Sha256::digest(bytes).into();
-    Ok(document)
+    pub(crate) fn parse_edition(
+        name: &str,
+        bytes: &[u8],
+        edition: Edition,
+    ) -> Result<Self, Diagnostics> {
+        let (mut policy, ..) = checked(name, bytes, edition)?;
+        policy.source_sha256 = Sha256::digest(bytes).into();
+        Ok(policy)
+    }
 }
 
 /// Parses and checks a document. The model's hash is not set yet.
@@ -59,7 +38,7 @@ pub(super) fn checked(
     name: &str,
     bytes: &[u8],
     edition: Edition,
-) -> Result<(Document, Setting), Diagnostics> {
+) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(
             name,
@@ -72,13 +51,10 @@ pub(super) fn checked(
         return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
     let mut draft = draft(name, &files, edition)?;
-    if let Some(document) = draft.document {
-        check::policy(document.view(), &mut draft.faults);
-        check::protocols::errors(document.view(), &mut draft.faults);
-        check::hosts::errors(document.view(), &mut draft.faults);
-        check::files::errors(&document.dsp, &document.files, &mut draft.faults);
+    if let Some(policy) = draft.policy {
+        let size = check::errors(&policy, &mut draft.faults);
         if draft.faults.is_empty() {
-            return Ok((document, draft.setting));
+            return Ok((policy, draft.setting, size));
         }
     }
     Err(Diagnostics::new(draft.source, draft.faults))
@@ -91,17 +67,16 @@ fn refuse(name: &str, text: &str, kind: DiagnosticKind, span: Range<usize>) -> D
 /// A document whose rules have been parsed, but not yet checked against each other.
 pub(super) struct Draft {
     pub(super) source: Source,
-    pub(super) document: Option<Document>,
+    pub(super) policy: Option<Policy>,
     pub(super) setting: Setting,
     pub(super) faults: Collector,
 }
 
-/// All that the meaning of a rule depends on, beside its own text. [`IncrementalParser`](super::IncrementalParser) relies on there being nothing else.
+/// All that the meaning of a rule depends on, beside its own text. [`IncrementalPolicy`](super::IncrementalPolicy) relies on there being nothing else.
 #[derive(Debug)]
 pub(super) struct Setting {
     pub(super) declared: Declared,
-    /// For each file, the namespaces that are in scope in its `<rules>`.
-    pub(super) namespaces: Vec<Namespaces>,
+    pub(super) outline: Outline,
 }
 
 /// Parses the files. `Err` if one of them is not XML.
@@ -135,36 +110,14 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
     if !faults.is_empty() {
         return Err(Diagnostics::new(source, faults));
     }
-    let mut reader = Reader {
-        source: &source,
-        base: 0,
-        part: 0,
-        faults: Collector::default(),
-        declared: Declared::default(),
-        names: HashMap::new(),
-        numbers: HashMap::new(),
-        meant: Vec::new(),
-        edition,
-        files: Files::default(),
-        protocols: ProtocolRules::new(),
-        scopes: Scopes::new(),
-        resolvers: None,
-    };
-    let (dsp, namespaces) = reader.dsp(&documents, files).unzip();
-    let document = dsp.map(|dsp| Document {
-        dsp,
-        files: reader.files,
-        protocols: reader.protocols,
-        scopes: reader.scopes,
-        resolvers: reader.resolvers,
-        sets: std::mem::take(&mut reader.declared.sets),
-    });
+    let mut reader = Reader::new(&source, edition);
+    let (policy, outline) = reader.policy(&documents, files).unzip();
     let setting = Setting {
         declared: reader.declared,
-        namespaces: namespaces.unwrap_or_default(),
+        outline: outline.unwrap_or_default(),
     };
     Ok(Draft {
-        document,
+        policy,
         setting,
         faults: reader.faults,
         source,

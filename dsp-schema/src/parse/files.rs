@@ -6,7 +6,7 @@ use super::reader::Reader;
 use crate::check::files::separator_report;
 use crate::diagnostics::{Report, shown};
 use crate::policy::files::{FOREIGN_SEPARATORS, is_foreign_separator};
-use crate::policy::{FilePath, FileRule, ListedPath};
+use crate::policy::{Body, FilePath, ListedPath, Rule};
 use dsi_engine::ScId;
 use dsi_engine::files::FileMode;
 use dsi_engine::image::FileRole;
@@ -27,8 +27,8 @@ impl Reader<'_> {
     }
 
     /// Reads the attribute `files` of a `<zone>`. A part cannot free its zones from the main document's mode.
-    pub(super) fn zone_file_mode(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<()> {
-        let (mode, general) = (self.file_mode(node)?, self.files.mode.unwrap_or_default());
+    pub(super) fn zone_file_mode(&mut self, node: Node<'_, '_>) -> Option<FileMode> {
+        let (mode, (general, root)) = (self.file_mode(node)?, self.general_file_mode.clone());
         if self.part != 0 && mode < general {
             let span = self.attribute(node, "files")?.span;
             let message = format!(
@@ -38,9 +38,9 @@ impl Reader<'_> {
             let help = "remove the attribute, and list the zone's paths in <files>";
             let report = Report::new("not-delegated", message, help, span);
             self.faults
-                .push(report.with(self.files.root.clone(), "the main document's setting"));
+                .push(report.with(root, "the main document's setting"));
         }
-        self.files.zone_modes.insert(zone?, mode).map(drop)
+        Some(mode)
     }
 
     /// Reads a `<files>`. `zone` is `None` if the zone's declaration was invalid. The rule gets its number later.
@@ -49,7 +49,7 @@ impl Reader<'_> {
         node: Node<'_, '_>,
         ids: &mut HashMap<String, Range<usize>>,
         zone: Option<ScId>,
-    ) -> Option<()> {
+    ) -> Option<Rule> {
         self.attributes(node, ATTRIBUTES);
         self.children::<0>(node, &[], []);
         let (xml_id, condition, span) = (
@@ -84,18 +84,11 @@ impl Reader<'_> {
             });
             paths.extend(items.into_iter().flatten());
         }
-        self.files.rules.push(FileRule {
-            id: 0,
-            part: self.part,
-            zone: zone?,
+        Some(Rule {
             xml_id,
-            comment: node.attribute("comment").map(str::to_owned),
-            line: self.source.position(span.start).line,
-            span,
             condition: condition?,
-            paths,
-        });
-        Some(())
+            ..self.located(node, Body::Files { zone: zone?, paths })
+        })
     }
 
     /// The paths that an `<include>` delegates.

@@ -7,7 +7,7 @@ use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
 use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
 use crate::language::MAX_GROUPED;
-use crate::policy::members::{Nodes, Zones};
+use crate::policy::{Nodes, Zones};
 use dsi_engine::ScId;
 use roxmltree::Node;
 use std::collections::{HashMap, HashSet};

@@ -4,9 +4,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use crate::diagnostics::{Report, shown};
-use crate::policy::members::Zones;
-use crate::policy::short_form::{Access, Peers};
-use crate::policy::{Hosts, host_pattern};
+use crate::policy::{Access, Peers, Zones, host_pattern};
 use roxmltree::Node;
 use std::net::IpAddr;
 
@@ -14,13 +12,13 @@ use std::net::IpAddr;
 pub(crate) const MAX_RESOLVERS: usize = 1024;
 
 impl Reader<'_> {
-    /// Moves the servers of a rule with `names` into its scope.
-    pub(super) fn take_hosts(&mut self, node: Node<'_, '_>, access: &mut Access) -> Option<()> {
+    /// The `names` of a rule; none if it lacks the attribute.
+    pub(super) fn hosts(&mut self, node: Node<'_, '_>, access: &Access) -> Option<Vec<String>> {
         let Some(list) = self.attribute(node, "names") else {
-            return Some(());
+            return Some(Vec::new());
         };
         let patterns = self.items("names", &list, Self::host);
-        let problem = match &access {
+        let problem = match access {
             Access { allow: false, .. } => Some((
                 "a <deny> cannot have names, because a program can reach the address without looking the name up",
                 "deny the addresses, or allow only the names that the zone needs",
@@ -43,9 +41,7 @@ impl Reader<'_> {
         let mut patterns = patterns?;
         patterns.sort_unstable();
         patterns.dedup();
-        let to = std::mem::take(&mut access.to);
-        self.scope().hosts = Some(Hosts { patterns, to });
-        Some(())
+        Some(patterns)
     }
 
     /// Reads a host name or a wildcard.

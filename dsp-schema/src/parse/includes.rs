@@ -8,8 +8,8 @@ use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
 use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
 use crate::input::files::{MAX_INCLUDES, is_href};
-use crate::policy::members::{Zones, join};
-use crate::policy::{Context, Delegated, Group, Part};
+use crate::policy::{Context, Delegated, FilePath, Group, Part};
+use crate::policy::{Zones, members::join};
 use crate::text::is_separator;
 use dsi_engine::ScId;
 use roxmltree::Node;
@@ -24,6 +24,7 @@ pub(super) struct Include {
     /// The main document's name for all zones that the include delegates.
     name: Option<Value>,
     workloads: Delegated,
+    paths: Vec<FilePath>,
 }
 
 impl Reader<'_> {
@@ -39,7 +40,7 @@ impl Reader<'_> {
             }
             self.attributes(
                 node,
-                self.edition.known(&[
+                &[
                     "href",
                     "contexts",
                     "reach",
@@ -50,7 +51,7 @@ impl Reader<'_> {
                     "containers",
                     "k8s_namespaces",
                     "paths",
-                ]),
+                ],
             );
             self.children::<0>(node, &[], []);
             let href = self.required_attribute(node, "href");
@@ -89,13 +90,13 @@ impl Reader<'_> {
                 continue;
             }
             seen.insert(href.text.clone(), href.span.clone());
-            self.files.delegated.push(paths);
             includes.push(Include {
                 href,
                 contexts,
                 reach,
                 name,
                 workloads,
+                paths,
             });
         }
         includes
@@ -199,6 +200,7 @@ impl Reader<'_> {
                 zones,
                 reach,
                 workloads: include.workloads,
+                paths: include.paths,
                 span: include.href.span,
             });
         }

@@ -5,6 +5,7 @@
 //! Nesting needs no limit of its own. Neither the XML parser nor this reader recurses, and an element below a rule's
 //! values is an unknown element, which is not entered.
 
+mod access;
 mod containers;
 mod declarations;
 mod document;
@@ -24,10 +25,8 @@ mod sets;
 mod short_form;
 mod values;
 
-pub use document::parse;
-pub(crate) use document::{Edition, document};
 pub(crate) use elements::Value;
 pub(crate) use hosts::MAX_RESOLVERS;
-pub use incremental::IncrementalParser;
-pub(crate) use reader::Reader;
+pub use incremental::IncrementalPolicy;
+pub(crate) use reader::{Edition, Reader};
 pub(crate) use values::Zone;

@@ -1,21 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads the attributes that limit a rule to some nodes: `nodes` of a `<workload>`, and `from_nodes` and `to_nodes`.
+//! Reads the attributes that limit an `<allow>` or a `<deny>` to some nodes: `from_nodes` and `to_nodes`.
 
 use super::elements::Value;
 use super::reader::Reader;
 use crate::diagnostics::Report;
-use crate::policy::members::Nodes;
-use crate::policy::short_form::{Access, Peers};
+use crate::policy::Nodes;
+use crate::policy::{Access, Peers};
 use roxmltree::Node;
 
 impl Reader<'_> {
-    pub(super) fn workload_nodes(&mut self, node: Node<'_, '_>) -> Option<()> {
-        let list = self.attribute(node, "nodes")?;
-        self.scope().source_nodes = self.node_list("nodes", &list)?;
-        Some(())
-    }
-
-    pub(super) fn access_nodes(&mut self, node: Node<'_, '_>, access: &Access) -> Option<()> {
+    pub(super) fn access_nodes(
+        &mut self,
+        node: Node<'_, '_>,
+        access: &Access,
+    ) -> Option<(Nodes, Nodes)> {
         let from = self.nodes_of_end(node, "from_nodes", &access.from);
         let to = self.nodes_of_end(node, "to_nodes", &access.to);
         let (from, to) = (from?, to?);
@@ -27,11 +25,7 @@ impl Reader<'_> {
                 &list,
             );
         }
-        if !from.is_any() || !to.is_any() {
-            let scope = self.scope();
-            (scope.source_nodes, scope.target_nodes) = (from, to);
-        }
-        Some(())
+        Some((from, to))
     }
 
     /// The nodes of one end of a rule; any node without the attribute.

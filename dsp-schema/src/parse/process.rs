@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
 use crate::diagnostics::{DiagnosticKind, shown};
-use crate::policy::short_form::cgroup_of_slice;
+use crate::policy::cgroup_of_slice;
 use crate::policy::{ProcessFilter, is_of_init};
 use dsi_engine::instance::{ANY_USER, MAX_LEVELS, MAX_NAME};
 use roxmltree::Node;

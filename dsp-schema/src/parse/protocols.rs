@@ -5,28 +5,10 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, numeral};
 use crate::diagnostics::{Report, nearest, shown};
-use crate::policy::ProtocolRule;
-use crate::policy::short_form::{Access, Peers};
 use dsi_engine::protocols::{NAMED, from_name, is_nameable};
 use roxmltree::Node;
 
 impl Reader<'_> {
-    /// Records the protocols of the current rule, and returns what remains of it for a [`Dsp`](crate::Dsp).
-    pub(super) fn without_protocols(&mut self, mut access: Access, protocols: Vec<u8>) -> Access {
-        if protocols.is_empty() {
-            return access;
-        }
-        let rule = ProtocolRule {
-            access: access.clone(),
-            protocols: protocols.into_iter().collect(),
-        };
-        if rule.is_alone() {
-            (access.from, access.to) = (Peers::default(), Peers::default());
-        }
-        self.protocols.insert(self.declared.user, rule);
-        access
-    }
-
     /// The protocols that a rule lists; none if it lacks the attribute.
     pub(super) fn protocol_list(&mut self, node: Node<'_, '_>) -> Option<Vec<u8>> {
         let Some(list) = self.attribute(node, "protocols") else {

@@ -2,15 +2,36 @@
 //! The state that is shared while elements are read: the current file, the declared names, and the errors so far. The
 //! other files of this folder add the methods of [`Reader`].
 
-use super::document::Edition;
 use crate::diagnostics::{Collector, Id, Source};
-use crate::policy::members::{Nodes, Zones};
-use crate::policy::short_form::Peers;
-use crate::policy::{Dsp, Files, ProtocolRules, Scopes, Sets};
+use crate::policy::{Nodes, Policy, Sets, Zones};
 use dsi_engine::ScId;
+use dsi_engine::files::FileMode;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::OnceLock;
+
+/// Whether a parser accepts an element, or an attribute of that element. It can only narrow the language.
+pub(crate) type Edition = fn(&str, Option<&str>) -> bool;
+/// The whole language.
+pub(super) const CURRENT: Edition = |_, _| true;
+
+/// What a declared name stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum NameKind {
+    Zones,
+    Nodes,
+    Addresses,
+    Ports,
+}
+
+impl From<Id> for NameKind {
+    fn from(id: Id) -> Self {
+        match id {
+            Id::ScId => Self::Zones,
+            Id::SnId => Self::Nodes,
+        }
+    }
+}
 
 /// The names and numbers that the document declares.
 #[derive(Debug, Default)]
@@ -21,8 +42,8 @@ pub(super) struct Declared {
     pub(super) scids: BTreeMap<u32, (u32, String)>,
     /// The nodes that each name stands for, groups included.
     pub(super) nodes_of: HashMap<String, Nodes>,
-    /// The names that are in use, each with the ids of the rules that use it; 0 stands for a group or an include.
-    pub(super) used: HashMap<(Id, String), Vec<u32>>,
+    /// The names that are in use, each with the ids of the rules that use it; 0 stands for a declaration.
+    pub(super) used: HashMap<(NameKind, String), Vec<u32>>,
     /// The id of the rule that is being read; 0 before the first.
     pub(super) user: u32,
     /// Cache of [`Self::all`].
@@ -35,23 +56,23 @@ pub(super) struct Declared {
 
 impl Declared {
     /// The declarations of a parsed document.
-    fn by(dsp: &Dsp) -> Self {
-        let contexts = dsp.contexts.iter().map(|c| (c.name.clone(), c.zones()));
-        let groups = dsp
+    fn by(policy: &Policy) -> Self {
+        let contexts = policy.contexts.iter().map(|c| (c.name.clone(), c.zones()));
+        let groups = policy
             .groups
             .iter()
             .map(|g| (g.name.clone(), g.members.clone()));
-        let nodes = dsp
+        let nodes = policy
             .nodes
             .iter()
             .map(|n| (n.name.clone(), Nodes::one(n.snid)));
-        let of_nodes = dsp
+        let of_nodes = policy
             .node_groups
             .iter()
             .map(|g| (g.name.clone(), g.members.clone()));
         Self {
             zones_of: contexts.chain(groups).collect(),
-            scids: dsp
+            scids: policy
                 .contexts
                 .iter()
                 .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
@@ -61,22 +82,45 @@ impl Declared {
         }
     }
 
-    /// Records that the current rule, group or include uses a name.
-    pub(super) fn note_use(&mut self, id: Id, name: &str) {
-        let users = self.used.entry((id, name.to_owned())).or_default();
+    /// Records that the current rule or declaration uses a name.
+    pub(super) fn note_use(&mut self, kind: impl Into<NameKind>, name: &str) {
+        let users = self.used.entry((kind.into(), name.to_owned())).or_default();
         if users.last() != Some(&self.user) {
             users.push(self.user);
         }
     }
 
-    /// Marks the groups that something names.
-    pub(super) fn mark_used(&self, dsp: &mut Dsp) {
-        let used = |id, name: &String| self.used.contains_key(&(id, name.clone()));
-        for group in &mut dsp.groups {
-            group.used |= used(Id::ScId, &group.name);
+    /// Gives a policy its sets, and marks the groups and sets that something names.
+    pub(super) fn mark_used(&self, policy: &mut Policy) {
+        let used = |kind, name: &String| self.used.contains_key(&(kind, name.clone()));
+        for group in &mut policy.groups {
+            group.used |= used(NameKind::Zones, &group.name);
         }
-        for group in &mut dsp.node_groups {
-            group.used |= used(Id::SnId, &group.name);
+        for group in &mut policy.node_groups {
+            group.used |= used(NameKind::Nodes, &group.name);
+        }
+        policy.sets = self.sets.clone();
+        for (name, set) in &mut policy.sets.addresses {
+            set.used = used(NameKind::Addresses, name);
+        }
+        for (name, set) in &mut policy.sets.ports {
+            set.used = used(NameKind::Ports, name);
+        }
+    }
+
+    /// Whether a name stands for the same here as in `other`.
+    pub(super) fn agrees(&self, other: &Self, kind: NameKind, name: &str) -> bool {
+        match kind {
+            NameKind::Zones => self.zones_of.get(name) == other.zones_of.get(name),
+            NameKind::Nodes => self.nodes_of.get(name) == other.nodes_of.get(name),
+            NameKind::Addresses => {
+                let [a, b] = [self, other].map(|it| it.sets.addresses.get(name));
+                a.map(|it| (it.part, &it.members)) == b.map(|it| (it.part, &it.members))
+            }
+            NameKind::Ports => {
+                let [a, b] = [self, other].map(|it| it.sets.ports.get(name));
+                a.map(|it| (it.part, &it.members)) == b.map(|it| (it.part, &it.members))
+            }
         }
     }
 
@@ -110,33 +154,31 @@ pub(crate) struct Reader<'s> {
     /// Known elements that unknown ones were probably meant to be; they are not also reported as missing.
     pub(super) meant: Vec<&'static str>,
     pub(super) edition: Edition,
-    /// What has been read about files.
-    pub(super) files: Files,
-    /// The rules with `protocols` that have been read.
-    pub(super) protocols: ProtocolRules,
-    /// The scopes of the rules that have been read.
-    pub(super) scopes: Scopes,
-    /// The policy's `resolvers`, once they have been read.
-    pub(super) resolvers: Option<Peers>,
+    /// The attribute `files` of `<DSP>`, and the location of that element's name.
+    pub(super) general_file_mode: (FileMode, Range<usize>),
 }
 
 impl<'s> Reader<'s> {
-    /// A reader of text that refers to the names of a parsed policy.
-    pub(crate) fn with_names_of(source: &'s Source, dsp: &Dsp) -> Self {
+    pub(super) fn new(source: &'s Source, edition: Edition) -> Self {
         Self {
             source,
             base: 0,
             part: 0,
             faults: Collector::default(),
-            declared: Declared::by(dsp),
+            declared: Declared::default(),
             names: HashMap::new(),
             numbers: HashMap::new(),
             meant: Vec::new(),
-            edition: Edition::Current,
-            files: Files::default(),
-            protocols: ProtocolRules::new(),
-            scopes: Scopes::new(),
-            resolvers: None,
+            edition,
+            general_file_mode: Default::default(),
+        }
+    }
+
+    /// A reader of text that refers to the names of a parsed policy.
+    pub(crate) fn with_names_of(source: &'s Source, policy: &Policy) -> Self {
+        Self {
+            declared: Declared::by(policy),
+            ..Self::new(source, CURRENT)
         }
     }
 

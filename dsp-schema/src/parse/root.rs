@@ -8,7 +8,7 @@ use super::reader::Reader;
 use crate::diagnostics::{DiagnosticKind, shown};
 use crate::input::files::File;
 use crate::language::NAMESPACE;
-use crate::policy::Dsp;
+use crate::policy::Policy;
 use dsi_engine::Mode;
 use roxmltree::{Document, Node};
 
@@ -36,19 +36,35 @@ const PART_CHILDREN: &[&str] = &[
 ];
 
 /// XML namespace prefixes, each with its namespace.
-pub(super) type Namespaces = Vec<(Option<String>, String)>;
+type Namespaces = Vec<(Option<String>, String)>;
+
+/// What surrounds the rules of a document.
+#[derive(Debug, Default)]
+pub(super) struct Outline {
+    /// For each file, the namespaces that are in scope in its root and in its `<rules>`.
+    pub(super) namespaces: Vec<[Namespaces; 2]>,
+    /// The offsets at which each child of a root begins and ends, in ascending order, except for `<allow>` and `<deny>`.
+    /// So the rules between two borders are adjacent.
+    pub(super) borders: Vec<usize>,
+}
+
+fn namespaces(node: Option<Node<'_, '_>>) -> Namespaces {
+    let all = node.iter().flat_map(Node::namespaces);
+    all.map(|one| (one.name().map(str::to_owned), one.uri().to_owned()))
+        .collect()
+}
 
 impl Reader<'_> {
-    pub(super) fn dsp(
+    pub(super) fn policy(
         &mut self,
         documents: &[Document<'_>],
         files: &[File],
-    ) -> Option<(Dsp, Vec<Namespaces>)> {
+    ) -> Option<(Policy, Outline)> {
         let root = documents.first()?.root_element();
         self.check_root(root)?;
         let settings = self.settings(root);
 
-        let children = self.elements(root, self.edition.known(CHILDREN));
+        let children = self.elements(root, CHILDREN);
         let [includes, _, nodes, rules] = self.slots(root, &children, CHILDREN);
         let includes = includes.map_or_else(Vec::new, |section| self.includes(section));
         let main = self.declarations(&children);
@@ -68,7 +84,7 @@ impl Reader<'_> {
             };
             self.turn_to(n + 1, *file);
             self.attributes(*root, &[]);
-            let children = self.elements(*root, self.edition.known(PART_CHILDREN));
+            let children = self.elements(*root, PART_CHILDREN);
             let [_, rules] = self.slots(*root, &children, PART_CHILDREN);
             read.push(self.declarations(&children));
             rules_of.push((*file, rules, children));
@@ -90,22 +106,29 @@ impl Reader<'_> {
             self.declared_within(part, &read[n + 1].contexts, own);
         }
         self.turn_to(0, 0);
-        self.resolvers = self.resolvers(root);
-        let mut rules = Vec::new();
-        let mut namespaces = Vec::new();
+        let resolvers = self.resolvers(root);
+        let (mut rules, mut file_rules, mut outline) = (Vec::new(), Vec::new(), Outline::default());
         for (n, (file, section, children)) in rules_of.into_iter().enumerate() {
             self.turn_to(n, file);
-            let holding = section.iter().flat_map(Node::namespaces);
-            let holding = holding.map(|one| (one.name().map(str::to_owned), one.uri().to_owned()));
-            namespaces.push(holding.collect());
-            self.rules(&children, section, &mut rules);
+            let root = documents.get(file).map(Document::root_element);
+            outline.namespaces.push([root, section].map(namespaces));
+            let others = children
+                .iter()
+                .filter(|it| !["allow", "deny"].contains(&it.tag_name().name()));
+            let ranges = others.map(|it| self.place(it.range()));
+            outline
+                .borders
+                .extend(ranges.flat_map(|it| [it.start, it.end]));
+            self.rules(&children, section, &mut rules, &mut file_rules);
         }
         self.turn_to(0, 0);
-        for (id, rule) in (self.declared.user + 1..).zip(&mut self.files.rules) {
+        for (id, rule) in (self.declared.user + 1..).zip(&mut file_rules) {
             rule.id = id;
         }
+        rules.append(&mut file_rules);
         let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
-        let mut dsp = Dsp {
+        let mut policy = Policy {
+            resolvers,
             contexts,
             groups,
             nodes,
@@ -114,9 +137,9 @@ impl Reader<'_> {
             parts,
             ..settings
         };
-        self.declared.mark_used(&mut dsp);
-        dsp.groups.extend(called);
-        Some((dsp, namespaces))
+        self.declared.mark_used(&mut policy);
+        policy.groups.extend(called);
+        Some((policy, outline))
     }
 
     /// Reports a main document whose root is not `<DSP>`.
@@ -140,10 +163,10 @@ impl Reader<'_> {
     }
 
     /// An empty policy with the settings that the attributes of `<DSP>` give.
-    fn settings(&mut self, root: Node<'_, '_>) -> Dsp {
+    fn settings(&mut self, root: Node<'_, '_>) -> Policy {
         self.attributes(
             root,
-            self.edition.known(&[
+            &[
                 "version_label",
                 "mode",
                 "default",
@@ -156,10 +179,10 @@ impl Reader<'_> {
                 "perimeter",
                 "files",
                 "resolvers",
-            ]),
+            ],
         );
-        self.files.root = self.tag(root);
-        self.files.mode = self.file_mode(root);
+        let file_mode = self.file_mode(root);
+        self.general_file_mode = (file_mode.unwrap_or_default(), self.tag(root));
         let version_label = root.attribute("version_label").map(str::to_owned);
         let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
             Some("enforcing") => Some(Mode::Enforcing),
@@ -184,7 +207,7 @@ impl Reader<'_> {
         let kernel_as_default =
             self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
                 == Some("default");
-        Dsp {
+        Policy {
             version_label,
             mode: mode.unwrap_or(Mode::Enforcing),
             default_allow,
@@ -196,13 +219,9 @@ impl Reader<'_> {
             encrypt_all: self.requires_encryption(root),
             perimeter: self.keyword_attribute(root, "perimeter", &["open", "closed"])
                 == Some("closed"),
-            contexts: Vec::new(),
-            groups: Vec::new(),
-            nodes: Vec::new(),
-            node_groups: Vec::new(),
-            rules: Vec::new(),
-            parts: Vec::new(),
-            source_sha256: [0; 32],
+            file_mode,
+            root: self.tag(root),
+            ..Policy::empty()
         }
     }
 

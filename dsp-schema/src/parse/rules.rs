@@ -2,14 +2,12 @@
 //! Reads the rules: which values each kind of rule has, and the body that they form. The syntax of values is handled
 //! elsewhere.
 
-use super::document::Edition;
 use super::elements::Value;
 use super::reader::Reader;
 use super::sets::Member;
 use super::values::Zone;
 use crate::diagnostics::{DiagnosticKind, Position};
-use crate::policy::members::Zones;
-use crate::policy::{Ends, Place, Rule, RuleBody, Scope};
+use crate::policy::{Body, Class, Ends, Permission, Rule, Zones};
 use dsi_engine::{
     Condition, NetworkPermission, ProcessPermission, ScId, SocketPermission, SystemPermission,
 };
@@ -49,24 +47,6 @@ const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "comment",
     "nodes",
 ];
-const ACCESS_ATTRIBUTES: &[&str] = &[
-    "from",
-    "to",
-    "tcp",
-    "udp",
-    "icmp",
-    "unix",
-    "id",
-    "comment",
-    "stage",
-    "until",
-    "phase",
-    "encryption",
-    "protocols",
-    "from_nodes",
-    "to_nodes",
-    "names",
-];
 const NETWORK_ATTRIBUTES: &[&str] = &["id", "comment", "stage", "until", "phase", "encryption"];
 /// The attributes that only permissions may have.
 const CONDITIONS: &[&str] = &["stage", "until", "phase"];
@@ -76,12 +56,13 @@ type Ids = HashMap<String, Range<usize>>;
 
 impl Reader<'_> {
     /// Appends the rules of a file, in the order of the document. `children` are those of its root, and `section` is its
-    /// `<rules>`.
+    /// `<rules>`. The `<files>` go to `file_rules`, without numbers.
     pub(super) fn rules(
         &mut self,
         children: &[Node<'_, '_>],
         section: Option<Node<'_, '_>>,
         rules: &mut Vec<Rule>,
+        file_rules: &mut Vec<Rule>,
     ) {
         let mut ids = Ids::new();
         for &child in children {
@@ -93,33 +74,28 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                "zone" => {
-                    self.elements(child, self.edition.known(&["workload", "program", "files"]))
-                }
+                "zone" => self.elements(child, &["workload", "program", "files"]),
                 "allow" | "deny" => Vec::new(),
                 _ => continue,
             };
             let rule = self.rule(child, &mut ids, None);
             let zone = match rule {
                 Some(Rule {
-                    body: RuleBody::Zone { zone, .. },
+                    body: Body::Zone { zone, .. },
                     ..
                 }) => Some(zone),
                 _ => None,
             };
             rules.extend(rule);
-            if child.tag_name().name() == "zone" {
-                self.zone_file_mode(child, zone);
-            }
             let mut pinned = HashMap::new();
             for node in inner {
                 if node.tag_name().name() == "files" {
-                    self.file_rule(node, &mut ids, zone);
+                    file_rules.extend(self.file_rule(node, &mut ids, zone));
                     continue;
                 }
                 let rule = self.rule(node, &mut ids, zone);
                 if let Some(Rule {
-                    body: RuleBody::Program { sha256, .. },
+                    body: Body::Program { sha256, .. },
                     span,
                     ..
                 }) = &rule
@@ -141,14 +117,10 @@ impl Reader<'_> {
             node,
             match element {
                 "transition" => TRANSITION_ATTRIBUTES,
-                "zone" => self.edition.known(ZONE_ATTRIBUTES),
-                // `nodes` is a released attribute of other elements, so `Edition::known` cannot tell it apart.
-                "workload" if self.edition == Edition::Released => {
-                    &WORKLOAD_ATTRIBUTES[..WORKLOAD_ATTRIBUTES.len() - 1]
-                }
+                "zone" => ZONE_ATTRIBUTES,
                 "workload" => WORKLOAD_ATTRIBUTES,
                 "program" => PROGRAM_ATTRIBUTES,
-                "allow" | "deny" => self.edition.known(ACCESS_ATTRIBUTES),
+                "allow" | "deny" => super::access::ATTRIBUTES,
                 "network_permission" => NETWORK_ATTRIBUTES,
                 _ => RULE_ATTRIBUTES,
             },
@@ -157,9 +129,9 @@ impl Reader<'_> {
         let condition = self.condition(node);
         let body = match element {
             "socket_label" => self.socket_label(node),
-            "socket_permission" => self.socket_permission(node),
+            "socket_permission" => self.local_permission(node, Class::Socket),
             "network_permission" => self.network_permission(node),
-            "process_permission" => self.process_permission(node),
+            "process_permission" => self.local_permission(node, Class::Process),
             "system_permission" => self.system_permission(node),
             "transition" => self.transition(node),
             "zone" => self.zone(node),
@@ -171,20 +143,27 @@ impl Reader<'_> {
         let encrypted = body
             .as_ref()
             .is_some_and(|body| self.is_encrypted(node, body));
-        let span = self.tag(node);
-        let Position { line, column } = self.source.position(span.start);
         Some(Rule {
             id: self.declared.user,
-            part: self.part,
             xml_id,
+            condition: condition?,
+            encrypted,
+            ..self.located(node, body?)
+        })
+    }
+
+    /// A rule with the location and the comment of its element.
+    pub(super) fn located(&self, node: Node<'_, '_>, body: Body) -> Rule {
+        let span = self.tag(node);
+        let Position { line, column } = self.source.position(span.start);
+        Rule {
+            part: self.part,
             comment: node.attribute("comment").map(str::to_owned),
             line,
             column,
             span,
-            condition: condition?,
-            encrypted,
-            body: body?,
-        })
+            ..Rule::of(body)
+        }
     }
 
     /// Reads the attribute `id`, which must be unique in its file.
@@ -201,14 +180,14 @@ impl Reader<'_> {
     }
 
     /// Whether a rule requires the tunnel. Reports a rule that cannot.
-    fn is_encrypted(&mut self, node: Node<'_, '_>, body: &RuleBody) -> bool {
+    fn is_encrypted(&mut self, node: Node<'_, '_>, body: &Body) -> bool {
         let (grants, outside) = match body {
-            RuleBody::NetworkPermission {
-                ends, permissions, ..
-            } => (permissions.grant != 0, ends.has_outside()),
-            RuleBody::Access(access) => (
+            Body::Permission(it) if it.class == Class::Network => {
+                (it.permissions.grant != 0, it.ends.has_outside())
+            }
+            Body::Access(access) => (
                 access.allow,
-                access.from.has_outside() || access.to.has_outside() || node.has_attribute("names"),
+                access.from.has_outside() || access.to.has_outside(),
             ),
             _ => return false,
         };
@@ -258,32 +237,20 @@ impl Reader<'_> {
         })
     }
 
-    /// The value of an element, or the first member of the set that it names. The rule's scope gets all members.
-    fn first_member<T: Member>(
+    /// The value of an element, or the members of the set that it names; none if there is no such element.
+    fn members_of<T: Member>(
         &mut self,
-        node: Node<'_, '_>,
+        node: Option<Node<'_, '_>>,
         read: fn(&mut Self, &Value) -> Option<T>,
-        list: fn(&mut Scope) -> &mut Arc<[T]>,
-    ) -> Option<T> {
+    ) -> Option<Arc<[T]>> {
+        let Some(node) = node else {
+            return Some(Arc::default());
+        };
         let value = self.value(node)?;
-        let members = self.members(&value, read)?;
-        let first = members[0];
-        if members.len() > 1 {
-            *list(self.scope()) = members;
-        }
-        Some(first)
+        self.members(&value, read)
     }
 
-    /// The scope of the rule that is being read.
-    pub(super) fn scope(&mut self) -> &mut Scope {
-        self.scopes.entry(self.declared.user).or_default()
-    }
-
-    fn first_port_range(&mut self, node: Node<'_, '_>) -> Option<(u16, u16)> {
-        self.first_member(node, Self::ports, |it| &mut it.ports)
-    }
-
-    pub(super) fn socket_label(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn socket_label(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let [protocol, port, new] =
             self.children(node, &["protocol", "port", "new_ScID"], [true; 3]);
         let protocol = protocol
@@ -292,35 +259,34 @@ impl Reader<'_> {
                 self.keyword(&value, "protocol", &["udp", "tcp"])
                     .map(|word| if word == "udp" { 17 } else { 6 })
             });
-        let ports = port.and_then(|node| self.first_port_range(node));
+        let ports = port.and_then(|_| self.members_of(port, Self::ports));
         let new = new.and_then(|node| self.scid(node, Zone::Inside));
-        let (first, last) = ports?;
-        Some(RuleBody::SocketLabel {
+        Some(Body::SocketLabel {
             protocol: protocol?,
-            first,
-            last,
+            ports: ports?,
             new: new?,
         })
     }
 
-    pub(super) fn socket_permission(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    /// Reads a socket permission or a process permission.
+    fn local_permission(&mut self, node: Node<'_, '_>, class: Class) -> Option<Body> {
         let known = &["source_ScID", "source_SnID", "target_ScID", "grant", "deny"];
         let [source, source_nodes, target, grant, deny] =
             self.children(node, known, [true, false, true, false, false]);
         let source = source.and_then(|node| self.zones(node, Zone::Inside));
         let source_nodes = self.optional_nodes(source_nodes);
         let target = target.and_then(|node| self.zones(node, Zone::Inside));
-        let permissions =
-            self.permissions(grant, deny, "socket permission", SocketPermission::NAMED);
-        Some(RuleBody::SocketPermission {
-            source: source?,
-            source_nodes: source_nodes?,
-            target: target?,
-            permissions: permissions?,
-        })
+        let permissions = match class {
+            Class::Socket => {
+                self.permissions(grant, deny, "socket permission", SocketPermission::NAMED)
+            }
+            _ => self.permissions(grant, deny, "process permission", ProcessPermission::NAMED),
+        };
+        let ends = Ends::local(source?, source_nodes?, target?);
+        Some(Body::Permission(Permission::new(class, ends, permissions?)))
     }
 
-    pub(super) fn network_permission(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn network_permission(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let known = &[
             "source_ScID",
             "source_SnID",
@@ -368,52 +334,25 @@ impl Reader<'_> {
                 self.fault(DiagnosticKind::PlaceInside { element }, self.tag(node));
             }
         }
-        // Each value is `Some(None)` if it is absent, and `None` if it is invalid.
-        let network = match address {
-            Some(node) => self
-                .first_member(node, Self::network, |it| &mut it.networks)
-                .map(Some),
-            None => Some(None),
-        };
-        let ports = match port {
-            Some(node) => self.first_port_range(node).map(Some),
-            None => Some(None),
-        };
-        let place = network
-            .zip(ports)
-            .map(|(network, ports)| Place::of(network, ports));
+        let networks = self.members_of(address, Self::network);
+        let ports = self.members_of(port, Self::ports);
         let permissions =
             self.permissions(grant, deny, "network permission", NetworkPermission::NAMED);
-        Some(RuleBody::NetworkPermission {
+        Some(Body::Permission(Permission {
+            class: Class::Network,
             ends: Ends {
                 source: source?,
                 source_nodes: source_nodes?,
                 target: target?,
                 target_nodes: target_nodes?,
             },
-            place: place?,
+            networks: networks?,
+            ports: ports?,
             permissions: permissions?,
-        })
+        }))
     }
 
-    pub(super) fn process_permission(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
-        let known = &["source_ScID", "source_SnID", "target_ScID", "grant", "deny"];
-        let [source, source_nodes, target, grant, deny] =
-            self.children(node, known, [true, false, true, false, false]);
-        let source = source.and_then(|node| self.zones(node, Zone::Inside));
-        let source_nodes = self.optional_nodes(source_nodes);
-        let target = target.and_then(|node| self.zones(node, Zone::Inside));
-        let permissions =
-            self.permissions(grant, deny, "process permission", ProcessPermission::NAMED);
-        Some(RuleBody::ProcessPermission {
-            source: source?,
-            source_nodes: source_nodes?,
-            target: target?,
-            permissions: permissions?,
-        })
-    }
-
-    pub(super) fn system_permission(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn system_permission(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let known = &["source_ScID", "source_SnID", "grant", "deny"];
         let [source, source_nodes, grant, deny] =
             self.children(node, known, [true, false, false, false]);
@@ -421,21 +360,22 @@ impl Reader<'_> {
         let source_nodes = self.optional_nodes(source_nodes);
         let permissions =
             self.permissions(grant, deny, "system permission", SystemPermission::NAMED);
-        Some(RuleBody::SystemPermission {
-            source: source?,
-            source_nodes: source_nodes?,
-            permissions: permissions?,
-        })
+        let ends = Ends::of_system(source?, source_nodes?);
+        Some(Body::Permission(Permission::new(
+            Class::System,
+            ends,
+            permissions?,
+        )))
     }
 
-    pub(super) fn transition(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn transition(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let [parent, binary, new] =
             self.children(node, &["parent_ScID", "binary_ScID", "new_ScID"], [true; 3]);
         let parent = parent.and_then(|node| self.zones(node, Zone::Inside));
         let binary = binary.and_then(|node| self.zones(node, Zone::Inside));
         let new = new.and_then(|node| self.scid(node, Zone::Inside));
         let whose = self.whose(node);
-        Some(RuleBody::Transition {
+        Some(Body::Transition {
             parent: parent?,
             binary: binary?,
             new: new?,
@@ -443,11 +383,11 @@ impl Reader<'_> {
         })
     }
 
-    pub(super) fn hosting(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn hosting(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let [snid, scid] = self.children(node, &["SnID", "ScID"], [true; 2]);
         let nodes = snid.and_then(|node| self.nodes_named(node));
         let zones = scid.and_then(|node| self.zones(node, Zone::Inside));
-        Some(RuleBody::Hosting {
+        Some(Body::Hosting {
             nodes: nodes?,
             zones: zones?,
         })

@@ -4,7 +4,7 @@
 //! A file may use its own sets and the main document's. Otherwise its author could change what another file's rules cover.
 
 use super::elements::Value;
-use super::reader::Reader;
+use super::reader::{NameKind, Reader};
 use super::values::is_name;
 use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, nearest};
 use crate::language::MAX_GROUPED;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 pub(super) trait Member: Copy + Ord {
     /// The element that declares such a set.
     const ELEMENT: &'static str;
+    const KIND: NameKind;
 
     fn read(reader: &mut Reader<'_>, value: &Value) -> Option<Self>;
 
@@ -29,6 +30,7 @@ pub(super) trait Member: Copy + Ord {
 
 impl Member for Network {
     const ELEMENT: &'static str = "addresses";
+    const KIND: NameKind = NameKind::Addresses;
 
     fn read(reader: &mut Reader<'_>, value: &Value) -> Option<Self> {
         reader.listed_network(value)
@@ -47,6 +49,7 @@ impl Member for Network {
 
 impl Member for PortRange {
     const ELEMENT: &'static str = "ports";
+    const KIND: NameKind = NameKind::Ports;
 
     fn read(reader: &mut Reader<'_>, value: &Value) -> Option<Self> {
         reader.ports(value)
@@ -192,10 +195,11 @@ impl Reader<'_> {
         let (part, may_suggest) = (self.part, self.faults.len() <= MAX_ERRORS);
         let (found, element) = (&name.text, T::ELEMENT);
         let sets = T::sets(&mut self.declared.sets);
-        let report = match sets.get_mut(found) {
+        let report = match sets.get(found) {
             Some(set) if set.part == 0 || set.part == part => {
-                set.used = true;
-                return Some(Arc::clone(&set.members));
+                let members = Arc::clone(&set.members);
+                self.declared.note_use(T::KIND, found);
+                return Some(members);
             }
             Some(set) => Report::new(
                 "foreign-set",

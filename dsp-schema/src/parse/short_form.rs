@@ -1,17 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads the short form: `<zone>`, `<workload>`, `<program>`, `<allow>` and `<deny>`.
+//! Reads the short form: `<zone>`, `<workload>` and `<program>`, and the lists in attributes.
 
 use super::elements::Value;
 use super::groups::range_of;
 use super::reader::Reader;
-use super::sets::Member;
 use super::values::{Zone, is_netmask};
 use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
-use crate::policy::members::{Nodes, Zones};
-use crate::policy::short_form::{
-    Access, Peers, Selector, Traffic, is_program_path, is_socket_path,
+use crate::policy::{
+    Body, ContainerSelector, Context, Nodes, Peers, ProgramDigest, Selector, Zones, is_program_path,
 };
-use crate::policy::{ContainerSelector, Context, PortRange, ProgramDigest, RuleBody};
 use dsi_engine::{Mode, ScId};
 use roxmltree::Node;
 use std::collections::HashSet;
@@ -45,26 +42,28 @@ impl Reader<'_> {
         self.declared.zones_of.get(&name.text)?.only()
     }
 
-    pub(super) fn zone(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
+    pub(super) fn zone(&mut self, node: Node<'_, '_>) -> Option<Body> {
         let signed = self.attribute(node, "programs").is_some_and(|value| {
             self.keyword(&value, "value of programs", &["signed"])
                 .is_some()
         });
-        self.zone_mode(node);
+        let (mode, file_mode) = (self.zone_mode(node), self.zone_file_mode(node));
         let nodes = match self.attribute(node, "nodes") {
             Some(list) => self.node_list("nodes", &list)?,
             None => Nodes::any(),
         };
         let zone = self.declared_zone(node)?;
-        Some(RuleBody::Zone {
+        Some(Body::Zone {
             zone,
             nodes,
             signed,
+            mode,
+            file_mode,
         })
     }
 
     /// Reads the attribute `mode` of a `<zone>`.
-    fn zone_mode(&mut self, node: Node<'_, '_>) -> Option<()> {
+    fn zone_mode(&mut self, node: Node<'_, '_>) -> Option<Mode> {
         let value = self.attribute(node, "mode")?;
         let modes = [Mode::Enforcing, Mode::Permissive];
         let word = self.keyword(&value, "mode", &modes.map(Mode::name))?;
@@ -77,12 +76,11 @@ impl Reader<'_> {
                 value.span,
             ));
         }
-        self.scope().mode = mode;
-        Some(())
+        mode
     }
 
     /// Reads a `<program>`. `zone` is `None` if the zone's declaration was invalid.
-    pub(super) fn program(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
+    pub(super) fn program(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<Body> {
         self.children::<0>(node, &[], []);
         let value = self.required_attribute(node, "sha256")?;
         let Some(sha256) = ProgramDigest::from_hex(&value.text) else {
@@ -92,22 +90,26 @@ impl Reader<'_> {
             };
             return self.none(kind, value.span);
         };
-        Some(RuleBody::Program {
+        Some(Body::Program {
             zone: zone?,
             sha256,
         })
     }
 
     /// Reads a `<workload>`. `zone` is `None` if the zone's declaration was invalid.
-    pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<RuleBody> {
+    pub(super) fn workload(&mut self, node: Node<'_, '_>, zone: Option<ScId>) -> Option<Body> {
         self.children::<0>(node, &[], []);
-        self.workload_nodes(node);
+        let nodes = self.attribute(node, "nodes");
+        let nodes = nodes
+            .and_then(|it| self.node_list("nodes", &it))
+            .unwrap_or_default();
         let mut attributes = ContainerSelector::ATTRIBUTES.into_iter();
         if let Some(first) = attributes.find(|name| node.has_attribute(*name)) {
             let selector = Box::new(self.container_selector(node, first)?);
-            return Some(RuleBody::Container {
+            return Some(Body::Container {
                 zone: zone?,
                 selector,
+                nodes,
             });
         }
         let whose = self.whose(node);
@@ -123,68 +125,10 @@ impl Reader<'_> {
         if whose.is_any() && path.is_empty() {
             return self.none(DiagnosticKind::EmptyWorkload, self.tag(node));
         }
-        Some(RuleBody::Workload {
+        Some(Body::Workload {
             zone: zone?,
             selector: Box::new(Selector { whose, path }),
-        })
-    }
-
-    pub(super) fn access(&mut self, node: Node<'_, '_>) -> Option<RuleBody> {
-        self.children::<0>(node, &[], []);
-        let [from, to] = ["from", "to"].map(|name| {
-            let list = self.required_attribute(node, name)?;
-            self.peers(name, &list)
-        });
-        let (traffic, protocols) = (self.traffic(node), self.protocol_list(node));
-        let (from, to, traffic, protocols) = (from?, to?, traffic?, protocols?);
-        if from.zones.is_none() && to.zones.is_none() {
-            return self.none(
-                DiagnosticKind::WrongEnds { multicast: false },
-                self.tag(node),
-            );
-        }
-        if let Some(unix) = node.attribute_node("unix")
-            && (from.has_outside() || to.has_outside())
-        {
-            return self.none(DiagnosticKind::UnixOutside, self.place(unix.range_qname()));
-        }
-        let mut access = Access {
-            allow: node.tag_name().name() == "allow",
-            from,
-            to,
-            traffic,
-        };
-        self.access_nodes(node, &access)?;
-        self.take_hosts(node, &mut access)?;
-        for end in [&mut access.from, &mut access.to] {
-            if end.outside {
-                end.networks.clear();
-            }
-        }
-        let access = self.without_protocols(access, protocols);
-        Some(RuleBody::Access(Box::new(access)))
-    }
-
-    fn traffic(&mut self, node: Node<'_, '_>) -> Option<Traffic> {
-        let [tcp, udp] = ["tcp", "udp"].map(|name| match self.attribute(node, name) {
-            Some(list) => self.port_list(name, &list),
-            None => Some(Vec::new()),
-        });
-        let echo = match self.attribute(node, "icmp") {
-            Some(value) => self.keyword(&value, "icmp", &["echo"]).map(|_| true),
-            None => Some(false),
-        };
-        let mut unix = match self.attribute(node, "unix") {
-            Some(list) => self.items("unix", &list, Self::socket_path)?,
-            None => Vec::new(),
-        };
-        unix.sort_unstable();
-        unix.dedup();
-        Some(Traffic {
-            tcp: tcp?,
-            udp: udp?,
-            echo: echo?,
-            unix,
+            nodes,
         })
     }
 
@@ -204,21 +148,6 @@ impl Reader<'_> {
             return self.none(DiagnosticKind::EmptyList { attribute }, list.span.clone());
         }
         (items.len() == seen.len()).then_some(items)
-    }
-
-    fn port_list(&mut self, attribute: &'static str, list: &Value) -> Option<Vec<PortRange>> {
-        let items = self.items(attribute, list, |reader, item| {
-            reader.members(item, Self::ports)
-        })?;
-        Some(PortRange::canonical(items.concat()))
-    }
-
-    fn socket_path(&mut self, value: &Value) -> Option<String> {
-        if !is_socket_path(&value.text) {
-            return self.bad_path(value, true);
-        }
-        let canonical = dsi_engine::unix::canonical(value.text.as_bytes());
-        Some(String::from_utf8_lossy(canonical).into_owned())
     }
 
     pub(crate) fn bad_path<T>(&mut self, value: &Value, socket: bool) -> Option<T> {

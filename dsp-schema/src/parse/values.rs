@@ -7,7 +7,7 @@ use super::reader::Reader;
 use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown};
 use crate::language::MAX_NAME;
 use crate::policy::Permissions;
-use crate::policy::members::{Nodes, Zones};
+use crate::policy::{Nodes, Zones};
 use crate::text::{is_blank, is_separator};
 use dsi_engine::{Phase, ScId, SnId};
 use roxmltree::Node;

@@ -2,7 +2,7 @@
 //! Expands permissions into one entry for each combination of zones and nodes, and drops what later rules repeat.
 
 use super::members::{Nodes, Zones};
-use super::rule::{Ends, Permissions, Place};
+use super::permission::{Ends, Permissions, Place};
 use crate::bloom;
 use dsi_engine::condition::CONDITIONAL;
 use dsi_engine::image::NetworkEntry;

@@ -1,100 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The model of `files="..."` and `<files>`.
+//! The paths of `<files>`.
 
 use crate::text::{is_separator, is_unprintable};
-use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::files::{FileMode, MAX_LEVELS, MAX_PATH, components, is_within};
-use dsi_engine::image::{FileEntry, FileRole};
-use dsi_engine::{Condition, ScId};
-use std::collections::BTreeMap;
+use dsi_engine::files::{MAX_LEVELS, MAX_PATH, components, is_within};
+use dsi_engine::image::FileRole;
 use std::fmt;
 use std::ops::Range;
-
-/// What a policy says about files.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Files {
-    /// The attribute `files` of `<DSP>`.
-    pub mode: Option<FileMode>,
-    /// The attribute `files` of each `<zone>` that has it.
-    pub zone_modes: BTreeMap<ScId, FileMode>,
-    /// The `<files>` elements, in document order.
-    pub rules: Vec<FileRule>,
-    /// The attribute `paths` of each `<include>`, in the order of [`Dsp::parts`](super::Dsp::parts).
-    pub delegated: Vec<Vec<FilePath>>,
-    /// The location of the name in the start tag of `<DSP>`, as a range of the document's bytes.
-    pub(crate) root: Range<usize>,
-}
-
-impl Files {
-    /// The mode that applies to a zone other than `default`.
-    pub fn mode_of(&self, zone: ScId) -> FileMode {
-        let own = self.zone_modes.get(&zone).copied();
-        own.or(self.mode).unwrap_or_default()
-    }
-
-    /// The rule with this number.
-    pub fn rule(&self, id: u32) -> Option<&FileRule> {
-        let at = id.checked_sub(self.rules.first()?.id)?;
-        self.rules.get(usize::try_from(at).ok()?)
-    }
-
-    /// Every path of every rule.
-    pub fn paths(&self) -> impl Iterator<Item = (&FileRule, &ListedPath)> {
-        let rules = self.rules.iter();
-        rules.flat_map(|rule| rule.paths.iter().map(move |path| (rule, path)))
-    }
-
-    /// The entries of the image, in its order. A policy whose zones are all open and have no rules has none.
-    pub(crate) fn entries(&self) -> Vec<FileEntry<'_>> {
-        let general = self.mode.unwrap_or_default();
-        let every = (general != FileMode::Open).then_some((&FileEntry::EVERY_ZONE, &general));
-        let own = self.zone_modes.iter().filter(|(_, mode)| **mode != general);
-        let modes = (every.into_iter().chain(own))
-            .map(|(zone, mode)| FileEntry::new(*zone, FileRole::of(*mode), b"", 0));
-        let paths = self.paths().map(|(rule, listed)| {
-            let conditional = if rule.condition.is_none() {
-                0
-            } else {
-                CONDITIONAL
-            };
-            FileEntry::new(
-                rule.zone,
-                listed.role,
-                listed.path.as_bytes(),
-                rule.id | conditional,
-            )
-        });
-        let mut entries: Vec<_> = modes.chain(paths).collect();
-        entries.sort_by_key(FileEntry::order);
-        entries.dedup();
-        entries
-    }
-}
-
-/// A `<files>` element.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FileRule {
-    /// The rule's number, by which decisions and the audit refer to it.
-    pub id: u32,
-    /// The file that contains the rule: 0 is the main document, and 1 the first part.
-    pub part: usize,
-    /// The zone that contains the rule.
-    pub zone: ScId,
-    /// The rule's `id` attribute.
-    pub xml_id: Option<String>,
-    /// The rule's `comment` attribute.
-    pub comment: Option<String>,
-    /// The line of the rule's start tag.
-    pub line: usize,
-    /// The location of the name in the rule's start tag, as a range of the document's bytes.
-    pub span: Range<usize>,
-    /// When the rule applies, and whether it is enforced.
-    pub condition: Condition,
-    /// The items of `private`, `write` and `read`.
-    pub paths: Vec<ListedPath>,
-}
 
 /// An item of `private`, `write` or `read`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,70 +1,184 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Lowers the short form to *pieces*: bodies of the long form, which the checks, delegation and the compiler work on.
-//!
-//! Pieces can say a little more than the long form can. They may hold the bits [`REQUEST`] and [`CHROOT`] and port 0, and a
-//! process permission may come with the path of an AF_UNIX socket, which limits it to that socket.
+//! Lowers the rules that grant or deny permissions to *pieces*, which the checks and the compiler work on.
 
-use super::members::{Nodes, Zones};
-use super::rule::{Ends, Permissions, Place, RuleBody};
-use super::short_form::{Access, Peers, Traffic, ZONE_SOCKETS};
-use dsi_engine::image::OutsideEntry;
-use dsi_engine::image::PortEntry;
-use dsi_engine::image::{Entry, NetworkEntry};
+use super::access::{Access, Traffic};
+use super::members::{Zones, join};
+use super::permission::{Class, Ends, Permission, Permissions, Place};
+use super::rule::Body;
+use super::sets::PortRange;
 use dsi_engine::permission::{CHROOT, REQUEST};
+use dsi_engine::unix::UNIX_MASK;
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission};
-use dsi_engine::{image::UnixEntry, unix::UNIX_MASK};
 use std::collections::BTreeMap;
+
+/// The AF_UNIX sockets of `default` that every `<zone>` may use: the journal, service notification, and look-ups of users
+/// and hosts. None of them accepts commands for systemd.
+pub const ZONE_SOCKETS: &[&str] = &[
+    "/run/systemd/journal/socket",
+    "/run/systemd/journal/stdout",
+    "/run/systemd/journal/dev-log",
+    "/dev/log",
+    "/run/systemd/notify",
+    "/run/systemd/userdb/*",
+    "/run/systemd/resolve/io.systemd.Resolve",
+    "/run/nscd/socket",
+    "/run/nslcd/socket",
+    "/var/lib/sss/pipes/nss",
+];
 
 const CONNECT: u16 = NetworkPermission::Connect.bit();
 /// The port of packets that have none.
-const PING: (u16, u16) = (0, 0);
+const PING: PortRange = (0, 0);
 
-/// Calls `each` with every piece of a rule, and with its socket path if it has one. A `<workload>`, a `<program>` and a
-/// rule of the long form are their own only piece.
-///
-/// Lists multiply, so a rule must have passed the size check.
-#[inline]
-pub(crate) fn pieces<'r>(body: &'r RuleBody, mut each: impl FnMut(&RuleBody, Option<&'r str>)) {
-    match body {
-        RuleBody::Zone { zone, nodes, .. } => implied(*zone, nodes, &mut each),
-        RuleBody::Access(access) => access.pieces(&mut each),
-        _ => each(body, None),
+/// Permissions of one class for at most one network, range of ports and socket path. A piece can say a little more than
+/// the long form can: it may hold the bits [`REQUEST`] and [`CHROOT`], and port 0.
+#[derive(Clone, Debug)]
+pub(crate) struct Piece<'r> {
+    pub(crate) class: Class,
+    pub(crate) ends: Ends,
+    /// For [`Class::Protocol`], the ports are the numbers of protocols.
+    pub(crate) place: Option<Place>,
+    /// The AF_UNIX socket that a process permission is limited to.
+    pub(crate) path: Option<&'r str>,
+    pub(crate) permissions: Permissions,
+}
+
+impl Piece<'_> {
+    const fn new(class: Class, ends: Ends, permissions: Permissions) -> Self {
+        Self {
+            class,
+            ends,
+            place: None,
+            path: None,
+            permissions,
+        }
+    }
+
+    /// The target's ports; `None` for any.
+    pub(crate) fn ports(&self) -> Option<PortRange> {
+        self.place?.ports
     }
 }
 
+impl Body {
+    /// Calls `each` with every piece of the rule. A rule with `names` has none, because it covers no address by itself.
+    ///
+    /// Lists multiply, so the rule must have passed the size check.
+    #[inline]
+    pub(crate) fn pieces<'r>(&'r self, mut each: impl FnMut(Piece<'r>)) {
+        match self {
+            Self::Permission(permission) => permission.pieces(each),
+            Self::Zone { zone, .. } => implied(*zone, &mut each),
+            Self::Access(access) if !access.has_names() => access.pieces(&mut each),
+            _ => {}
+        }
+    }
+}
+
+impl Permission {
+    #[inline]
+    fn pieces<'r>(&self, mut each: impl FnMut(Piece<'r>)) {
+        for network in members_or_any(&self.networks) {
+            for ports in members_or_any(&self.ports) {
+                let piece = Piece::new(self.class, self.ends.clone(), self.permissions);
+                each(Piece {
+                    place: Place::of(network, ports),
+                    ..piece
+                });
+            }
+        }
+    }
+}
+
+/// The members of a list, or one `None` if it is empty.
+fn members_or_any<T: Copy>(members: &[T]) -> impl Iterator<Item = Option<T>> {
+    let any = members.is_empty().then_some(None);
+    members.iter().copied().map(Some).chain(any)
+}
+
 /// What a `<zone>` grants.
-fn implied<'r>(zone: ScId, nodes: &Nodes, each: &mut dyn FnMut(&RuleBody, Option<&'r str>)) {
-    let (own, default) = (Zones::one(zone), Zones::one(ScId::DEFAULT));
-    let grant = |grant| Permissions { grant, deny: 0 };
-    let sockets = RuleBody::SocketPermission {
-        source: own.clone(),
-        source_nodes: Nodes::any(),
-        target: own.clone(),
-        permissions: grant(SocketPermission::MASK & !SocketPermission::CreateUnmediated.bit()),
+fn implied<'r>(zone: ScId, each: &mut dyn FnMut(Piece<'r>)) {
+    let [own, default, machine] = [zone, ScId::DEFAULT, ScId::KERNEL].map(Zones::one);
+    let grant = |class, source, target, grant| {
+        Piece::new(
+            class,
+            Ends::between(source, target),
+            Permissions { grant, deny: 0 },
+        )
     };
-    let chroot = RuleBody::SystemPermission {
-        source: own.clone(),
-        source_nodes: Nodes::any(),
-        permissions: grant(CHROOT),
-    };
-    let itself = network(&own, &own, None, grant(CONNECT | REQUEST));
-    let signal = process(&default, &own, grant(ProcessPermission::Signal.bit()));
-    for body in [sockets, chroot, itself, signal] {
-        each(&body, None);
-    }
-    let local = process(&own, &default, grant(UNIX_MASK));
+    let sockets = SocketPermission::MASK & !SocketPermission::CreateUnmediated.bit();
+    each(grant(Class::Socket, &own, &own, sockets));
+    each(grant(Class::System, &own, &machine, CHROOT));
+    each(grant(Class::Network, &own, &own, CONNECT | REQUEST));
+    each(grant(
+        Class::Process,
+        &default,
+        &own,
+        ProcessPermission::Signal.bit(),
+    ));
     for path in ZONE_SOCKETS {
-        each(&local, Some(path));
-    }
-    if !nodes.is_any() {
-        let nodes = nodes.clone();
-        each(&RuleBody::Hosting { nodes, zones: own }, None);
+        each(Piece {
+            path: Some(path),
+            ..grant(Class::Process, &own, &default, UNIX_MASK)
+        });
     }
 }
 
 impl Access {
-    fn pieces<'r>(&'r self, each: &mut dyn FnMut(&RuleBody, Option<&'r str>)) {
-        let permissions = |bits| match self.allow {
+    /// Calls `each` with the pieces that the rule has without its `names`.
+    pub(crate) fn pieces<'r>(&'r self, each: &mut dyn FnMut(Piece<'r>)) {
+        self.packets(Class::Network, &self.traffic.services(), each);
+        self.packets(Class::Protocol, &self.traffic.protocol_ranges(), each);
+        if let (Some(from), Some(to)) = (&self.from.zones, &self.to.zones) {
+            for path in &self.traffic.unix {
+                // The parser has checked that the lists of a rule with `unix` share a node.
+                let nodes = self.from_nodes.intersection(&self.to_nodes);
+                let nodes = nodes.unwrap_or_else(|| self.from_nodes.clone());
+                let ends = Ends::local(from.clone(), nodes, to.clone());
+                let piece = Piece::new(Class::Process, ends, self.permissions(UNIX_MASK));
+                each(Piece {
+                    path: Some(path),
+                    ..piece
+                });
+            }
+        }
+    }
+
+    /// The pieces between the zones, to the peers outside, and from them.
+    fn packets<'r>(&self, class: Class, services: &Services, each: &mut dyn FnMut(Piece<'r>)) {
+        let mut add = |source: &Zones, target: &Zones, network| {
+            let ends = Ends {
+                source: source.clone(),
+                source_nodes: self.from_nodes.clone(),
+                target: target.clone(),
+                target_nodes: self.to_nodes.clone(),
+            };
+            for (ports, bits) in services {
+                // A UDP rule also covers multicast groups and broadcasts, which always count as `outside`.
+                let is_udp = bits & REQUEST != 0 && *ports != Some(PING);
+                let multicast =
+                    u16::from(is_udp && ends.has_outside()) * NetworkPermission::Multicast.bit();
+                let piece = Piece::new(class, ends.clone(), self.permissions(bits | multicast));
+                each(Piece {
+                    place: Place::of(network, *ports),
+                    ..piece
+                });
+            }
+        };
+        let (from, to, outside) = (&self.from.zones, &self.to.zones, Zones::one(ScId::OUTSIDE));
+        if let (Some(from), Some(to)) = (from, to) {
+            add(from, to, None);
+        }
+        if let Some(from) = from {
+            self.to.remotes().for_each(|it| add(from, &outside, it));
+        }
+        if let Some(to) = to {
+            self.from.remotes().for_each(|it| add(&outside, to, it));
+        }
+    }
+
+    pub(crate) const fn permissions(&self, bits: u16) -> Permissions {
+        match self.allow {
             true => Permissions {
                 grant: bits,
                 deny: 0,
@@ -73,74 +187,16 @@ impl Access {
                 grant: 0,
                 deny: bits,
             },
-        };
-        let services = self.traffic.services();
-        if let (Some(from), Some(to)) = (&self.from.zones, &self.to.zones) {
-            for (ports, bits) in &services {
-                let place = Place::of(None, *ports);
-                each(&network(from, to, place, permissions(*bits)), None);
-            }
-            let local = process(from, to, permissions(UNIX_MASK));
-            for path in &self.traffic.unix {
-                each(&local, Some(path));
-            }
         }
-        let outside = Zones::one(ScId::OUTSIDE);
-        let outbound = (self.from.zones.as_ref()).map(|from| (from, &outside, &self.to));
-        let inbound = (self.to.zones.as_ref()).map(|to| (&outside, to, &self.from));
-        for (from, to, remote) in outbound.into_iter().chain(inbound) {
-            let networks = remote.networks.iter().copied().map(Some);
-            for addresses in networks.chain(remote.outside.then_some(None)) {
-                for (ports, bits) in &services {
-                    // A UDP rule also covers multicast groups and broadcasts, which always count as `outside`.
-                    let is_udp = bits & REQUEST != 0 && *ports != Some(PING);
-                    let multicast = u16::from(is_udp) * NetworkPermission::Multicast.bit();
-                    let place = Place::of(addresses, *ports);
-                    each(
-                        &network(from, to, place, permissions(bits | multicast)),
-                        None,
-                    );
-                }
-            }
-        }
-    }
-
-    /// The lengths of the three lists that multiply: clients, servers and services.
-    pub(crate) fn factors(&self) -> [u64; 3] {
-        let peers = |peers: &Peers| {
-            let zones = peers.zones.as_ref().map_or(0, Zones::count);
-            zones + u64::from(peers.outside) + peers.networks.len() as u64
-        };
-        let services = self.traffic.services().len() + self.traffic.unix.len();
-        [peers(&self.from), peers(&self.to), services as u64]
-    }
-
-    /// The size in bytes of the rule's image entries, computed without expanding it.
-    pub(crate) fn bytes(&self) -> u128 {
-        let zones = |peers: &Peers| u128::from(peers.zones.as_ref().map_or(0, Zones::count));
-        let services = self.traffic.services().len() as u128;
-        let [network, port, outside] =
-            [NetworkEntry::LEN, PortEntry::LEN, OutsideEntry::LEN].map(|len| len as u128);
-        let (between_zones, anywhere) = match self.traffic.is_all() {
-            true => (network, network),
-            // With `outside`, each service needs two image entries, one for IPv4 and one for IPv6.
-            false => (services * port, services * 2 * outside),
-        };
-        let paths = self.traffic.unix.iter();
-        let paths: usize = paths.map(|path| UnixEntry::LEN + path.len()).sum();
-        let remote = |peers: &Peers| {
-            u128::from(peers.outside) * anywhere + peers.networks.len() as u128 * services * outside
-        };
-        let (from, to) = (zones(&self.from), zones(&self.to));
-        from * to * (between_zones + paths as u128)
-            + from * remote(&self.to)
-            + to * remote(&self.from)
     }
 }
 
+/// The network permissions for each range of ports, or for any port.
+type Services = BTreeMap<Option<PortRange>, u16>;
+
 impl Traffic {
-    /// The network permissions for each range of ports, or for any port.
-    pub(crate) fn services(&self) -> BTreeMap<Option<(u16, u16)>, u16> {
+    /// The services of TCP, UDP and ping.
+    pub(crate) fn services(&self) -> Services {
         if self.is_all() {
             return BTreeMap::from([(None, CONNECT | REQUEST)]);
         }
@@ -152,26 +208,14 @@ impl Traffic {
         }
         services
     }
-}
 
-fn network(from: &Zones, to: &Zones, place: Option<Place>, permissions: Permissions) -> RuleBody {
-    RuleBody::NetworkPermission {
-        ends: Ends {
-            source: from.clone(),
-            source_nodes: Nodes::any(),
-            target: to.clone(),
-            target_nodes: Nodes::any(),
-        },
-        place,
-        permissions,
-    }
-}
-
-fn process(source: &Zones, target: &Zones, permissions: Permissions) -> RuleBody {
-    RuleBody::ProcessPermission {
-        source: source.clone(),
-        source_nodes: Nodes::any(),
-        target: target.clone(),
-        permissions,
+    /// The other protocols, as if they were TCP ports. Size and consent are the same for both.
+    pub(super) fn protocol_ranges(&self) -> Services {
+        let numbers = self.protocols.iter().map(|it| u32::from(*it));
+        let ranges = join(numbers.map(|it| (it, it)).collect()).into_iter();
+        // The bounds are protocols, which have 8 bits.
+        ranges
+            .map(|(a, b)| (Some((a as u16, b as u16)), CONNECT))
+            .collect()
     }
 }

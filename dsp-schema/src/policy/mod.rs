@@ -2,38 +2,38 @@
 //! The model of a checked policy: names are resolved, values are in range, and no rule contradicts another. Only the
 //! parser creates one.
 
+mod access;
 mod container;
 mod declarations;
 pub(crate) mod expand;
 pub(crate) mod files;
 mod hazard;
 mod hosts;
-pub(crate) mod lower;
-pub mod members;
-pub mod names;
+mod lower;
+pub(crate) mod members;
+mod names;
+mod permission;
 mod process;
 mod program;
-mod protocols;
 mod rule;
-mod scope;
 mod sets;
-pub mod short_form;
 mod size;
-mod view;
+mod whole;
 
+pub use access::{Access, Peers, Traffic, is_socket_path, spell_protocol};
 pub use container::ContainerSelector;
-pub use declarations::{Context, Delegated, Dsp, Group, Node, Part};
-pub use files::{FilePath, FileRule, Files, ListedPath, PathError};
-pub use hosts::Hosts;
+pub use declarations::{Context, Delegated, Group, Node, Part};
+pub use files::{FilePath, ListedPath, PathError};
 pub(crate) use hosts::host_pattern;
-pub use process::ProcessFilter;
-#[doc(hidden)]
-pub use process::ProcessFilter as Whose;
+pub(crate) use lower::Piece;
+pub use lower::ZONE_SOCKETS;
+pub use members::{Nodes, Zones};
+pub use names::{Names, RuleName};
+pub use permission::{Class, Ends, Permission, Permissions, Place};
 pub(crate) use process::is_of_init;
+pub use process::{ProcessFilter, Selector, cgroup_of_slice, is_program_path};
 pub use program::ProgramDigest;
-pub(crate) use protocols::as_ports;
-pub use protocols::{ProtocolRule, ProtocolRules, spell_protocol};
-pub use rule::{Ends, Permissions, Place, Rule, RuleBody};
-pub use scope::{Scope, Scopes};
+pub use rule::{Body, Rule};
 pub use sets::{NamedSet, Network, PortRange, Sets};
-pub(crate) use view::View;
+pub(crate) use size::Extent;
+pub use whole::Policy;

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The names of a policy's zones, nodes and rules, for the audit and the tools. No decision depends on them.
 
-use super::declarations::Dsp;
-use super::files::Files;
 use super::sets::Sets;
-use super::view::View;
+use super::whole::Policy;
 use dsi_engine::ScId;
 use std::collections::BTreeMap;
 
@@ -39,65 +37,40 @@ pub struct Names {
     hosts: BTreeMap<u32, Vec<String>>,
 }
 
-impl Names {
-    /// The names of a document.
-    pub fn of(dsp: &Dsp) -> Self {
-        Self {
-            contexts: dsp
-                .contexts
+impl Policy {
+    /// The names of the policy's zones, nodes and rules.
+    pub fn names(&self) -> Names {
+        let (single, ranges): (Vec<_>, Vec<_>) =
+            self.contexts.iter().partition(|c| c.scid == c.last);
+        let rules = self.rules.iter().map(|rule| RuleName {
+            kind: rule.body.kind().to_owned(),
+            file: self.part(rule).map(|part| part.name.clone()),
+            line: rule.line,
+            id: rule.xml_id.clone(),
+            comment: rule.comment.clone(),
+        });
+        let hosts = self.host_rules();
+        Names {
+            contexts: single.iter().map(|c| (c.scid.0, c.name.clone())).collect(),
+            ranges: ranges
                 .iter()
-                .filter(|c| c.scid == c.last)
-                .map(|c| (c.scid.0, c.name.clone()))
-                .collect(),
-            ranges: dsp
-                .contexts
-                .iter()
-                .filter(|c| c.scid != c.last)
                 .map(|c| (c.scid.0, (c.last.0, c.name.clone())))
                 .collect(),
-            nodes: dsp
+            nodes: self
                 .nodes
                 .iter()
                 .map(|n| (n.snid.get(), n.name.clone()))
                 .collect(),
-            rules: dsp
-                .rules
-                .iter()
-                .map(|rule| RuleName {
-                    kind: rule.body.kind().to_owned(),
-                    file: dsp.part(rule).map(|part| part.name.clone()),
-                    line: rule.line,
-                    id: rule.xml_id.clone(),
-                    comment: rule.comment.clone(),
-                })
+            rules: rules.collect(),
+            sets: self.sets.clone(),
+            hosts: hosts
+                .map(|(rule, it)| (rule.id, it.names.clone()))
                 .collect(),
-            sets: Sets::default(),
-            hosts: BTreeMap::new(),
         }
     }
+}
 
-    /// The same, with the rules for files and the named sets.
-    pub(crate) fn of_all(view: View<'_>, files: &Files, sets: &Sets) -> Self {
-        let dsp = view.dsp;
-        let mut names = Self::of(dsp);
-        let rules = view.host_rules();
-        names.hosts = rules
-            .map(|(rule, _, it)| (rule.id, it.patterns.clone()))
-            .collect();
-        names.sets = sets.clone();
-        names.rules.extend(files.rules.iter().map(|rule| {
-            let part = rule.part.checked_sub(1).and_then(|at| dsp.parts.get(at));
-            RuleName {
-                kind: "files".to_owned(),
-                file: part.map(|part| part.name.clone()),
-                line: rule.line,
-                id: rule.xml_id.clone(),
-                comment: rule.comment.clone(),
-            }
-        }));
-        names
-    }
-
+impl Names {
     /// The name of a ScID, of the reserved ones too. A zone of a range has none of its own.
     pub fn context(&self, scid: u32) -> Option<&str> {
         if let Some(name) = self.contexts.get(&scid) {

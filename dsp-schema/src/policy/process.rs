@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The unit, cgroup and user by which a transition or workload matches processes.
+//! The unit, cgroup, user and program by which a transition or workload matches processes.
 
-use dsi_engine::instance::ANY_USER;
+use crate::text::is_unprintable;
+use dsi_engine::instance::{ANY_USER, MAX_NAME};
 
 /// The unit or cgroup, and the user, that a process must have to match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,4 +37,46 @@ impl Default for ProcessFilter {
 pub(crate) fn is_of_init(name: &str) -> bool {
     let name = name.strip_prefix('/').unwrap_or(name);
     name.split('/').next() == Some("init.scope")
+}
+
+/// The processes that a `<workload>` selects. All of its conditions must match, and it has at least one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Selector {
+    /// The processes' unit or cgroup, and their user.
+    pub whose: ProcessFilter,
+    /// The absolute path of the processes' program; empty for any.
+    pub path: String,
+}
+
+/// Whether the `path` of a `<workload>` may be this text.
+pub fn is_program_path(text: &str) -> bool {
+    text.len() <= MAX_NAME && is_plain_path(text)
+}
+
+/// Whether a path is absolute and canonical: it has no `.`, `..` or empty component.
+pub(super) fn is_plain_path(text: &str) -> bool {
+    let is_name = |name| !matches!(name, "" | "." | "..");
+    let names = text.strip_prefix('/').map(|rest| rest.split('/'));
+    names.is_some_and(|mut names| names.all(is_name)) && is_literal(text)
+}
+
+/// Whether a path has only printable characters and no `*`, which its author would take for a pattern and the kernel
+/// for an ordinary character.
+pub(super) fn is_literal(text: &str) -> bool {
+    !text.contains(|c| c == '*' || is_unprintable(c))
+}
+
+/// The cgroup path of a slice, which is nested in the slices that its name's prefixes denote; `None` if the name is not
+/// a slice's.
+pub fn cgroup_of_slice(name: &str) -> Option<String> {
+    let stem = name
+        .strip_suffix(".slice")
+        .filter(|stem| !stem.is_empty())?;
+    let ends = stem.match_indices('-').map(|(at, _)| at);
+    let levels = ends.chain([stem.len()]);
+    Some(
+        levels
+            .map(|end| format!("/{}.slice", &stem[..end]))
+            .collect(),
+    )
 }

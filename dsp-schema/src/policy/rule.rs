@@ -1,44 +1,124 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Rules and their components: permissions, endpoints, addresses and ports.
+//! A rule, with all its attributes.
 
+use super::access::Access;
 use super::container::ContainerSelector;
+use super::files::ListedPath;
 use super::members::{Nodes, Zones};
-use super::process::ProcessFilter;
+use super::permission::Permission;
+use super::process::{ProcessFilter, Selector};
 use super::program::ProgramDigest;
-use super::short_form::{Access, Selector};
+use super::sets::PortRange;
 use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::{Condition, ScId};
-use std::net::IpAddr;
+use dsi_engine::files::FileMode;
+use dsi_engine::image::NodeLimit;
+use dsi_engine::{Condition, Mode, ScId};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A rule and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Rule {
-    /// The rule's position in the document, from 1. Decisions and the audit refer to the rule by it.
-    pub id: u32,
-    /// The file that contains the rule: 0 is the main document, and 1 the first part.
-    pub part: usize,
-    /// The rule's `id` attribute.
-    pub xml_id: Option<String>,
-    /// The rule's `comment` attribute.
-    pub comment: Option<String>,
-    /// The line of the rule's start tag.
-    pub line: usize,
-    /// The column of the rule's start tag.
-    pub column: usize,
+    pub(crate) id: u32,
+    pub(crate) part: usize,
+    pub(crate) xml_id: Option<String>,
+    pub(crate) comment: Option<String>,
+    pub(crate) line: usize,
+    pub(crate) column: usize,
     /// The location of the name in the rule's start tag, as a range of the document's bytes.
-    pub span: Range<usize>,
-    /// When the rule applies, and whether it is enforced.
-    pub condition: Condition,
-    /// Whether the rule's zones must use the tunnel between nodes. Only a grant between zones can require that.
-    pub encrypted: bool,
-    /// The rule's kind and values.
-    pub body: RuleBody,
+    pub(crate) span: Range<usize>,
+    pub(crate) condition: Condition,
+    pub(crate) encrypted: bool,
+    pub(crate) body: Body,
 }
 
 impl Rule {
-    /// The rule's id as image entries store it, with the conditional bit if the rule has conditions.
+    /// A rule without a number, a location or conditions.
+    pub(crate) const fn of(body: Body) -> Self {
+        Self {
+            id: 0,
+            part: 0,
+            xml_id: None,
+            comment: None,
+            line: 0,
+            column: 0,
+            span: 0..0,
+            condition: Condition::NONE,
+            encrypted: false,
+            body,
+        }
+    }
+
+    /// The rule's position in [`Policy::rules`](super::Policy::rules), from 1. Decisions and the audit refer to the rule
+    /// by it.
+    pub const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// The file that contains the rule: 0 is the main document, and 1 the first part.
+    pub const fn part(&self) -> usize {
+        self.part
+    }
+
+    /// The rule's `id` attribute.
+    pub fn xml_id(&self) -> Option<&str> {
+        self.xml_id.as_deref()
+    }
+
+    /// The line of the rule's start tag.
+    pub const fn line(&self) -> usize {
+        self.line
+    }
+
+    /// When the rule applies, and whether it is enforced.
+    pub const fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    /// Whether the rule's zones must use the tunnel between nodes. Only a grant between zones can require that.
+    pub const fn is_encrypted(&self) -> bool {
+        self.encrypted
+    }
+
+    /// The rule's kind and values.
+    pub const fn body(&self) -> &Body {
+        &self.body
+    }
+
+    /// Whether the rule is a `<workload>`, an `<allow>` or a `<deny>` that names nodes.
+    pub fn is_limited(&self) -> bool {
+        self.node_limits().next().is_some()
+    }
+
+    /// The image's records of those nodes, in their order.
+    pub(crate) fn node_limits(&self) -> impl Iterator<Item = NodeLimit> {
+        let (source, target) = self.body.limits();
+        // A SnID has 16 bits.
+        let of = |end| {
+            move |&(first, last): &(u32, u32)| {
+                NodeLimit::new(self.id, end, first as u16, last as u16)
+            }
+        };
+        let source = source.iter().map(of(NodeLimit::SOURCE));
+        source.chain(target.iter().map(of(NodeLimit::TARGET)))
+    }
+
+    /// What keeps a selector apart from identical ones: its rule's id if it names nodes.
+    pub(crate) fn apart(&self) -> Option<u32> {
+        self.is_limited().then_some(self.id)
+    }
+
+    /// The rule's id as its image entries store it. A permission that names nodes is conditional too.
     pub(crate) fn number(&self) -> u32 {
+        match self.body {
+            Body::Access(_) if self.is_limited() => self.id | CONDITIONAL,
+            _ => self.number_on_all_nodes(),
+        }
+    }
+
+    /// The same for an entry that ignores the rule's nodes.
+    pub(crate) fn number_on_all_nodes(&self) -> u32 {
         match self.condition.is_none() {
             true => self.id,
             false => self.id | CONDITIONAL,
@@ -46,111 +126,24 @@ impl Rule {
     }
 }
 
-/// Permissions that a rule grants and denies, as bits of the image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Permissions {
-    /// The granted permission bits.
-    pub grant: u16,
-    /// The denied permission bits.
-    pub deny: u16,
-}
-
-/// Addresses outside of the cluster, and the ports of a rule's target. Between two zones it has ports only.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Place {
-    /// The network's first address and prefix length; `None` for any address.
-    pub network: Option<(IpAddr, u8)>,
-    /// The first and last port; `None` for any port.
-    pub ports: Option<(u16, u16)>,
-}
-
-impl Place {
-    /// Combines a network and ports; `None` if both are absent.
-    pub(crate) fn of(network: Option<(IpAddr, u8)>, ports: Option<(u16, u16)>) -> Option<Self> {
-        (network.is_some() || ports.is_some()).then_some(Self { network, ports })
-    }
-
-    /// The number of address families that the addresses cover.
-    pub(super) fn families(&self) -> u64 {
-        if self.network.is_some() { 1 } else { 2 }
-    }
-}
-
-/// The sources and targets of a network permission. It applies to each source with each target.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ends {
-    /// Source zones.
-    pub source: Zones,
-    /// The nodes of the source zones.
-    pub source_nodes: Nodes,
-    /// Target zones.
-    pub target: Zones,
-    /// The nodes of the target zones.
-    pub target_nodes: Nodes,
-}
-
-impl Ends {
-    /// Whether the source or the target is outside the cluster.
-    pub fn has_outside(&self) -> bool {
-        self.source.is_outside() || self.target.is_outside()
-    }
-}
-
 /// The contents of a rule. A rule with several zones or nodes applies to each combination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RuleBody {
-    /// A socket label: sockets that are bound to a port in a range get a ScID.
+#[non_exhaustive]
+pub enum Body {
+    /// A socket label: sockets that are bound to one of the ports get a ScID.
+    #[non_exhaustive]
     SocketLabel {
         /// IP protocol number.
         protocol: u8,
-        /// First port.
-        first: u16,
-        /// Last port.
-        last: u16,
+        /// The ports.
+        ports: Arc<[PortRange]>,
         /// ScID of the sockets.
         new: ScId,
     },
-    /// What processes may do with sockets.
-    SocketPermission {
-        /// Zones of the processes.
-        source: Zones,
-        /// The nodes that the processes run on.
-        source_nodes: Nodes,
-        /// ScIDs of the sockets.
-        target: Zones,
-        /// The granted and denied permissions.
-        permissions: Permissions,
-    },
-    /// What network traffic a zone may exchange with another.
-    NetworkPermission {
-        /// The source and target zones, with their nodes.
-        ends: Ends,
-        /// The addresses and ports that the rule is limited to.
-        place: Option<Place>,
-        /// The granted and denied permissions.
-        permissions: Permissions,
-    },
-    /// What processes may do to processes of another zone on their node.
-    ProcessPermission {
-        /// Zones of the processes.
-        source: Zones,
-        /// The nodes that the processes run on.
-        source_nodes: Nodes,
-        /// Zones of the target processes.
-        target: Zones,
-        /// The granted and denied permissions.
-        permissions: Permissions,
-    },
-    /// Which system-wide operations processes may perform with their capabilities.
-    SystemPermission {
-        /// Zones of the processes.
-        source: Zones,
-        /// The nodes that the processes run on.
-        source_nodes: Nodes,
-        /// The granted and denied permissions.
-        permissions: Permissions,
-    },
+    /// A socket, network, process or system permission.
+    Permission(Permission),
     /// The zone that a process enters when it executes a labelled binary.
+    #[non_exhaustive]
     Transition {
         /// The ScIDs that the process may have before the transition.
         parent: Zones,
@@ -162,6 +155,7 @@ pub enum RuleBody {
         whose: ProcessFilter,
     },
     /// Only the named nodes may host these zones, that is, send with their ScIDs.
+    #[non_exhaustive]
     Hosting {
         /// The nodes that may host the zones.
         nodes: Nodes,
@@ -169,6 +163,7 @@ pub enum RuleBody {
         zones: Zones,
     },
     /// A `<zone>`: what an ordinary service needs to run in it.
+    #[non_exhaustive]
     Zone {
         /// The zone's ScID.
         zone: ScId,
@@ -176,8 +171,13 @@ pub enum RuleBody {
         nodes: Nodes,
         /// Whether the zone has `programs="signed"`.
         signed: bool,
+        /// The attribute `mode`.
+        mode: Option<Mode>,
+        /// The attribute `files`.
+        file_mode: Option<FileMode>,
     },
     /// A `<program>`: a program that its zone pins.
+    #[non_exhaustive]
     Program {
         /// The zone that pins the program.
         zone: ScId,
@@ -185,51 +185,85 @@ pub enum RuleBody {
         sha256: ProgramDigest,
     },
     /// A `<workload>`: processes of `default` that enter a zone when they execute a program.
+    #[non_exhaustive]
     Workload {
         /// The zone that the processes enter.
         zone: ScId,
         /// The conditions that select the processes.
         selector: Box<Selector>,
+        /// The nodes on which the selector applies.
+        nodes: Nodes,
     },
     /// A `<workload>` that selects containers.
+    #[non_exhaustive]
     Container {
         /// The zone that the containers enter.
         zone: ScId,
         /// The conditions that select the containers.
         selector: Box<ContainerSelector>,
+        /// The nodes on which the selector applies.
+        nodes: Nodes,
+    },
+    /// A `<files>`.
+    #[non_exhaustive]
+    Files {
+        /// The zone that contains the rule.
+        zone: ScId,
+        /// The items of its lists.
+        paths: Vec<ListedPath>,
     },
     /// An `<allow>` or a `<deny>`.
     Access(Box<Access>),
 }
 
-impl RuleBody {
+/// Ranges of SnIDs.
+type Runs = [(u32, u32)];
+
+impl Body {
     /// The name of the rule's element.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::SocketLabel { .. } => "socket_label",
-            Self::SocketPermission { .. } => "socket_permission",
-            Self::NetworkPermission { .. } => "network_permission",
-            Self::ProcessPermission { .. } => "process_permission",
-            Self::SystemPermission { .. } => "system_permission",
+            Self::Permission(it) => it.class.element(),
             Self::Transition { .. } => "transition",
             Self::Hosting { .. } => "hosting",
             Self::Zone { .. } => "zone",
             Self::Workload { .. } | Self::Container { .. } => "workload",
             Self::Program { .. } => "program",
+            Self::Files { .. } => "files",
             Self::Access(access) if access.allow => "allow",
             Self::Access(_) => "deny",
         }
     }
 
-    /// Whether the rule is in the short form.
-    pub const fn is_short(&self) -> bool {
-        matches!(
+    /// Whether the rule is in the short form, that is, outside `<rules>`.
+    pub(crate) const fn is_short(&self) -> bool {
+        !matches!(
             self,
-            Self::Zone { .. }
-                | Self::Workload { .. }
-                | Self::Container { .. }
-                | Self::Program { .. }
-                | Self::Access(_)
+            Self::SocketLabel { .. }
+                | Self::Permission(_)
+                | Self::Transition { .. }
+                | Self::Hosting { .. }
         )
+    }
+
+    /// The source and target zones of a rule that grants something between zones or `outside`.
+    pub fn granted_ends(&self) -> Option<[Option<&Zones>; 2]> {
+        match self {
+            Self::Access(it) if it.allow => Some([it.from.zones.as_ref(), it.to.zones.as_ref()]),
+            Self::Permission(it) if it.permissions.grant != 0 => {
+                Some([Some(&it.ends.source), Some(&it.ends.target)])
+            }
+            _ => None,
+        }
+    }
+
+    /// The nodes that the source and the target of a short-form rule are limited to; empty for any.
+    pub(crate) fn limits(&self) -> (&Runs, &Runs) {
+        match self {
+            Self::Workload { nodes, .. } | Self::Container { nodes, .. } => (nodes.runs(), &[]),
+            Self::Access(it) => (it.from_nodes.runs(), it.to_nodes.runs()),
+            _ => (&[], &[]),
+        }
     }
 }

@@ -1,110 +1,162 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The number of image bytes that a rule expands to, computed without expanding it.
 
-use super::lower;
-use super::rule::RuleBody;
-use dsi_engine::image::InstanceEntry;
-use dsi_engine::image::OutsideEntry;
-use dsi_engine::image::PortEntry;
-use dsi_engine::image::UnixEntry;
-use dsi_engine::image::WorkloadEntry;
+use super::access::{Access, Peers};
+use super::lower::Piece;
+use super::members::{Nodes, Zones};
+use super::permission::{Class, Ends};
+use super::rule::Body;
 use dsi_engine::image::{
-    ContainerEntry, Entry, HostingEntry, NetworkEntry, ProgramEntry, SocketEntry, SocketLabelEntry,
-    SystemEntry, TransitionEntry,
+    ContainerEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry, NodeLimit, OutsideEntry,
+    PortEntry, ProgramEntry, SocketEntry, SystemEntry, TransitionEntry, UnixEntry, WorkloadEntry,
 };
 
-impl RuleBody {
-    /// The lengths of the lists that multiply in the rule, and the size of its entries in bytes. `path` is that of a
-    /// lowered piece.
+/// How large a rule or a piece is in the image.
+pub(crate) struct Extent {
+    /// The lengths of the lists that multiply.
+    pub(crate) factors: [u64; 6],
+    /// The bytes of the entries. Those for protocols are counted apart, because the count far exceeds what they take.
+    pub(crate) bytes: [u128; 2],
+}
+
+impl Extent {
+    /// `len` bytes for each combination of the lists.
     #[inline]
-    pub(crate) fn size(&self, path: Option<&str>) -> ([u64; 4], u128) {
-        // Each combination of the rule's zones and nodes takes `entries` image entries of `len` bytes.
-        let (factors, entries, len) = match self {
-            Self::Access(access) => {
-                let [from, to, services] = access.factors();
-                return ([from, to, services, 1], access.bytes());
+    fn of<const N: usize>(lists: [u64; N], len: usize) -> Self {
+        let factors = std::array::from_fn(|n| lists.get(n).copied().unwrap_or(1));
+        let bytes = lists
+            .iter()
+            .fold(len as u128, |bytes, it| bytes.saturating_mul((*it).into()));
+        Self {
+            factors,
+            bytes: [bytes, 0],
+        }
+    }
+
+    /// That of permissions with so many networks and ranges of ports; 0 for any.
+    #[inline]
+    fn of_permission(class: Class, ends: &Ends, [networks, ports]: [usize; 2]) -> Self {
+        let len = match class {
+            Class::Socket | Class::Process => SocketEntry::LEN,
+            Class::System => SystemEntry::LEN,
+            _ if networks + ports == 0 => NetworkEntry::LEN,
+            _ if !ends.has_outside() => PortEntry::LEN,
+            // Any address needs one entry for IPv4 and one for IPv6.
+            _ if networks == 0 => 2 * OutsideEntry::LEN,
+            _ => OutsideEntry::LEN,
+        };
+        let [networks, ports] = [networks, ports].map(|len| len.max(1) as u64);
+        let (source, target) = (ends.source.count(), ends.target.count());
+        let (from, to) = (ends.source_nodes.count(), ends.target_nodes.count());
+        Self::of([source, from, target, to, networks, ports], len)
+    }
+
+    /// Each hosted zone also has an entry that marks it as having hosting rules.
+    fn of_hosting(nodes: &Nodes, zones: u64) -> Self {
+        Self::of([nodes.count(), zones], 2 * HostingEntry::LEN)
+    }
+}
+
+impl Piece<'_> {
+    pub(crate) fn extent(&self) -> Extent {
+        let lists = self
+            .place
+            .map_or([false; 2], |it| [it.network.is_some(), it.ports.is_some()]);
+        let mut extent = Extent::of_permission(self.class, &self.ends, lists.map(usize::from));
+        if let Some(path) = self.path {
+            extent = Extent::of(extent.factors, UnixEntry::LEN + path.len());
+        }
+        if self.class == Class::Protocol {
+            extent.bytes.reverse();
+        }
+        extent
+    }
+}
+
+impl Body {
+    #[inline]
+    pub(crate) fn extent(&self) -> Extent {
+        let mut extent = match self {
+            Self::Permission(it) => {
+                Extent::of_permission(it.class, &it.ends, [it.networks.len(), it.ports.len()])
             }
+            Self::Access(access) => access.extent(),
             Self::Zone { nodes, signed, .. } => {
-                let restriction = u128::from(*signed) * ProgramEntry::LEN as u128;
-                return (
-                    [nodes.count(), 1, 1, 1],
-                    self.bytes_of_pieces() + restriction,
-                );
+                let mut extent = Extent::of_hosting(nodes, u64::from(!nodes.is_any()));
+                extent.factors[1] = 1;
+                extent.bytes[0] += u128::from(*signed) * ProgramEntry::LEN as u128;
+                self.pieces(|piece| extent.bytes[0] += piece.extent().bytes[0]);
+                extent
             }
-            Self::Program { .. } => ([1; 4], 1, ProgramEntry::LEN),
+            Self::Program { .. } => Extent::of([], ProgramEntry::LEN),
             Self::Workload { selector, .. } => {
                 let texts = selector.whose.name.len() + selector.path.len();
-                ([1; 4], 1, WorkloadEntry::LEN + texts)
+                Extent::of([], WorkloadEntry::LEN + texts)
             }
             Self::Container { selector, .. } => {
                 let texts: usize = selector.texts().map(str::len).iter().sum();
-                ([1; 4], 1, ContainerEntry::LEN + texts)
+                Extent::of([], ContainerEntry::LEN + texts)
             }
-            // A socket label names no group, and the entries for all ports always fit in an image, so none are counted.
-            Self::SocketLabel { .. } => ([1; 4], 0, SocketLabelEntry::LEN),
-            Self::SocketPermission {
-                source,
-                source_nodes,
-                target,
-                ..
-            }
-            | Self::ProcessPermission {
-                source,
-                source_nodes,
-                target,
-                ..
-            } => (
-                [source.count(), source_nodes.count(), target.count(), 1],
-                1,
-                path.map_or(SocketEntry::LEN, |path| UnixEntry::LEN + path.len()),
-            ),
-            Self::NetworkPermission { ends, place, .. } => {
-                let parts = [
-                    ends.source.count(),
-                    ends.source_nodes.count(),
-                    ends.target.count(),
-                    ends.target_nodes.count(),
-                ];
-                match place {
-                    None => (parts, 1, NetworkEntry::LEN),
-                    Some(_) if !ends.has_outside() => (parts, 1, PortEntry::LEN),
-                    Some(place) => (parts, place.families(), OutsideEntry::LEN),
-                }
-            }
-            Self::SystemPermission {
-                source,
-                source_nodes,
-                ..
-            } => (
-                [source.count(), source_nodes.count(), 1, 1],
-                1,
-                SystemEntry::LEN,
-            ),
+            // The labels of all ports always fit in an image, and file rules have a limit of their own.
+            Self::SocketLabel { .. } | Self::Files { .. } => Extent::of([], 0),
             Self::Transition {
                 parent,
                 binary,
                 whose,
                 ..
-            } => (
-                [parent.count(), binary.count(), 1, 1],
-                1,
-                match whose.is_any() {
+            } => {
+                let len = match whose.is_any() {
                     true => TransitionEntry::LEN,
                     false => InstanceEntry::LEN + whose.name.len(),
-                },
-            ),
-            // Each hosted zone also has an image entry that marks the zone as having hosting rules.
-            Self::Hosting { nodes, zones } => {
-                ([nodes.count(), zones.count(), 1, 1], 2, HostingEntry::LEN)
+                };
+                Extent::of([parent.count(), binary.count()], len)
             }
+            Self::Hosting { nodes, zones } => Extent::of_hosting(nodes, zones.count()),
         };
-        let combinations: u128 = factors.into_iter().map(u128::from).product();
-        (factors, combinations * u128::from(entries * len as u64))
+        let (source, target) = self.limits();
+        let limits = (source.len() + target.len()) * NodeLimit::LEN;
+        extent.bytes[0] = extent.bytes[0].saturating_add(limits as u128);
+        extent
     }
+}
 
-    fn bytes_of_pieces(&self) -> u128 {
-        let mut bytes = 0;
-        lower::pieces(self, |piece, path| bytes += piece.size(path).1);
-        bytes
+impl Access {
+    fn extent(&self) -> Extent {
+        // Rules with names have a limit of their own.
+        if self.has_names() {
+            return Extent::of([], 0);
+        }
+        let zones = |peers: &Peers| peers.zones.as_ref().map_or(0, Zones::count);
+        let [network, port, outside] =
+            [NetworkEntry::LEN, PortEntry::LEN, OutsideEntry::LEN].map(|len| len as u128);
+        let [from, to] = [&self.from, &self.to].map(|it| u128::from(zones(it)));
+        let bytes = |services: usize| {
+            let services = services as u128;
+            let (between_zones, anywhere) = match self.traffic.is_all() {
+                true => (services * network, services * network),
+                // With `outside`, each service needs two entries, one for IPv4 and one for IPv6.
+                false => (services * port, services * 2 * outside),
+            };
+            let remote = |peers: &Peers| {
+                u128::from(peers.outside) * anywhere
+                    + peers.networks.len() as u128 * services * outside
+            };
+            from * to * between_zones + from * remote(&self.to) + to * remote(&self.from)
+        };
+        let (services, protocols) = (
+            self.traffic.services().len(),
+            self.traffic.protocol_ranges().len(),
+        );
+        let paths = self.traffic.unix.iter();
+        let paths: usize = paths.map(|path| UnixEntry::LEN + path.len()).sum();
+        let peers = |peers: &Peers| zones(peers) + peers.remotes().count() as u64;
+        let all = (services + protocols + self.traffic.unix.len()) as u64;
+        Extent {
+            factors: [peers(&self.from), peers(&self.to), all, 1, 1, 1],
+            bytes: [
+                bytes(services) + from * to * paths as u128,
+                bytes(protocols),
+            ],
+        }
     }
 }

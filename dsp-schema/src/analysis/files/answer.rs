@@ -4,7 +4,7 @@
 use crate::analysis::partition::Parts;
 use crate::analysis::space::{PHASE, TIME};
 use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
-use crate::policy::{FilePath, FileRule};
+use crate::policy::FilePath;
 use dsi_engine::files::{
     Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components,
 };
@@ -197,18 +197,18 @@ impl FileAnswer {
 pub struct FileAnalysis<'p> {
     pub(super) policy: &'p Compiled,
     pub(super) tree: Tree<Heap>,
-    /// The rules with conditions, by path.
-    conditional: HashMap<&'p FilePath, Vec<(&'p FileRule, FileRole)>>,
+    /// The zone, condition and role of each rule with conditions, by path.
+    conditional: HashMap<&'p FilePath, Vec<(ScId, Condition, FileRole)>>,
 }
 
 impl<'p> FileAnalysis<'p> {
     /// Arranges the file rules as the module does.
     pub fn new(policy: &'p Compiled) -> Self {
         let mut conditional: HashMap<_, Vec<_>> = HashMap::new();
-        for (rule, listed) in policy.files.paths() {
+        for (rule, zone, listed) in policy.model.paths() {
             if !rule.condition.is_none() {
                 let rules = conditional.entry(&listed.path).or_default();
-                rules.push((rule, listed.role));
+                rules.push((zone, rule.condition, listed.role));
             }
         }
         Self {
@@ -241,8 +241,8 @@ impl<'p> FileAnalysis<'p> {
         let above = path.ancestors().filter_map(|it| self.conditional.get(&it));
         above
             .flatten()
-            .filter(|(rule, role)| rule.zone == zone || *role == FileRole::Private)
-            .map(|(rule, _)| rule.condition)
+            .filter(|(owner, _, role)| *owner == zone || *role == FileRole::Private)
+            .map(|(_, condition, _)| *condition)
             .collect()
     }
 

@@ -94,9 +94,9 @@ struct Listing {
 fn listings(policies: [&Compiled; 2]) -> BTreeMap<&FilePath, Listing> {
     let mut all: BTreeMap<_, Listing> = BTreeMap::new();
     for (side, policy) in policies.into_iter().enumerate() {
-        for (rule, listed) in policy.files.paths() {
+        for (rule, zone, listed) in policy.model.paths() {
             let zones = &mut all.entry(&listed.path).or_default().zones;
-            let marks = &mut zones.entry(rule.zone).or_default()[side];
+            let marks = &mut zones.entry(zone).or_default()[side];
             marks
                 .entry((listed.role, rule.condition))
                 .or_insert(rule.id);
@@ -127,10 +127,12 @@ pub fn file_difference(before: &Compiled, after: &Compiled) -> FileDifference {
         found: BTreeMap::new(),
     };
     // Only a zone with a rule or a mode of its own can differ from one that neither policy mentions.
-    let own = policies.iter().flat_map(|it| it.files.zone_modes.keys());
-    let own: BTreeSet<ScId> = own.copied().collect();
-    let with_rules = policies.iter().flat_map(|it| &it.files.rules);
-    let with_rules: BTreeSet<ScId> = with_rules.map(|rule| rule.zone).collect();
+    let own = policies
+        .iter()
+        .flat_map(|it| it.model.file_modes().into_keys());
+    let own: BTreeSet<ScId> = own.collect();
+    let with_rules = policies.iter().flat_map(|it| it.model.paths());
+    let with_rules: BTreeSet<ScId> = with_rules.map(|(_, zone, _)| zone).collect();
     let mut zones = (ScId::DEFAULT.0 + 1..).map(ScId);
     let unmentioned = zones.find(|zone| !own.contains(zone) && !with_rules.contains(zone));
     let (mut modes, mut classes) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());

@@ -11,8 +11,7 @@ use crate::analysis::{
     Space, Step, Verdict, When, Within,
 };
 use crate::check::protocols::bare_denies;
-use crate::policy::Scope;
-use crate::policy::short_form::Peers;
+use crate::policy::Peers;
 use dsi_engine::image::{NodeLimit, OutsideEntry};
 use dsi_engine::protocols::{Far, MASK, Opener, SCTP};
 use dsi_engine::{Condition, Decision, Image, Reason, ScId, SnId, SocketPermission};
@@ -245,16 +244,12 @@ impl<'p> ProtocolAnalysis<'p> {
             near.zones.as_ref().is_some_and(|it| it.contains(zone.scid))
                 && (far.outside || far.networks.iter().any(overlaps))
         };
-        let deny = bare_denies(&self.policy.dsp).find(|(rule, it)| {
+        let deny = bare_denies(&self.policy.model).find(|(rule, it)| {
             let is_enforced =
                 !rule.condition.staged && when.time.unwrap_or(0) < rule.condition.until;
-            let is_here = |scope: &Scope| {
-                let ends = [&scope.source_nodes, &scope.target_nodes];
-                zone.node.is_none() || ends.iter().all(|it| it.contains(zone.node))
-            };
-            is_enforced
-                && self.policy.scopes().get(&rule.id).is_none_or(is_here)
-                && (covers(&it.from, &it.to) || covers(&it.to, &it.from))
+            let ends = [&it.from_nodes, &it.to_nodes];
+            let is_here = zone.node.is_none() || ends.iter().all(|it| it.contains(zone.node));
+            is_enforced && is_here && (covers(&it.from, &it.to) || covers(&it.to, &it.from))
         });
         deny.map(|(rule, _)| rule.id)
     }

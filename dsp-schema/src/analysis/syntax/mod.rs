@@ -122,7 +122,7 @@ fn read<T>(
     parse: impl FnOnce(&mut Reader<'_>, std::ops::Range<usize>) -> Option<T>,
 ) -> Result<T, Diagnostics> {
     let source = Source::new(name, text);
-    let mut reader = Reader::with_names_of(&source, policy.document());
+    let mut reader = Reader::with_names_of(&source, &policy.model);
     let end = text.trim_end().len();
     let found = parse(&mut reader, end..end);
     let faults = reader.faults;
@@ -146,7 +146,7 @@ fn expectations(
     let text = encoding::decode(name, bytes)?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     let source = Source::new(name, text);
-    let mut reader = Reader::with_names_of(&source, policy.document());
+    let mut reader = Reader::with_names_of(&source, &policy.model);
     let mut found = Expectations::default();
     let mut offset = 0;
     for (line, whole) in (1..).zip(text.split('\n')) {

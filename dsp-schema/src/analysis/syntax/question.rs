@@ -10,7 +10,7 @@ use crate::analysis::paths::SocketPath;
 use crate::analysis::question::{End, Program, Question, When};
 use crate::diagnostics::{DiagnosticKind, nearest, shown};
 use crate::parse::{Reader, Value, Zone};
-use crate::policy::short_form::is_program_path;
+use crate::policy::is_program_path;
 use dsi_engine::{ScId, SnId};
 use std::ops::Range;
 

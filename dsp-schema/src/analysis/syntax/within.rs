@@ -8,8 +8,8 @@ use crate::analysis::question::Within;
 use crate::analysis::sets::{addresses_of, ports_of};
 use crate::diagnostics::{Report, nearest, shown};
 use crate::parse::{Reader, Value};
+use crate::policy::Names;
 use crate::policy::Sets;
-use crate::policy::names::Names;
 use dsi_engine::SnId;
 
 /// Replaces each name of a set by the words for all addresses or ports, and returns the sets.

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A policy as a whole: its settings, its declarations and its rules.
+
+use super::access::{Access, Peers};
+use super::declarations::{Context, Group, Node, Part};
+use super::files::ListedPath;
+use super::members::{Nodes, Zones};
+use super::rule::{Body, Rule};
+use super::sets::Sets;
+use dsi_engine::files::FileMode;
+use dsi_engine::{Mode, ScId};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A checked distributed security policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Policy {
+    pub(crate) version_label: Option<String>,
+    pub(crate) mode: Mode,
+    pub(crate) default_allow: bool,
+    /// Whether denied packets are answered with a rejection; otherwise they are dropped.
+    pub(crate) reject: bool,
+    /// Whether the module may be unloaded while the policy is enforcing.
+    pub(crate) unload: bool,
+    /// Whether each TCP segment carries a label; otherwise only the handshake's segments do.
+    pub(crate) every_packet: bool,
+    /// Whether a node is quarantined when a peer proves that it holds one of the node's former keys. Only the servers
+    /// use this setting; it is not in the image.
+    pub(crate) quarantine: bool,
+    /// Whether the kernel's own sockets, such as those of NFS, are checked as `default`; otherwise they are exempt.
+    pub(crate) kernel_as_default: bool,
+    /// Whether all traffic between nodes must use the tunnel.
+    pub(crate) encrypt_all: bool,
+    /// Whether managers close their nodes to non-members.
+    pub(crate) perimeter: bool,
+    /// The attribute `files`.
+    pub(crate) file_mode: Option<FileMode>,
+    /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
+    pub(crate) resolvers: Option<Peers>,
+    pub(crate) contexts: Vec<Context>,
+    pub(crate) groups: Vec<Group<Zones>>,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) node_groups: Vec<Group<Nodes>>,
+    pub(crate) sets: Sets,
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) parts: Vec<Part>,
+    /// The location of the name in the start tag of `<DSP>`, as a range of the document's bytes.
+    pub(crate) root: Range<usize>,
+    pub(crate) source_sha256: [u8; 32],
+}
+
+impl Policy {
+    /// An enforcing policy without declarations and rules.
+    pub(crate) fn empty() -> Self {
+        Self {
+            version_label: None,
+            mode: Mode::Enforcing,
+            default_allow: false,
+            reject: false,
+            unload: false,
+            every_packet: false,
+            quarantine: false,
+            kernel_as_default: false,
+            encrypt_all: false,
+            perimeter: false,
+            file_mode: None,
+            resolvers: None,
+            contexts: Vec::new(),
+            groups: Vec::new(),
+            nodes: Vec::new(),
+            node_groups: Vec::new(),
+            sets: Sets::default(),
+            rules: Vec::new(),
+            parts: Vec::new(),
+            root: 0..0,
+            source_sha256: [0; 32],
+        }
+    }
+
+    /// The author's label for this version of the policy.
+    pub fn version_label(&self) -> Option<&str> {
+        self.version_label.as_deref()
+    }
+
+    /// Permissive or enforcing.
+    pub const fn mode(&self) -> Mode {
+        self.mode
+    }
+
+    /// Whether an access that no rule covers is allowed.
+    pub const fn default_allow(&self) -> bool {
+        self.default_allow
+    }
+
+    /// Whether the policy has `copied_key="quarantine"`.
+    pub const fn quarantines(&self) -> bool {
+        self.quarantine
+    }
+
+    /// The zones that the policy declares, by `<context>` or by `<zone>`.
+    pub fn contexts(&self) -> &[Context] {
+        &self.contexts
+    }
+
+    /// The zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
+    pub fn named_zones(&self) -> Vec<(u32, String)> {
+        let single = self.contexts.iter().filter(|it| it.scid == it.last);
+        let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
+        zones.sort_unstable();
+        zones
+    }
+
+    /// The groups of zones.
+    pub fn groups(&self) -> &[Group<Zones>] {
+        &self.groups
+    }
+
+    /// The nodes that the policy declares.
+    pub fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// The included files, which other operators write.
+    pub fn parts(&self) -> &[Part] {
+        &self.parts
+    }
+
+    /// SHA-256 of the XML. For several files, that of the output of [`files::pack`](crate::input::files::pack).
+    pub const fn source_sha256(&self) -> &[u8; 32] {
+        &self.source_sha256
+    }
+
+    /// The rules in document order, except that all `<files>` come last.
+    pub fn rules(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    /// The rule with this number.
+    pub fn rule(&self, id: u32) -> Option<&Rule> {
+        self.rules.get(usize::try_from(id.checked_sub(1)?).ok()?)
+    }
+
+    /// Whether any file of the policy has a `<zone>`, an `<allow>` or a `<deny>`.
+    pub fn uses_short_form(&self) -> bool {
+        self.rules.iter().any(|rule| rule.body.is_short())
+    }
+
+    /// The part that contains a rule; `None` for a rule of the main document.
+    pub(crate) fn part(&self, rule: &Rule) -> Option<&Part> {
+        self.parts.get(rule.part.checked_sub(1)?)
+    }
+
+    /// Each `<allow>` and `<deny>`.
+    pub(crate) fn accesses(&self) -> impl Iterator<Item = (&Rule, &Access)> {
+        self.rules.iter().filter_map(|rule| match &rule.body {
+            Body::Access(access) => Some((rule, &**access)),
+            _ => None,
+        })
+    }
+
+    /// Each `<allow>` with `names`.
+    pub(crate) fn host_rules(&self) -> impl Iterator<Item = (&Rule, &Access)> {
+        self.accesses().filter(|(_, it)| it.has_names())
+    }
+
+    /// The index of the first `<files>` among the rules.
+    pub(crate) fn first_file_rule(&self) -> usize {
+        (self.rules).partition_point(|rule| !matches!(rule.body, Body::Files { .. }))
+    }
+
+    /// Every path of every `<files>`, with its rule and zone.
+    pub fn paths(&self) -> impl Iterator<Item = (&Rule, ScId, &ListedPath)> {
+        let rules = self.rules[self.first_file_rule()..].iter();
+        let lists = rules.filter_map(|rule| match &rule.body {
+            Body::Files { zone, paths } => Some(paths.iter().map(move |path| (rule, *zone, path))),
+            _ => None,
+        });
+        lists.flatten()
+    }
+
+    /// The attribute `files` of `<DSP>`.
+    pub const fn file_mode(&self) -> Option<FileMode> {
+        self.file_mode
+    }
+
+    /// The attribute `files` of each `<zone>` that has it.
+    pub fn file_modes(&self) -> BTreeMap<ScId, FileMode> {
+        let modes = self.rules.iter().filter_map(|rule| match rule.body {
+            Body::Zone {
+                zone, file_mode, ..
+            } => Some((zone, file_mode?)),
+            _ => None,
+        });
+        modes.collect()
+    }
+}
