@@ -32,13 +32,17 @@ mod processes;
 mod programs;
 mod proposal;
 mod protocols;
+mod query;
 mod question;
 mod set;
 mod sets;
 mod space;
-mod syntax;
+pub(crate) mod syntax;
 mod workloads;
 
+pub use crate::compat::questions::{
+    Expectation, Expectations, FileExpectation, ProtocolExpectation,
+};
 pub use answer::{Answer, Case, Finding, Step, Verdict};
 pub use change::{Change, ChangeKind, Difference, Setting};
 pub use compiled::{AnalysisError, Compiled};
@@ -47,8 +51,8 @@ pub use describe::{Describer, SetSummary, Span};
 pub use difference::difference;
 pub(crate) use explain::rule_called;
 pub use files::{
-    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileDifference, FileExpectation,
-    FileFinding, FileQuestion, FileSubject, ModeChange, file_difference,
+    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileDifference, FileFinding,
+    FileQuestion, FileSubject, ModeChange, file_difference,
 };
 pub use grant::{Grant, Obstacle};
 pub use hosts::{HostChange, HostDifference, host_difference};
@@ -61,10 +65,10 @@ pub use paths::SocketPath;
 pub use programs::Programs;
 pub use proposal::{Proposal, ProposalError};
 pub use protocols::{
-    ProtocolAnalysis, ProtocolChange, ProtocolDifference, ProtocolExpectation, ProtocolPeer,
-    ProtocolQuestion, protocol_difference,
+    ProtocolAnalysis, ProtocolChange, ProtocolDifference, ProtocolPeer, ProtocolQuestion,
+    protocol_difference,
 };
-pub use question::{End, Expectation, Program, Question, When, Within};
+pub use query::{ExpectedAnswer, Query, Topic};
+pub use question::{End, Program, Question, When, Within};
 pub use set::Set;
 pub use space::{Point, Space};
-pub use syntax::Expectations;

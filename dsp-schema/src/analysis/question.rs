@@ -134,21 +134,6 @@ impl Question {
     }
 }
 
-/// A question with its expected answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expectation {
-    /// The line number in the file of expectations.
-    pub line: usize,
-    /// The expectation as it was written, without comments.
-    pub text: String,
-    /// Whether the access is expected to be allowed.
-    pub allowed: bool,
-    /// The access that is tested.
-    pub question: Question,
-    /// The phase, time and process that the question is limited to.
-    pub when: When,
-}
-
 /// The phase, time and process that a question is limited to. What it leaves open ranges over all values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct When {

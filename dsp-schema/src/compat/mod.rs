@@ -13,3 +13,4 @@ pub(crate) mod functions;
 pub(crate) mod image;
 mod import;
 pub mod model;
+pub(crate) mod questions;

@@ -98,22 +98,6 @@ impl Object for FileQuestion {
     }
 }
 
-/// A question about a file, with its expected answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FileExpectation {
-    /// The line number in the file of expectations.
-    pub line: usize,
-    /// The expectation as it was written, without comments.
-    pub text: String,
-    /// Whether the access is expected to be allowed.
-    pub allowed: bool,
-    /// The access that is tested.
-    pub question: FileQuestion,
-    /// The phase and time that the question is limited to.
-    pub when: When,
-}
-
 /// What decides an access to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]

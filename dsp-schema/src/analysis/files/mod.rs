@@ -5,8 +5,6 @@ mod answer;
 mod difference;
 mod words;
 
-pub use answer::{
-    FileAnalysis, FileAnswer, FileCase, FileCause, FileExpectation, FileFinding, FileQuestion,
-};
+pub use answer::{FileAnalysis, FileAnswer, FileCase, FileCause, FileFinding, FileQuestion};
 pub(super) use answer::{always, periods};
 pub use difference::{FileChange, FileDifference, FileSubject, ModeChange, file_difference};

@@ -70,22 +70,6 @@ impl ProtocolQuestion {
     }
 }
 
-/// A question about a protocol, with its expected answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ProtocolExpectation {
-    /// The line number in the file of expectations.
-    pub line: usize,
-    /// The expectation as it was written, without comments.
-    pub text: String,
-    /// Whether the access is expected to be allowed.
-    pub allowed: bool,
-    /// The access that is tested.
-    pub question: ProtocolQuestion,
-    /// The phase and time that the question is limited to.
-    pub when: When,
-}
-
 /// A policy's entries for protocols, arranged for questions.
 pub struct ProtocolAnalysis<'p> {
     pub(super) policy: &'p Compiled,

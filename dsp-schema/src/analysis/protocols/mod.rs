@@ -4,5 +4,5 @@
 mod answer;
 mod difference;
 
-pub use answer::{ProtocolAnalysis, ProtocolExpectation, ProtocolQuestion};
+pub use answer::{ProtocolAnalysis, ProtocolQuestion};
 pub use difference::{ProtocolChange, ProtocolDifference, ProtocolPeer, protocol_difference};

@@ -12,7 +12,7 @@ use std::ops::Range;
 const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
 
 /// Whether a question is about a file. One with a path and an unknown permission is taken to be.
-pub(super) fn is_about_file(words: &[Value]) -> bool {
+pub(crate) fn is_about_file(words: &[Value]) -> bool {
     let Some(permission) = words.get(1).map(|word| &word.text) else {
         return false;
     };

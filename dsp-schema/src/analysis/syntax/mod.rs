@@ -17,114 +17,101 @@ mod verb;
 mod within;
 
 use super::compiled::Compiled;
-use super::files::{FileExpectation, FileQuestion};
-use super::protocols::{ProtocolExpectation, ProtocolQuestion};
-use super::question::{Expectation, Question, When, Within};
+use super::query::{ExpectedAnswer, Query, Topic};
+use super::question::{When, Within};
 use crate::diagnostics::{DiagnosticKind, Diagnostics, Report, Source};
 use crate::input::encoding;
 use crate::language::MAX_SOURCE_LEN;
-use crate::parse::Reader;
-use file::is_about_file;
-use protocol::is_about_protocol;
-use std::collections::BTreeMap;
-use tokens::words;
+use crate::parse::{Reader, Value};
+use std::ops::Range;
 use verb::classes_of;
 use within::take_sets;
 
-/// The contents of a file of expectations.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Expectations {
-    /// Those about files.
-    pub files: Vec<FileExpectation>,
-    /// Those about IP protocols.
-    pub protocols: Vec<ProtocolExpectation>,
-    /// All others.
-    pub others: Vec<Expectation>,
-    /// What narrows an expectation, by its line. Most lines have nothing.
-    pub within: BTreeMap<usize, Within>,
-}
+pub(crate) use file::is_about_file;
+pub(crate) use protocol::is_about_protocol;
+pub(crate) use tokens::words;
+
+/// Parses the words of a question. The range is where a missing word is reported.
+pub(crate) type Syntax =
+    fn(&mut Reader<'_>, &Compiled, &mut [Value], Range<usize>) -> Option<Vec<Query>>;
 
 impl Compiled {
-    /// Parses a question's text into one question for each permission class that has the named permission, and the
-    /// phase, time and process that they are limited to. `name` is the text's name in error messages.
-    pub fn questions(&self, name: &str, text: &str) -> Result<(Vec<Question>, When), Diagnostics> {
-        read(name, text, self, |reader, end| {
-            reader.question(self, &words(text, 0), end)
-        })
+    /// Parses a question's text into one query for each permission class that has the named permission. `name` is the
+    /// text's name in error messages.
+    pub fn queries(&self, name: &str, text: &str) -> Result<Vec<Query>, Diagnostics> {
+        read(name, text, self, any_query)
     }
 
-    /// The same, for a question that may name sets or a host.
-    pub fn questions_within(
+    /// Parses a file of questions about this policy, each with its expected answer.
+    pub fn expected_answers(
         &self,
         name: &str,
-        text: &str,
-    ) -> Result<(Vec<Question>, When, Within), Diagnostics> {
-        let mut words = words(text, 0);
-        let mut within = take_sets(&mut words, &self.names.sets);
-        read(name, text, self, |reader, end| {
-            reader.take_places(&mut words, &self.names, &mut within);
-            reader.question(self, &words, end)
-        })
-        .map(|(questions, when)| (questions, when, within))
-    }
-
-    /// Parses a question about a file; `None` if the text asks about something else.
-    pub fn file_question(
-        &self,
-        name: &str,
-        text: &str,
-    ) -> Result<Option<(FileQuestion, When)>, Diagnostics> {
-        let words = words(text, 0);
-        if !is_about_file(&words) {
-            return Ok(None);
-        }
-        read(name, text, self, |reader, end| {
-            reader.file_question(&words, end)
-        })
-        .map(Some)
-    }
-
-    /// Parses a question about an IP protocol; `None` if the text asks about something else.
-    pub fn protocol_question(
-        &self,
-        name: &str,
-        text: &str,
-    ) -> Result<Option<(ProtocolQuestion, When, Within)>, Diagnostics> {
-        let mut words = words(text, 0);
-        let within = take_sets(&mut words, &self.names.sets);
-        if !is_about_protocol(&words) {
-            return Ok(None);
-        }
-        read(name, text, self, |reader, end| {
-            reader.protocol_question(&words, end)
-        })
-        .map(|(question, when)| Some((question, when, within)))
-    }
-
-    /// Parses a file of questions about this policy, each with its expected answer. It refuses those about files and
-    /// protocols, and those that name sets.
-    pub fn expectations(&self, name: &str, bytes: &[u8]) -> Result<Vec<Expectation>, Diagnostics> {
-        Ok(expectations(name, bytes, self, false)?.others)
-    }
-
-    /// The same, with all kinds of expectations.
-    pub fn all_expectations(&self, name: &str, bytes: &[u8]) -> Result<Expectations, Diagnostics> {
-        expectations(name, bytes, self, true)
+        bytes: &[u8],
+    ) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
+        expectations(name, bytes, self, any_query)
     }
 }
 
-/// Runs `parse` on a line, with the location at which to report a missing word.
-fn read<T>(
+/// The [`Syntax`] of all questions.
+fn any_query(
+    reader: &mut Reader<'_>,
+    policy: &Compiled,
+    words: &mut [Value],
+    end: Range<usize>,
+) -> Option<Vec<Query>> {
+    if is_about_protocol(words) {
+        let within = take_sets(words, &policy.names.sets);
+        let (question, when) = reader.protocol_question(words, end)?;
+        Some(queries([Topic::Protocol(question)], &when, &within))
+    } else if is_about_file(words) {
+        let (question, when) = reader.file_question(words, end)?;
+        Some(queries([Topic::File(question)], &when, &Within::default()))
+    } else {
+        access_query(reader, policy, words, end)
+    }
+}
+
+/// The [`Syntax`] of the questions that are about neither files nor protocols.
+pub(crate) fn access_query(
+    reader: &mut Reader<'_>,
+    policy: &Compiled,
+    words: &mut [Value],
+    end: Range<usize>,
+) -> Option<Vec<Query>> {
+    let mut within = take_sets(words, &policy.names.sets);
+    reader.take_places(words, &policy.names, &mut within);
+    let (questions, when) = reader.question(policy, words, end)?;
+    Some(queries(
+        questions.into_iter().map(Topic::Access),
+        &when,
+        &within,
+    ))
+}
+
+pub(crate) fn queries(
+    topics: impl IntoIterator<Item = Topic>,
+    when: &When,
+    within: &Within,
+) -> Vec<Query> {
+    let query = |topic| Query {
+        topic,
+        when: when.clone(),
+        within: within.clone(),
+    };
+    topics.into_iter().map(query).collect()
+}
+
+/// Reads one question.
+pub(crate) fn read(
     name: &str,
     text: &str,
     policy: &Compiled,
-    parse: impl FnOnce(&mut Reader<'_>, std::ops::Range<usize>) -> Option<T>,
-) -> Result<T, Diagnostics> {
+    syntax: Syntax,
+) -> Result<Vec<Query>, Diagnostics> {
     let source = Source::new(name, text);
     let mut reader = Reader::with_names_of(&source, &policy.model);
     let end = text.trim_end().len();
-    let found = parse(&mut reader, end..end);
+    let found = syntax(&mut reader, policy, &mut words(text, 0), end..end);
     let faults = reader.faults;
     match found {
         Some(found) if faults.is_empty() => Ok(found),
@@ -133,12 +120,12 @@ fn read<T>(
 }
 
 /// Reads a file of expectations; `#` starts a comment.
-fn expectations(
+pub(crate) fn expectations(
     name: &str,
     bytes: &[u8],
     policy: &Compiled,
-    takes_all: bool,
-) -> Result<Expectations, Diagnostics> {
+    syntax: Syntax,
+) -> Result<Vec<ExpectedAnswer>, Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         let fault = Report::of(DiagnosticKind::TooLarge { len: bytes.len() }, 0..0);
         return Err(Diagnostics::new(Source::new(name, ""), vec![fault]));
@@ -147,67 +134,32 @@ fn expectations(
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     let source = Source::new(name, text);
     let mut reader = Reader::with_names_of(&source, &policy.model);
-    let mut found = Expectations::default();
+    let mut found = Vec::new();
     let mut offset = 0;
     for (line, whole) in (1..).zip(text.split('\n')) {
         let said = whole.split('#').next().unwrap_or("");
-        let mut words = words(said, offset);
-        if let Some(question) = words.get_mut(1..).filter(|_| takes_all) {
-            let mut within = take_sets(question, &policy.names.sets);
-            reader.take_places(question, &policy.names, &mut within);
-            found
-                .within
-                .extend((!within.is_any()).then_some((line, within)));
-        }
-        if let [first, question @ ..] = words.as_slice() {
+        if let [first, question @ ..] = &mut words(said, offset)[..] {
             let end = offset + said.trim_end().len();
             let allowed = reader.keyword(first, "expectation", &["allow", "deny"]);
-            if takes_all && is_about_protocol(question) {
-                let asked = reader.protocol_question(question, end..end);
-                found
-                    .protocols
-                    .extend(asked.map(|(question, when)| ProtocolExpectation {
-                        line,
-                        text: said.trim().to_owned(),
-                        allowed: allowed == Some("allow"),
-                        question,
-                        when,
-                    }));
-            } else if takes_all && is_about_file(question) {
-                let asked = reader.file_question(question, end..end);
-                found
-                    .files
-                    .extend(asked.map(|(question, when)| FileExpectation {
-                        line,
-                        text: said.trim().to_owned(),
-                        allowed: allowed == Some("allow"),
-                        question,
-                        when,
-                    }));
-            } else if let (Some(allowed), Some((asked, when))) =
-                (allowed, reader.question(policy, question, end..end))
-            {
-                let (perhaps, span) = (asked.len() > 1, question[1].span.clone());
-                match asked.into_iter().next() {
-                    Some(question) if !perhaps => found.others.push(Expectation {
-                        line,
-                        text: said.trim().to_owned(),
-                        allowed: allowed == "allow",
-                        question,
-                        when,
-                    }),
-                    _ => {
-                        let word = question[1].text.clone();
-                        let classes = classes_of(&word);
-                        reader.fault(DiagnosticKind::Ambiguous { word, classes }, span);
-                    }
+            let asked = syntax(&mut reader, policy, question, end..end);
+            match allowed.zip(asked.map(<[Query; 1]>::try_from)) {
+                Some((allowed, Ok([query]))) => found.push(ExpectedAnswer {
+                    line,
+                    text: said.trim().to_owned(),
+                    allowed: allowed == "allow",
+                    query,
+                }),
+                Some(_) => {
+                    let Value { text: word, span } = question[1].clone();
+                    let classes = classes_of(&word);
+                    reader.fault(DiagnosticKind::Ambiguous { word, classes }, span);
                 }
+                None => {}
             }
         }
         offset += whole.len() + 1;
     }
-    let is_empty = found.others.is_empty() && found.files.is_empty() && found.protocols.is_empty();
-    if is_empty && reader.faults.is_empty() {
+    if found.is_empty() && reader.faults.is_empty() {
         // A file without expectations is an error, because every policy would pass it.
         let kind = DiagnosticKind::MissingPart {
             what: "expectation",

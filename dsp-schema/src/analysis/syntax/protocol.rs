@@ -11,7 +11,7 @@ use dsi_engine::protocols::from_name;
 use std::ops::Range;
 
 /// Whether a question is about a protocol. A number needs the class.
-pub(super) fn is_about_protocol(words: &[Value]) -> bool {
+pub(crate) fn is_about_protocol(words: &[Value]) -> bool {
     words
         .get(1)
         .is_some_and(|word| match word.text.split_once(':') {

@@ -17,7 +17,7 @@ use std::ops::Range;
 impl Reader<'_> {
     /// Parses one question, or one for each permission class that has the named permission. `end` is where a missing
     /// word is reported.
-    pub(super) fn question(
+    pub(crate) fn question(
         &mut self,
         policy: &Compiled,
         words: &[Value],

@@ -6,7 +6,7 @@ use crate::text::is_blank;
 use std::ops::Range;
 
 /// The words of a text that starts at an offset of the source.
-pub(super) fn words(text: &str, offset: usize) -> Vec<Value> {
+pub(crate) fn words(text: &str, offset: usize) -> Vec<Value> {
     text.split(|c: char| is_blank(c) || c.is_ascii_whitespace())
         .filter(|word| !word.is_empty())
         .map(|word| {

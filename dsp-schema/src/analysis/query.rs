@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! A question of any kind, as the command line and files of expectations ask it.
+
+use super::files::FileQuestion;
+use super::protocols::ProtocolQuestion;
+use super::question::{Question, When, Within};
+
+/// What a [`Query`] asks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Topic {
+    /// A permission, or where a process runs.
+    Access(Question),
+    /// An access to a file.
+    File(FileQuestion),
+    /// The packets or sockets of an IP protocol.
+    Protocol(ProtocolQuestion),
+}
+
+/// A question, with all that limits it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Query {
+    pub(crate) topic: Topic,
+    pub(crate) when: When,
+    pub(crate) within: Within,
+}
+
+impl Query {
+    /// What is asked.
+    pub const fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// The phase, time and process that the question is limited to.
+    pub const fn when(&self) -> &When {
+        &self.when
+    }
+
+    /// The sets, host and node that the question is limited to.
+    pub const fn within(&self) -> &Within {
+        &self.within
+    }
+}
+
+/// A line of a file of expectations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExpectedAnswer {
+    pub(crate) line: usize,
+    pub(crate) text: String,
+    pub(crate) allowed: bool,
+    pub(crate) query: Query,
+}
+
+impl ExpectedAnswer {
+    /// The line number.
+    pub const fn line(&self) -> usize {
+        self.line
+    }
+
+    /// The line as it was written, without comments.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Whether the access is expected to be allowed.
+    pub const fn is_allowed(&self) -> bool {
+        self.allowed
+    }
+
+    /// The question.
+    pub const fn query(&self) -> &Query {
+        &self.query
+    }
+}
