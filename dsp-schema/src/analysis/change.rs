@@ -273,23 +273,3 @@ impl Change {
         }
     }
 }
-
-/// All that differs between two policies.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Difference {
-    /// The changed attributes of the document. If `default` is among them, every decision that no rule of either policy
-    /// makes differs too.
-    pub settings: Vec<Setting>,
-    /// The changed decisions that a rule of either policy makes.
-    pub changes: Vec<Change>,
-    /// Whether the comparison has stopped early, so that more decisions may differ than are listed. Rules that cross each
-    /// other make a number of cases that is quadratic in the size of the documents.
-    pub incomplete: bool,
-}
-
-impl Difference {
-    /// Whether no decision differs, as far as a complete comparison shows.
-    pub fn is_empty(&self) -> bool {
-        self.settings.is_empty() && self.changes.is_empty() && !self.incomplete
-    }
-}

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Policy analysis: what a policy would decide, before any node has it. It answers one question ([`Compiled::answer`])
-//! or a file of expectations ([`Compiled::expectations`]), lists every decision in which two policies differ
-//! ([`difference()`]), and proposes the narrowest rules that allow a denied access ([`Compiled::propose`]).
-//! [`FileAnalysis`] and [`file_difference`] do the same for file rules, and [`ProtocolAnalysis`] and
-//! [`protocol_difference`] for IP protocols. [`host_difference`] compares the rules with `names`.
+//! Policy analysis: what a policy would decide, before any node has it. It parses and answers questions ([`Query`]), lists
+//! every decision in which two policies differ ([`PolicyDifference`]), and proposes the narrowest rules that allow a
+//! denied access ([`Compiled::propose`]).
 //!
 //! **Invariant.** Every answer comes from the engine: the functions that the kernel calls, applied to the compiled
 //! image. This module only chooses the questions to evaluate (`partition`) and describes the results.
@@ -12,14 +10,15 @@ mod allow;
 mod answer;
 mod change;
 mod claims;
+mod comparison;
 mod compiled;
 mod containers;
+pub(crate) mod decisions;
 mod describe;
-mod difference;
 mod explain;
-mod files;
+pub(crate) mod files;
 mod grant;
-mod hosts;
+pub(crate) mod hosts;
 pub mod identities;
 mod insert;
 mod lockout;
@@ -31,7 +30,7 @@ mod paths;
 mod processes;
 mod programs;
 mod proposal;
-mod protocols;
+pub(crate) mod protocols;
 mod query;
 mod question;
 mod set;
@@ -40,22 +39,26 @@ mod space;
 pub(crate) mod syntax;
 mod workloads;
 
+pub use crate::compat::differences::{
+    Difference, FileDifference, HostDifference, ProtocolDifference, difference, file_difference,
+    host_difference, protocol_difference,
+};
 pub use crate::compat::questions::{
     Expectation, Expectations, FileExpectation, ProtocolExpectation,
 };
 pub use answer::{Answer, Case, Finding, Step, Verdict};
-pub use change::{Change, ChangeKind, Difference, Setting};
+pub use change::{Change, ChangeKind, Setting};
+pub use comparison::{PolicyChange, PolicyDifference};
 pub use compiled::{AnalysisError, Compiled};
 pub use containers::container_changes;
 pub use describe::{Describer, SetSummary, Span};
-pub use difference::difference;
 pub(crate) use explain::rule_called;
 pub use files::{
-    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileDifference, FileFinding,
-    FileQuestion, FileSubject, ModeChange, file_difference,
+    FileAnalysis, FileAnswer, FileCase, FileCause, FileChange, FileFinding, FileQuestion,
+    FileSubject, ModeChange,
 };
 pub use grant::{Grant, Obstacle};
-pub use hosts::{HostChange, HostDifference, host_difference};
+pub use hosts::HostChange;
 pub use insert::{Addition, FileAddition, with_files, with_rules, zone_names};
 pub use lockout::{CutOff, Service, cut_off};
 pub use nodes::node_classes;
@@ -64,10 +67,7 @@ pub use pairs::{Pairing, Pairs};
 pub use paths::SocketPath;
 pub use programs::Programs;
 pub use proposal::{Proposal, ProposalError};
-pub use protocols::{
-    ProtocolAnalysis, ProtocolChange, ProtocolDifference, ProtocolPeer, ProtocolQuestion,
-    protocol_difference,
-};
+pub use protocols::{ProtocolAnalysis, ProtocolChange, ProtocolPeer, ProtocolQuestion};
 pub use query::{ExpectedAnswer, Query, Topic};
 pub use question::{End, Program, Question, When, Within};
 pub use set::Set;

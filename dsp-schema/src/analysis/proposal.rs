@@ -4,9 +4,10 @@
 //! rules state.
 
 use super::allow;
-use super::change::ChangeKind;
+use super::change::{Change, ChangeKind};
+use super::comparison::{PolicyChange, PolicyDifference};
 use super::compiled::{AnalysisError, Compiled};
-use super::difference::difference;
+use super::decisions;
 use super::grant::Obstacle;
 use super::insert::{Addition, with_rules};
 use super::operation::{AccessRequest, Operation};
@@ -139,7 +140,7 @@ impl Compiled {
 
     /// Counts the changes in `after` that none of the questions covers, or that do not allow an access.
     pub fn changes_beyond(&self, after: &Self, about: &[Question]) -> usize {
-        let difference = difference(self, after);
+        let difference = PolicyDifference::of(&[decisions::compare], self, after);
         let permissions = requested(about);
         let is_granted = |access: &AccessRequest, space: &Space, path: &str| {
             // A grant of a general operation, such as `sys_admin`, also allows the operations that it decides, such as
@@ -214,11 +215,14 @@ impl Compiled {
                 !allowed || !nodes.ranges().iter().all(named)
             }
         };
-        let changes = difference.changes.iter().filter(|c| match c.what.pairs() {
-            Some(pairs) => pairs.iter().any(|(s, t)| beyond(&c.what.between(s, t))),
-            None => beyond(&c.what),
+        let changes = difference.changes.iter().filter(|change| match change {
+            PolicyChange::Decision(Change { what, .. }) => match what.pairs() {
+                Some(pairs) => pairs.iter().any(|(s, t)| beyond(&what.between(s, t))),
+                None => beyond(what),
+            },
+            _ => true,
         });
-        difference.settings.len() + changes.count() + usize::from(difference.incomplete)
+        changes.count() + usize::from(difference.incomplete)
     }
 }
 

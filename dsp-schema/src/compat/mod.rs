@@ -5,6 +5,7 @@
 pub(crate) mod aliases;
 mod analysis;
 pub(crate) mod diagnostic;
+pub(crate) mod differences;
 pub(crate) mod document;
 mod dsp;
 mod editions;

@@ -284,7 +284,7 @@ impl<'p> FileAnalysis<'p> {
 }
 
 /// All phases and times. A decision on a file has the same domain as a system permission.
-pub(in crate::analysis) fn always() -> Space {
+pub(crate) fn always() -> Space {
     let access = AccessRequest {
         deed: Operation::Chroot,
         source: ScId::DEFAULT,

@@ -6,7 +6,7 @@
 
 use super::answer::{FileAnalysis, FileQuestion, always, periods};
 use crate::analysis::partition::Parts;
-use crate::analysis::{Compiled, Outcome, Space};
+use crate::analysis::{Compiled, Outcome, PolicyChange, PolicyDifference, Space};
 use crate::policy::FilePath;
 use dsi_engine::files::{Access, FileMode};
 use dsi_engine::image::FileRole;
@@ -51,31 +51,12 @@ pub struct FileChange {
     pub outcomes: Option<[Outcome; 2]>,
     /// The phases and times at which the access changes.
     pub space: Space,
+    /// All phases and times, of which `space` is a part.
+    pub whole: Space,
     /// The deciding rules of the old and of the new policy.
     pub rules: [BTreeSet<u32>; 2],
     /// The paths, sorted.
     pub paths: Vec<FilePath>,
-}
-
-/// All that differs between the file rules of two policies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FileDifference {
-    /// The changed modes. They stand for the decisions that no rule of either policy makes.
-    pub modes: Vec<ModeChange>,
-    /// The changes at listed paths.
-    pub changes: Vec<FileChange>,
-    /// All phases and times, of which a change's `space` is a part.
-    pub whole: Space,
-    /// Whether the comparison has stopped early, so that more differs than is listed.
-    pub incomplete: bool,
-}
-
-impl FileDifference {
-    /// Whether the policies treat files alike.
-    pub fn is_empty(&self) -> bool {
-        self.modes.is_empty() && self.changes.is_empty() && !self.incomplete
-    }
 }
 
 /// What one zone's rules say about one path in each policy, with the rules' numbers.
@@ -117,8 +98,8 @@ fn listings(policies: [&Compiled; 2]) -> BTreeMap<&FilePath, Listing> {
     all
 }
 
-/// Compares the file rules of two policies. [`difference`](crate::analysis::difference) compares everything else.
-pub fn file_difference(before: &Compiled, after: &Compiled) -> FileDifference {
+/// Adds the differences between the file rules of two policies.
+pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDifference) {
     let policies = [before, after];
     let mut comparison = Comparison {
         sides: policies.map(FileAnalysis::new),
@@ -135,16 +116,16 @@ pub fn file_difference(before: &Compiled, after: &Compiled) -> FileDifference {
     let with_rules: BTreeSet<ScId> = with_rules.map(|(_, zone, _)| zone).collect();
     let mut zones = (ScId::DEFAULT.0 + 1..).map(ScId);
     let unmentioned = zones.find(|zone| !own.contains(zone) && !with_rules.contains(zone));
-    let (mut modes, mut classes) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut classes = BTreeMap::<_, Vec<_>>::new();
     for zone in unmentioned.into_iter().chain(own) {
         let [before, after] = comparison.modes(zone);
         classes.entry([before, after]).or_default().push(zone);
         if before != after {
-            modes.push(ModeChange {
+            found.extend([PolicyChange::FileMode(ModeChange {
                 zone: (Some(zone) != unmentioned).then_some(zone),
                 before,
                 after,
-            });
+            })]);
         }
     }
     let listings = listings(policies);
@@ -168,13 +149,8 @@ pub fn file_difference(before: &Compiled, after: &Compiled) -> FileDifference {
         }
     }
     let changes = comparison.found.into_iter();
-    let changes = changes.map(|(change, paths)| FileChange { paths, ..change });
-    FileDifference {
-        modes,
-        changes: changes.collect(),
-        whole: comparison.whole,
-        incomplete: comparison.steps > STEPS,
-    }
+    found.extend(changes.map(|(change, paths)| PolicyChange::File(FileChange { paths, ..change })));
+    found.incomplete |= comparison.steps > STEPS;
 }
 
 struct Comparison<'p> {
@@ -205,6 +181,7 @@ impl Comparison<'_> {
                 accesses: Vec::new(),
                 outcomes: None,
                 space: self.whole.clone(),
+                whole: self.whole.clone(),
                 rules: marks.map(|marks| marks.values().copied().collect()),
                 paths: Vec::new(),
             });
@@ -268,6 +245,7 @@ impl Comparison<'_> {
             accesses,
             outcomes: Some(outcomes),
             space,
+            whole: self.whole.clone(),
             rules: rules.map(|rule| BTreeSet::from_iter((rule != 0).then_some(rule))),
             paths: Vec::new(),
         });

@@ -5,6 +5,8 @@ mod answer;
 mod difference;
 mod words;
 
+pub(crate) use answer::always;
+pub(super) use answer::periods;
 pub use answer::{FileAnalysis, FileAnswer, FileCase, FileCause, FileFinding, FileQuestion};
-pub(super) use answer::{always, periods};
-pub use difference::{FileChange, FileDifference, FileSubject, ModeChange, file_difference};
+pub(crate) use difference::compare;
+pub use difference::{FileChange, FileSubject, ModeChange};

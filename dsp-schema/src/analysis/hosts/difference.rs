@@ -6,7 +6,9 @@ use super::answer::Matches;
 use crate::analysis::operation::Family;
 use crate::analysis::partition::{Held, Parts, agree, survey};
 use crate::analysis::space::ADDRESS;
-use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space};
+use crate::analysis::{
+    AccessRequest, Compiled, Operation, Outcome, PolicyChange, PolicyDifference, Set, Space,
+};
 use dsi_engine::ScId;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,18 +38,8 @@ pub struct HostChange {
     pub zones: Set,
 }
 
-/// All that differs between the rules with `names` of two policies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct HostDifference {
-    /// The changes.
-    pub changes: Vec<HostChange>,
-    /// Whether the comparison has stopped early, so that more may differ than is listed.
-    pub incomplete: bool,
-}
-
-/// Compares the rules with `names` of two policies. [`difference`](crate::analysis::difference) leaves them out.
-pub fn host_difference(before: &Compiled, after: &Compiled) -> HostDifference {
+/// Adds the differences between the rules with `names` of two policies.
+pub(crate) fn compare(before: &Compiled, after: &Compiled, all: &mut PolicyDifference) {
     // For each zone, its patterns, and the number of its grants.
     let mut zones: BTreeMap<ScId, (BTreeSet<String>, usize)> = BTreeMap::new();
     for policy in [before.policy(), after.policy()] {
@@ -75,10 +67,8 @@ pub fn host_difference(before: &Compiled, after: &Compiled) -> HostDifference {
         zones: zones.into_iter().collect(),
         ..change
     });
-    HostDifference {
-        changes: changes.collect(),
-        incomplete: steps.get() > STEPS,
-    }
+    all.extend(changes.map(PolicyChange::Host));
+    all.incomplete |= steps.get() > STEPS;
 }
 
 /// How the decisions for one zone and pattern differ. The changes have no zones and patterns yet.

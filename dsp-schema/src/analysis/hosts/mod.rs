@@ -7,4 +7,5 @@ mod difference;
 
 pub(super) use addresses::opened;
 pub(super) use answer::Matches;
-pub use difference::{HostChange, HostDifference, host_difference};
+pub use difference::HostChange;
+pub(crate) use difference::compare;

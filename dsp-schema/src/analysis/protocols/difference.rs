@@ -5,7 +5,7 @@ use super::answer::{ProtocolAnalysis, regions};
 use crate::analysis::files::always;
 use crate::analysis::partition::Parts;
 use crate::analysis::space::ADDRESS;
-use crate::analysis::{Compiled, Outcome, Set, Space};
+use crate::analysis::{Compiled, Outcome, PolicyChange, PolicyDifference, Set, Space};
 use dsi_engine::ScId;
 use dsi_engine::protocols::{Far, GRANTED, Opener, SCTP};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,18 +48,8 @@ pub struct ProtocolChange {
     pub zones: Set,
 }
 
-/// All that differs between the rules for protocols of two policies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ProtocolDifference {
-    /// The changes.
-    pub changes: Vec<ProtocolChange>,
-    /// Whether the comparison has stopped early, so that more may differ than is listed.
-    pub incomplete: bool,
-}
-
-/// Compares the rules for protocols of two policies. [`difference`](crate::analysis::difference) leaves them out.
-pub fn protocol_difference(before: &Compiled, after: &Compiled) -> ProtocolDifference {
+/// Adds the differences between the rules for protocols of two policies.
+pub(crate) fn compare(before: &Compiled, after: &Compiled, all: &mut PolicyDifference) {
     let sides = [before, after].map(ProtocolAnalysis::new);
     // Without a grant in either policy, everything stays denied.
     let mut granted = BTreeSet::new();
@@ -89,10 +79,8 @@ pub fn protocol_difference(before: &Compiled, after: &Compiled) -> ProtocolDiffe
         zones: zones.into_iter().collect(),
         ..change
     });
-    ProtocolDifference {
-        changes: changes.collect(),
-        incomplete: steps > STEPS,
-    }
+    all.extend(changes.map(PolicyChange::Protocol));
+    all.incomplete |= steps > STEPS;
 }
 
 /// How the engine's decisions for a zone, a protocol and a far end differ. The changes have no zones yet.

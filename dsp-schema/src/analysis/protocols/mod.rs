@@ -5,4 +5,5 @@ mod answer;
 mod difference;
 
 pub use answer::{ProtocolAnalysis, ProtocolQuestion};
-pub use difference::{ProtocolChange, ProtocolDifference, ProtocolPeer, protocol_difference};
+pub(crate) use difference::compare;
+pub use difference::{ProtocolChange, ProtocolPeer};

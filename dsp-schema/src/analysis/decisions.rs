@@ -4,8 +4,9 @@
 //! Only the default, and what a rule of either policy mentions, can differ. Zones that no rule of either policy
 //! distinguishes are compared once, through one representative pair.
 
-use super::change::{Change, ChangeKind, Difference, Setting};
+use super::change::{Change, ChangeKind, Setting};
 use super::claims::Claim;
+use super::comparison::{PolicyChange, PolicyDifference};
 use super::compiled::Compiled;
 use super::operation::{AccessRequest, Family, Operation, Outcome};
 use super::pairs::{Pairing, Pairs, Targets, classes, unite};
@@ -33,8 +34,9 @@ const CHANGES_PER_RULE: usize = 32;
 const STEPS: usize = 10_000_000;
 const STEPS_PER_RULE: usize = 1_000;
 
-/// Compares two policies, except for their file rules, which [`file_difference`](super::file_difference) compares.
-pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
+/// Adds the differences between the settings of two policies, and between their decisions other than those on names,
+/// protocols and files.
+pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDifference) {
     let rules = before.model.rules.len() + after.model.rules.len();
     let mut comparison = Comparison {
         before,
@@ -63,11 +65,13 @@ pub fn difference(before: &Compiled, after: &Compiled) -> Difference {
     changes.extend(comparison.family(Family::Hosting));
     changes.extend(encryption(before, after));
     changes.extend(programs::changes(before, after));
-    Difference {
-        settings: settings(before, after),
-        changes,
-        incomplete: comparison.incomplete.get(),
-    }
+    found.extend(
+        settings(before, after)
+            .into_iter()
+            .map(PolicyChange::Setting),
+    );
+    found.extend(changes.into_iter().map(PolicyChange::Decision));
+    found.incomplete |= comparison.incomplete.get();
 }
 
 fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {

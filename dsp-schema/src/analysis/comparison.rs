@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! All that differs between two policies, in one list.
+
+use super::change::{Change, Setting};
+use super::compiled::Compiled;
+use super::decisions;
+use super::files::{self, FileChange, ModeChange};
+use super::hosts::{self, HostChange};
+use super::protocols::{self, ProtocolChange};
+use dsi_engine::{Mode, ScId};
+
+/// One difference between two policies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PolicyChange {
+    /// An attribute of the document. If it is `default`, every decision that no rule of either policy makes differs too.
+    Setting(Setting),
+    /// A decision that a rule of either policy makes, unless it is of one of the kinds below.
+    Decision(Change),
+    /// A zone of the new policy that gets this mode, and had the other.
+    ZoneMode(ScId, Mode),
+    /// What zones may do with the addresses of some names.
+    Host(HostChange),
+    /// The old and the new `resolvers`; empty for a policy without them.
+    Resolvers([Vec<String>; 2]),
+    /// What zones may do with an IP protocol.
+    Protocol(ProtocolChange),
+    /// A value of `files`. It stands for the decisions on files that no rule of either policy makes.
+    FileMode(ModeChange),
+    /// The access to some listed paths.
+    File(FileChange),
+}
+
+/// Adds one kind of differences between two policies.
+pub(crate) type Compare = fn(&Compiled, &Compiled, &mut PolicyDifference);
+
+/// All that differs between two policies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PolicyDifference {
+    pub(crate) changes: Vec<PolicyChange>,
+    pub(crate) incomplete: bool,
+}
+
+impl PolicyDifference {
+    /// Compares two policies by their decisions, not their text.
+    pub fn between(before: &Compiled, after: &Compiled) -> Self {
+        let kinds = [
+            decisions::compare,
+            zone_modes,
+            hosts::compare,
+            resolvers,
+            protocols::compare,
+            files::compare,
+        ];
+        Self::of(&kinds, before, after)
+    }
+
+    /// The same, for only some kinds of differences.
+    pub(crate) fn of(kinds: &[Compare], before: &Compiled, after: &Compiled) -> Self {
+        let mut found = Self::default();
+        for compare in kinds {
+            compare(before, after, &mut found);
+        }
+        found
+    }
+
+    pub(super) fn extend(&mut self, changes: impl IntoIterator<Item = PolicyChange>) {
+        self.changes.extend(changes);
+    }
+
+    /// The differences, in the order of their kinds.
+    pub fn changes(&self) -> &[PolicyChange] {
+        &self.changes
+    }
+
+    /// Those that are a [`PolicyChange::Decision`].
+    pub fn decisions(&self) -> Vec<Change> {
+        let decisions = self.changes.iter().filter_map(|it| match it {
+            PolicyChange::Decision(change) => Some(change.clone()),
+            _ => None,
+        });
+        decisions.collect()
+    }
+
+    /// Whether the comparison has stopped early, so that more may differ than is listed. Rules that cross each other make
+    /// a number of cases that is quadratic in the size of the documents.
+    pub const fn is_incomplete(&self) -> bool {
+        self.incomplete
+    }
+}
+
+/// Adds the zones that become permissive, and those that remain and cease to be.
+fn zone_modes(before: &Compiled, after: &Compiled, found: &mut PolicyDifference) {
+    let [old, new] = [before, after].map(Compiled::permissive_zones);
+    let changed = old.symmetric_difference(&new);
+    let remaining = changed.filter(|zone| after.names.declares(zone.0));
+    found.extend(remaining.map(|zone| match new.contains(zone) {
+        true => PolicyChange::ZoneMode(*zone, Mode::Permissive),
+        false => PolicyChange::ZoneMode(*zone, Mode::Enforcing),
+    }));
+}
+
+fn resolvers(before: &Compiled, after: &Compiled, found: &mut PolicyDifference) {
+    let both = [before, after].map(Compiled::resolvers);
+    found.extend((both[0] != both[1]).then_some(PolicyChange::Resolvers(both)));
+}
