@@ -21,7 +21,7 @@ pub fn open(file: Option<&Path>, profile: &Path) -> Result<NamedPolicy, Failure>
         Some(file) => {
             let source = read(file)?;
             let document = parse(file, &source)?;
-            Ok(NamedPolicy::unsigned(&input::name(file), source, document)?)
+            Ok(NamedPolicy::of(&input::name(file), source, document)?)
         }
         None => version(profile, None),
     }
@@ -37,7 +37,7 @@ pub fn version(profile: &Path, version: Option<u64>) -> Result<NamedPolicy, Fail
 pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
     let bundle = policy.into_bundle();
     let name = format!("policy {}", bundle.version);
-    let document = dsp_schema::Document::parse(&name, &bundle.source)
+    let document = dsp_schema::Policy::parse(&name, &bundle.source)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
-    NamedPolicy::with_image(name, bundle.source, document, bundle.image).map_err(Failure::from)
+    NamedPolicy::of_signed(name, bundle.source, document, bundle.image).map_err(Failure::from)
 }

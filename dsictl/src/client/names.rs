@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 
 use dsi_api::v1;
-use dsp_schema::{Names, RuleBody};
+use dsp_schema::{Names, policy::Body};
 use tonic::Code;
 
 use super::session::Client;
@@ -95,12 +95,12 @@ impl NameCache {
             // Without names, callers would take every zone for one that the policy does not declare.
             Err(status) => return Err(Failure::server("fetching the zones' names")(status)),
         };
-        let Some(document) = source.and_then(|it| dsp_schema::Document::parse("policy", &it).ok())
+        let Some(document) = source.and_then(|it| dsp_schema::Policy::parse("policy", &it).ok())
         else {
             return Ok(Names::default());
         };
-        for rule in &document.dsp.rules {
-            if let RuleBody::Container { zone, .. } = rule.body {
+        for rule in document.rules() {
+            if let Body::Container { zone, .. } = rule.body() {
                 self.container_zones.insert((version, zone.0));
             }
         }

@@ -13,7 +13,7 @@ use dsi_bundle::{
     signers::{Signers, add_signature},
 };
 use dsi_engine::signers::signatures;
-use dsp_schema::{Diagnostics, Document};
+use dsp_schema::{Diagnostics, Policy, policy::Body};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -97,9 +97,9 @@ pub fn run(command: BootCommand, profile: &Path, output: &Output) -> Result<(), 
 }
 
 /// Compiles a boot policy.
-pub(super) fn image(file: &Path, document: &Document, cluster: Uuid) -> Result<Vec<u8>, Failure> {
-    if let Some((id, _)) = document.scopes.iter().find(|(_, it)| it.is_limited()) {
-        let (file, rule) = (file.to_owned(), document.names().explain_rule(*id));
+pub(super) fn image(file: &Path, document: &Policy, cluster: Uuid) -> Result<Vec<u8>, Failure> {
+    if let Some(rule) = document.rules().iter().find(|it| it.is_limited()) {
+        let (file, rule) = (file.to_owned(), document.names().explain_rule(rule.id()));
         return Err(Failure::NodesAtBoot { file, rule });
     }
     document
@@ -115,7 +115,7 @@ pub(super) fn image(file: &Path, document: &Document, cluster: Uuid) -> Result<V
 pub(super) fn sign(
     file: &Path,
     source: Vec<u8>,
-    document: &Document,
+    document: &Policy,
     directory: &Path,
     profile: &Path,
     output: &Output,
@@ -137,15 +137,20 @@ pub(super) fn sign(
         directory: directory.display().to_string(),
         cluster: cluster.to_string(),
         mode: mode_name(document),
-        rules: document.rule_count(),
+        rules: document.rules().len(),
         signed: signed.into_iter().map(str::to_owned).collect(),
         needed: signers.needed(),
-        open: document.dsp.default_allow
+        open: document.default_allow()
             || mode_name(document) != "enforcing"
-            || document
-                .scopes
-                .values()
-                .any(|it| it.mode == Some(dsi_engine::Mode::Permissive)),
+            || document.rules().iter().any(|it| {
+                matches!(
+                    it.body(),
+                    Body::Zone {
+                        mode: Some(dsi_engine::Mode::Permissive),
+                        ..
+                    }
+                )
+            }),
         warnings: warn(file, &source, document, output),
     };
     std::fs::create_dir_all(directory).map_err(|source| Failure::System {

@@ -116,7 +116,7 @@ pub fn run(command: IdentityCommand, profile: &Path, output: &Output) -> Result<
 
 /// Warns of a policy that gives more zones an identity than the servers support.
 pub fn limit_warning(policy: &Compiled) -> Option<Warning> {
-    let named = identities::named(policy.document());
+    let named = policy.model().named_zones();
     if named.len() <= MAX_ZONES {
         return None;
     }

@@ -12,7 +12,7 @@ use std::{
 use clap::{Args, Subcommand};
 use dsi_advisor::text::replace_unprintable;
 use dsi_storage::files::{self, FileError};
-use dsp_schema::model::ProgramDigest;
+use dsp_schema::policy::ProgramDigest;
 use serde::Serialize;
 
 use crate::{

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsi_storage::files;
-use dsp_schema::{CompileInput, Document, MAX_SOURCE_LEN, input::files::File};
+use dsp_schema::{CompileInput, MAX_SOURCE_LEN, Policy, input::files::File};
 use uuid::Uuid;
 
 use crate::{failure::Failure, input};
@@ -13,7 +13,7 @@ use crate::{failure::Failure, input};
 pub const ALONE: &str = "policy.xml";
 
 /// Reads and checks a policy.
-pub fn parse_file(file: &Path) -> Result<Document, Failure> {
+pub fn parse_file(file: &Path) -> Result<Policy, Failure> {
     parse(file, &read(file)?)
 }
 
@@ -70,8 +70,8 @@ fn within(main: &Path, path: &Path) -> Result<(), Failure> {
 }
 
 /// Parses a policy's source. Errors name `file`.
-pub fn parse(file: &Path, source: &[u8]) -> Result<Document, Failure> {
-    Document::parse(&input::name(file), source)
+pub fn parse(file: &Path, source: &[u8]) -> Result<Policy, Failure> {
+    Policy::parse(&input::name(file), source)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))
 }
 
@@ -79,8 +79,8 @@ pub fn parse(file: &Path, source: &[u8]) -> Result<Document, Failure> {
 pub fn check_separators(
     file: &Path,
     source: &[u8],
-    document: &Document,
-    active: Option<&Document>,
+    document: &Policy,
+    active: Option<&Policy>,
 ) -> Result<(), Failure> {
     document
         .check_separators(&input::name(file), source, active)
@@ -90,7 +90,7 @@ pub fn check_separators(
 /// Compiles a policy to the image of a version and a cluster.
 pub fn image(
     file: &Path,
-    document: &Document,
+    document: &Policy,
     version: u64,
     cluster: Uuid,
 ) -> Result<Vec<u8>, Failure> {
@@ -105,6 +105,6 @@ pub fn image(
 }
 
 /// The name of a policy's mode.
-pub fn mode_name(document: &Document) -> String {
-    document.dsp.mode.name().to_owned()
+pub fn mode_name(document: &Policy) -> String {
+    document.mode().name().to_owned()
 }

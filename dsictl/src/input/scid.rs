@@ -52,8 +52,7 @@ impl ScidArgument {
             (Self::Name(name), Some(file)) => {
                 let document = policy_file::parse_file(file)?;
                 document
-                    .dsp
-                    .contexts
+                    .contexts()
                     .iter()
                     .find(|context| context.name == *name && context.scid == context.last)
                     .map(|context| context.scid)
@@ -61,8 +60,7 @@ impl ScidArgument {
                         name: name.clone(),
                         policy: file.to_owned(),
                         known: document
-                            .dsp
-                            .contexts
+                            .contexts()
                             .iter()
                             .filter(|context| context.scid == context.last)
                             .map(|context| context.name.clone())

@@ -8,7 +8,7 @@ use dsi_engine::{
     Image, SnId,
     container::{self, Placement, Reference, Selector},
 };
-use dsp_schema::{RuleBody, analysis::Compiled};
+use dsp_schema::{analysis::Compiled, policy::Body};
 
 /// The conventional Kubernetes labels that identify a pod's workload and do not change with its revision, in the order
 /// used for the zone's name. A selector includes all of these that the pod has, so no other generated selector can tie
@@ -75,8 +75,8 @@ impl Container {
 
     /// The selector that decides the container's zone, if that selector is a catch-all such as `image="*"`.
     pub(crate) fn catch_all<'a>(&self, policy: &'a Compiled) -> Option<Selector<'a>> {
-        let selectors = (policy.document().rules.iter()).filter_map(|rule| match &rule.body {
-            RuleBody::Container { selector, .. } => Some(selector.view()),
+        let selectors = (policy.model().rules().iter()).filter_map(|rule| match rule.body() {
+            Body::Container { selector, .. } => Some(selector.view()),
             _ => None,
         });
         let best = self.with_view(|view| {

@@ -5,7 +5,7 @@ use dsi_engine::{
     files::{AREAS, Area, components},
     image::FileRole,
 };
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 /// The directories in which each service has an entry of its own.
 const HOMES: &str = "/opt /run /run/lock /run/private /srv /var/cache /var/cache/private /var/lib /var/lib/private \

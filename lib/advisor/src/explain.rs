@@ -192,7 +192,7 @@ fn original_decision(
             // information than the policy analysis has.
             _ if refusal.rule != 0 => Some(Decision {
                 policy: by.name.clone(),
-                mode: by.policy.document().mode.name(),
+                mode: by.policy.model().mode().name(),
                 allowed: refusal.is_staged(),
                 rule: by.rule(refusal.rule),
                 text: by.policy.rule_in_words(refusal.rule, &by.name),
@@ -314,7 +314,7 @@ fn evaluate(asked: &NamedPolicy, question: &Question, when: &When, refusal: &Den
     };
     Decision {
         policy: asked.name.clone(),
-        mode: asked.policy.document().mode.name(),
+        mode: asked.policy.model().mode().name(),
         allowed,
         is_reply,
         is_audited: false,
@@ -414,11 +414,11 @@ mod tests {
 
     fn explain_by(policy: &str, refusal: Denial) -> Explanation {
         let asked = || {
-            let document = dsp_schema::parse("policy 3", policy.as_bytes()).unwrap();
+            let document = dsp_schema::Policy::parse("policy 3", policy.as_bytes()).unwrap();
             NamedPolicy {
                 name: "policy 3".to_owned(),
                 source: policy.as_bytes().to_vec(),
-                policy: dsp_schema::analysis::Compiled::new(document).unwrap(),
+                policy: dsp_schema::analysis::Compiled::of(document).unwrap(),
             }
         };
         let policies = Context {

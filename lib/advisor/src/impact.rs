@@ -245,7 +245,7 @@ mod tests {
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><contexts><context ScID="10" name="shop"/></contexts>
             <rules>{rules}</rules></DSP>"#
         );
-        Compiled::new(dsp_schema::parse("policy", text.as_bytes()).unwrap()).unwrap()
+        Compiled::of(dsp_schema::Policy::parse("policy", text.as_bytes()).unwrap()).unwrap()
     }
 
     fn customer(address: &str, from: u32, to: u32) -> Denial {

@@ -170,11 +170,11 @@ pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError
 
 /// Checks that the document compiles. The policy language has limits of its own, such as the length of `k8s_labels`.
 fn check(document: &str) -> Result<(), ImportError> {
-    let parsed = dsp_schema::parse("", document.as_bytes()).map_err(|errors| {
-        let first = errors.iter().next().map(|error| error.kind.message());
+    let parsed = dsp_schema::Policy::parse("", document.as_bytes()).map_err(|errors| {
+        let first = errors.reports().next().map(|error| error.message);
         ImportError::DoesNotCompile(first.unwrap_or_default())
     })?;
-    match Compiled::new(parsed) {
+    match Compiled::of(parsed) {
         Ok(_) => Ok(()),
         Err(error) => Err(ImportError::DoesNotCompile(error.to_string())),
     }

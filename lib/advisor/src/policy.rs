@@ -2,7 +2,7 @@
 //! A compiled policy with the name and source that reports refer to.
 
 use dsp_schema::{
-    Document,
+    Policy,
     analysis::{self, Compiled},
 };
 use serde::Serialize;
@@ -29,22 +29,18 @@ pub struct AnalysisError {
 
 impl NamedPolicy {
     /// A policy with the image that was signed, which is not compiled again.
-    pub fn with_image(
+    pub fn of_signed(
         name: String,
         source: Vec<u8>,
-        document: impl Into<Document>,
+        model: Policy,
         image: Vec<u8>,
     ) -> Result<Self, AnalysisError> {
-        Self::made(name, source, Compiled::with_image(document, image))
+        Self::made(name, source, Compiled::of_signed(model, image))
     }
 
-    /// Compiles a document that is not signed yet.
-    pub fn unsigned(
-        name: &str,
-        source: Vec<u8>,
-        document: impl Into<Document>,
-    ) -> Result<Self, AnalysisError> {
-        Self::made(name.to_owned(), source, Compiled::new(document))
+    /// Compiles a policy that is not signed yet.
+    pub fn of(name: &str, source: Vec<u8>, model: Policy) -> Result<Self, AnalysisError> {
+        Self::made(name.to_owned(), source, Compiled::of(model))
     }
 
     fn made(
@@ -67,9 +63,10 @@ impl NamedPolicy {
 
     /// The rule with this number, as JSON output shows it.
     pub fn rule(&self, id: u32) -> Option<RuleReport> {
-        self.policy.names().rule(id).map(|rule| RuleReport {
+        let rule = self.policy.names().rule(id)?;
+        Some(RuleReport {
             number: id,
-            kind: self.policy.rule(id).map_or("files", |it| it.body.kind()),
+            kind: self.policy.model().rule(id)?.body().kind(),
             id: rule.id.clone(),
             comment: rule.comment.clone(),
             file: rule.file.clone(),

@@ -8,8 +8,8 @@ use std::{
 
 use dsi_engine::Condition;
 use dsp_schema::{
-    Rule, RuleBody,
     input::{encoding, files},
+    policy::{Body, Class, Rule},
 };
 use roxmltree::{Document, Node};
 
@@ -41,38 +41,35 @@ fn places(policy: &NamedPolicy, part: usize, bytes: &[u8]) -> (String, Vec<(u32,
     // XML elements of the same name appear in the same order as the rules that were parsed from them.
     let mut elements: HashMap<&str, VecDeque<Range<usize>>> = HashMap::new();
     let top = || document.root_element().children();
-    let long = top().filter(|node| node.tag_name().name() == "rules");
-    let all = top().chain(long.flat_map(|rules| rules.children()));
-    for node in all.filter(Node::is_element) {
+    let nested = top().flat_map(|parent| parent.children());
+    let is_listed =
+        |node: &Node<'_, '_>| !["workload", "program"].contains(&node.tag_name().name());
+    for node in top()
+        .chain(nested)
+        .filter(Node::is_element)
+        .filter(is_listed)
+    {
         let same = elements.entry(node.tag_name().name()).or_default();
         same.push_back(node.range());
     }
-    let rules = policy.policy.document().rules.iter();
-    let places = rules
-        .filter(|rule| rule.part == part)
-        .filter_map(|rule| Some((rule.id, elements.get_mut(rule.body.kind())?.pop_front()?)));
-    let in_zones = top().flat_map(|zone| zone.children());
-    let in_zones = in_zones.filter(|node| node.tag_name().name() == "files");
-    let file_rules = policy
-        .policy
-        .files()
-        .rules
-        .iter()
-        .filter(|rule| rule.part == part);
-    let file_places = file_rules
-        .zip(in_zones)
-        .map(|(rule, node)| (rule.id, node.range()));
-    let places = places.chain(file_places).collect();
+    let rules = policy.policy.model().rules().iter();
+    let places = rules.filter(|rule| rule.part() == part).filter_map(|rule| {
+        Some((
+            rule.id(),
+            elements.get_mut(rule.body().kind())?.pop_front()?,
+        ))
+    });
+    let places = places.collect();
     (text.to_string(), places)
 }
 
 /// The XML of each rule on one line, by rule number. Workload rules are left out.
 pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
-    let parts = &policy.policy.document().parts;
+    let parts = policy.policy.model().parts();
     let mut texts = BTreeMap::new();
     let files = files::unpack(&policy.name, &policy.source).unwrap_or_default();
     for (n, file) in files.iter().enumerate() {
-        let included = parts.iter().position(|part| part.name == file.name);
+        let included = parts.iter().position(|part| part.name() == file.name);
         let part = match included {
             _ if n == 0 => 0,
             Some(index) => index + 1,
@@ -89,10 +86,16 @@ pub fn texts(policy: &NamedPolicy) -> BTreeMap<u32, String> {
 
 /// Whether recorded flows show all that a rule does.
 fn only_grants_flows(rule: &Rule) -> bool {
-    !rule.encrypted
-        && match &rule.body {
-            RuleBody::Access(access) => access.allow && access.traffic.unix.is_empty(),
-            RuleBody::NetworkPermission { permissions, .. } => permissions.deny == 0,
+    !rule.is_encrypted()
+        && match rule.body() {
+            // Flows do not show which end opens an SCTP association, nor that a zone needs its sockets.
+            Body::Access(it) => {
+                it.is_allow()
+                    && !it.has_names()
+                    && it.traffic().unix().is_empty()
+                    && it.traffic().protocols().is_empty()
+            }
+            Body::Permission(it) => it.class() == Class::Network && it.permissions().deny == 0,
             _ => false,
         }
 }
@@ -106,35 +109,23 @@ pub fn without(policy: &NamedPolicy, names: &[String]) -> Result<Vec<u8>, Replac
     let (mut text, places) = places(policy, 0, &main.bytes);
     let mut removed = BTreeMap::new();
     for name in names {
-        let mut file_rules = policy
-            .policy
-            .files()
-            .rules
-            .iter()
-            .filter(|rule| rule.part == 0);
-        if file_rules
-            .any(|rule| rule.xml_id.as_ref() == Some(name) || name.parse() == Ok(rule.line))
-        {
+        let is_named = |rule: &Rule| rule.xml_id() == Some(name) || name.parse() == Ok(rule.line());
+        let mut file_rules = policy.policy.model().paths().map(|(rule, ..)| rule);
+        if file_rules.any(|rule| rule.part() == 0 && is_named(rule)) {
             return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
         }
         let mut named = places.iter().filter_map(|(id, place)| {
-            let rule = policy.policy.rule(*id)?;
-            let is_named = rule.xml_id.as_ref() == Some(name) || name.parse() == Ok(rule.line);
-            is_named.then_some((rule, place))
+            let rule = policy.policy.model().rule(*id)?;
+            is_named(rule).then_some((rule, place))
         });
         let (Some((rule, place)), None) = (named.next(), named.next()) else {
             return Err(ReplaceError::Unknown(replace_unprintable(name)));
         };
-        // Flows do not show which end opens an SCTP association, nor that a zone needs its sockets.
-        if !only_grants_flows(rule) || policy.policy.protocols().contains_key(&rule.id) {
+        if !only_grants_flows(rule) {
             return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
         }
-        let scope = policy.policy.scopes().get(&rule.id);
-        if scope.is_some_and(|it| it.hosts.is_some()) {
-            return Err(ReplaceError::NotOnlyFlows(replace_unprintable(name)));
-        }
-        if scope.is_some_and(|it| it.is_limited())
-            || !rule.condition.covers(&Condition {
+        if rule.is_limited()
+            || !rule.condition().covers(&Condition {
                 staged: true,
                 ..Condition::NONE
             })

@@ -10,11 +10,7 @@ use std::{
 };
 
 use dsi_engine::{Condition, image::FileRole};
-use dsp_schema::{
-    Dsp, Rule, RuleBody,
-    analysis::Compiled,
-    model::{Files, ProtocolRules, Scopes},
-};
+use dsp_schema::policy::{Body, Policy, Rule};
 use serde::Serialize;
 
 use crate::{
@@ -24,58 +20,31 @@ use crate::{
     time::moment_ms,
 };
 
-/// All rules of a policy.
-pub type AllRules<'d> = (&'d Dsp, &'d Files, &'d ProtocolRules, &'d Scopes);
+pub use crate::compat::AllRules;
 
 /// Whether audit records can show that a rule is needed. Some rules have an effect without ever deciding an access.
-fn is_observable(policy: &Compiled, rule: &Rule) -> bool {
-    let never_decides = matches!(
-        rule.body,
-        RuleBody::Hosting { .. } | RuleBody::SocketLabel { .. }
-    );
-    !never_decides && !rule.encrypted && !is_between_parts(policy, rule)
+fn is_observable(policy: &Policy, rule: &Rule) -> bool {
+    let never_decides = matches!(rule.body(), Body::Hosting { .. } | Body::SocketLabel { .. });
+    !never_decides && !rule.is_encrypted() && !is_between_parts(policy, rule)
 }
 
-/// Whether a rule is a `<zone>` or one of its children. These have rule numbers, but an author does not count them as rules.
+/// Whether a rule is a `<zone>` or selects its processes or programs. These have rule numbers, but an author does not
+/// count them as rules.
 fn declares_zone(rule: &Rule) -> bool {
     matches!(
-        rule.body,
-        RuleBody::Zone { .. }
-            | RuleBody::Workload { .. }
-            | RuleBody::Container { .. }
-            | RuleBody::Program { .. }
+        rule.body(),
+        Body::Zone { .. } | Body::Workload { .. } | Body::Container { .. } | Body::Program { .. }
     )
 }
 
 /// Whether a rule in an included file grants access to another file's zones. Both files must grant it, and only one
 /// rule is recorded.
-fn is_between_parts(policy: &Compiled, rule: &Rule) -> bool {
-    let (document, written) = (policy.document(), policy.protocols().get(&rule.id));
-    let ends = match &rule.body {
-        _ if rule.part == 0 => return false,
-        RuleBody::Access(it) if it.allow => {
-            let it = written.map_or(&**it, |written| &written.access);
-            [it.from.zones.as_ref(), it.to.zones.as_ref()]
-        }
-        RuleBody::NetworkPermission {
-            ends, permissions, ..
-        } if permissions.grant != 0 => [Some(&ends.source), Some(&ends.target)],
-        RuleBody::SocketPermission {
-            source,
-            target,
-            permissions,
-            ..
-        }
-        | RuleBody::ProcessPermission {
-            source,
-            target,
-            permissions,
-            ..
-        } if permissions.grant != 0 => [Some(source), Some(target)],
-        _ => return false,
+fn is_between_parts(policy: &Policy, rule: &Rule) -> bool {
+    let Some(ends) = rule.body().granted_ends().filter(|_| rule.part() != 0) else {
+        return false;
     };
-    let others = (1..).zip(&document.parts).filter(|(n, _)| *n != rule.part);
-    let mut theirs = others.flat_map(|(_, part)| part.zones.runs());
+    let others = (1..).zip(policy.parts()).filter(|(n, _)| *n != rule.part());
+    let mut theirs = others.flat_map(|(_, part)| part.zones().runs());
     theirs.any(|theirs| {
         let mut named = ends.iter().flatten().flat_map(|zones| zones.runs());
         named.any(|run| run.0 <= theirs.1 && theirs.0 <= run.1)
@@ -83,36 +52,31 @@ fn is_between_parts(policy: &Compiled, rule: &Rule) -> bool {
 }
 
 fn is_staged_deny(rule: &Rule) -> bool {
-    rule.condition.staged
-        && match &rule.body {
-            RuleBody::Access(access) => !access.allow,
-            RuleBody::NetworkPermission { permissions, .. }
-            | RuleBody::SocketPermission { permissions, .. }
-            | RuleBody::ProcessPermission { permissions, .. }
-            | RuleBody::SystemPermission { permissions, .. } => permissions.deny != 0,
+    rule.condition().staged
+        && match rule.body() {
+            Body::Access(it) => !it.is_allow(),
+            Body::Permission(it) => it.permissions().deny != 0,
             _ => false,
         }
 }
 
-/// The number and condition of each rule, with a map key that is equal for equal contents, which do not implement `Hash`.
-fn contents<'d>(
-    (document, files, protocols, scopes): AllRules<'d>,
-    is_wanted: impl Fn(u32) -> bool + Copy + 'd,
-) -> impl Iterator<Item = (u32, Condition, String)> + 'd {
-    let rules = document.rules.iter().filter(move |rule| is_wanted(rule.id));
-    let of_files = files.rules.iter().filter(move |rule| is_wanted(rule.id));
-    let of_files = of_files.map(|rule| {
-        let paths = BTreeSet::from_iter(rule.paths.iter().map(|it| (it.role, &it.path)));
-        (rule.id, rule.condition, format!("{:?}", (rule.zone, paths)))
-    });
-    let rules = rules.map(move |rule| {
-        let content = format!(
-            "{:?}",
-            (&rule.body, protocols.get(&rule.id), scopes.get(&rule.id))
-        );
-        (rule.id, rule.condition, content)
-    });
-    rules.chain(of_files)
+/// A map key that is equal for rules with equal contents, which do not implement `Hash`.
+fn content(rule: &Rule) -> String {
+    match rule.body() {
+        Body::Files { zone, paths, .. } => {
+            let paths = BTreeSet::from_iter(paths.iter().map(|it| (it.role, &it.path)));
+            format!("{:?}", (zone, paths))
+        }
+        // The file mode changes nothing that the zone's own rule decides.
+        Body::Zone {
+            zone,
+            nodes,
+            signed,
+            mode,
+            ..
+        } => format!("{:?}", (zone, nodes, signed, mode)),
+        body => format!("{body:?}"),
+    }
 }
 
 /// Collects the uses and the ages of the active policy's rules.
@@ -132,15 +96,9 @@ impl<'p> RuleUsage<'p> {
     /// Starts with the active policy, and the time at which it was applied.
     pub fn new(active: &'p NamedPolicy, applied_ms: i64) -> Self {
         let mut by_content: HashMap<String, Vec<_>> = HashMap::new();
-        let policy = &active.policy;
-        let rules = (
-            policy.document(),
-            policy.files(),
-            policy.protocols(),
-            policy.scopes(),
-        );
-        for (id, condition, content) in contents(rules, |_| true) {
-            by_content.entry(content).or_default().push((id, condition));
+        for rule in active.policy.model().rules() {
+            let equal = by_content.entry(content(rule)).or_default();
+            equal.push((rule.id(), rule.condition()));
         }
         Self {
             active,
@@ -152,50 +110,25 @@ impl<'p> RuleUsage<'p> {
         }
     }
 
-    /// Notes that rules of some policy version have decided an access. `document` is `None` if that version cannot be
-    /// read.
-    pub fn note_uses(&mut self, version: u64, document: Option<&Dsp>, numbers: &BTreeSet<u32>) {
-        let (files, protocols, scopes) = Default::default();
-        self.note_all_uses(
-            version,
-            document.map(|it| (it, &files, &protocols, &scopes)),
-            numbers,
-        );
-    }
-
-    /// The same for a policy with all of its rules.
-    pub fn note_all_uses(
-        &mut self,
-        version: u64,
-        rules: Option<AllRules<'_>>,
-        numbers: &BTreeSet<u32>,
-    ) {
-        let Some(rules) = rules else {
+    /// Notes that rules of some policy version have decided an access. `policy` is `None` if that version cannot be read.
+    pub fn add_uses(&mut self, version: u64, policy: Option<&Policy>, numbers: &BTreeSet<u32>) {
+        let Some(policy) = policy else {
             self.unreadable.insert(version);
             return;
         };
-        for (_, condition, content) in contents(rules, |id| numbers.contains(&id)) {
+        for rule in numbers.iter().filter_map(|id| policy.rule(*id)) {
             // Among active rules with equal content, mark the one with the same condition as used, or else the first.
-            let equal = self.by_content.get(&content);
+            let equal = self.by_content.get(&content(rule));
             let equal = equal.map_or(&[][..], Vec::as_slice);
-            let same = equal.iter().find(|it| it.1 == condition);
+            let same = equal.iter().find(|it| it.1 == rule.condition());
             self.used.extend(same.or(equal.first()).map(|it| it.0));
         }
     }
 
     /// Records the policy version before the oldest one seen so far. An unreadable version counts as having no rules.
-    pub fn note_predecessor(&mut self, document: Option<&Dsp>, applied_ms: i64) {
-        let (files, protocols, scopes) = Default::default();
-        self.note_whole_predecessor(
-            document.map(|it| (it, &files, &protocols, &scopes)),
-            applied_ms,
-        );
-    }
-
-    /// The same for a policy with all of its rules.
-    pub fn note_whole_predecessor(&mut self, rules: Option<AllRules<'_>>, applied_ms: i64) {
-        let rules = rules.into_iter().flat_map(|it| contents(it, |_| true));
-        let present: BTreeSet<String> = rules.map(|(.., content)| content).collect();
+    pub fn add_predecessor(&mut self, policy: Option<&Policy>, applied_ms: i64) {
+        let rules = policy.into_iter().flat_map(Policy::rules);
+        let present: BTreeSet<String> = rules.map(content).collect();
         let missing = self.by_content.iter();
         let missing = missing.filter(|(content, _)| !present.contains(*content));
         for (id, _) in missing.flat_map(|(_, rules)| rules) {
@@ -206,48 +139,44 @@ impl<'p> RuleUsage<'p> {
 
     /// Reports the active policy's rules that have decided no access since `since_ms`.
     pub fn report(self, since_ms: i64, gaps: Gaps) -> UnusedReport {
-        let mut texts = texts(self.active);
+        let (policy, mut texts) = (self.active.policy.model(), texts(self.active));
         let mut report = UnusedReport {
             policy: self.active.name.clone(),
             unused: Vec::new(),
             idle_zones: Vec::new(),
             used: (self.used.iter())
-                .filter(|id| !self.active.policy.rule(**id).is_some_and(declares_zone))
+                .filter(|id| !policy.rule(**id).is_some_and(declares_zone))
                 .count(),
             not_observable: 0,
             staged_deny_used: (self.used.iter())
-                .filter_map(|id| self.active.policy.rule(*id))
+                .filter_map(|id| policy.rule(*id))
                 .any(is_staged_deny),
             unreadable_versions: self.unreadable.clone(),
             gaps,
         };
-        let rules = self.active.policy.document().rules.iter();
-        for rule in rules.filter(|rule| !self.used.contains(&rule.id)) {
-            if let RuleBody::Zone { zone, .. } = rule.body {
+        for rule in policy
+            .rules()
+            .iter()
+            .filter(|it| !self.used.contains(&it.id()))
+        {
+            if let Body::Zone { zone, .. } = rule.body() {
                 let names = self.active.policy.names();
                 report.idle_zones.push(names.spell_context(zone.0));
             } else if declares_zone(rule) {
                 continue;
-            } else if !is_observable(&self.active.policy, rule) {
+            } else if !is_observable(policy, rule) {
                 report.not_observable += 1;
             } else {
-                let text = texts.remove(&rule.id).unwrap_or_default();
-                report.unused.extend(self.unused(rule.id, text, since_ms));
+                let text = texts.remove(&rule.id()).unwrap_or_default();
+                report.unused.extend(self.unused(rule, text, since_ms));
             }
-        }
-        let rules = self.active.policy.files().rules.iter();
-        for rule in rules.filter(|rule| !self.used.contains(&rule.id)) {
-            let text = texts.remove(&rule.id).unwrap_or_default();
-            let unused = self.unused(rule.id, text, since_ms);
-            let protects = rule.paths.iter().any(|it| it.role == FileRole::Private);
-            report
-                .unused
-                .extend(unused.map(|it| UnusedRule { protects, ..it }));
         }
         report
     }
 
-    fn unused(&self, id: u32, text: String, since_ms: i64) -> Option<UnusedRule> {
+    fn unused(&self, rule: &Rule, text: String, since_ms: i64) -> Option<UnusedRule> {
+        let id = rule.id();
+        let protects = matches!(rule.body(), Body::Files { paths, .. } if paths.iter().any(|it| it.role == FileRole::Private));
         let name = self.active.policy.names().rule(id)?;
         let file = name.file.as_ref().map(|file| format!("{file} "));
         let added_ms = self.added_ms.get(&id).copied().unwrap_or(self.oldest_ms);
@@ -255,7 +184,7 @@ impl<'p> RuleUsage<'p> {
             rule: self.active.rule(id)?,
             place: format!("{}line {}", file.unwrap_or_default(), name.line),
             text,
-            protects: false,
+            protects,
             younger_than_period: added_ms > since_ms,
             added: (added_ms > since_ms).then(|| moment_ms(added_ms)),
         })

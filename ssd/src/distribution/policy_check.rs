@@ -13,7 +13,7 @@ use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::header;
 use dsp_schema::analysis::{AnalysisError, Compiled, CutOff, cut_off};
-use dsp_schema::{CompileError, CompileInput, Diagnostics, Document, Dsp, IncrementalParser};
+use dsp_schema::{CompileError, CompileInput, Diagnostics, IncrementalPolicy, Policy};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -194,7 +194,7 @@ pub enum SubmittedPolicy {
 
 /// Verifies policies. It caches the last parsed document, so that only the changed parts of the next one are parsed.
 #[derive(Debug, Default)]
-pub struct PolicyChecker(Mutex<Option<IncrementalParser>>);
+pub struct PolicyChecker(Mutex<Option<IncrementalPolicy>>);
 
 impl PolicyChecker {
     /// Checks everything about a policy that one server can check alone. Takes a while for a large one.
@@ -213,8 +213,7 @@ impl PolicyChecker {
                 let verified = policy::verify(bundle, signers, cluster)?;
                 // Drop the cached document first, so that only one is in memory.
                 drop(self.0.lock().take());
-                let reading =
-                    IncrementalParser::of_document(SOURCE_NAME, &verified.bundle().source);
+                let reading = IncrementalPolicy::parse(SOURCE_NAME, &verified.bundle().source);
                 (verified, reading)
             }
             SubmittedPolicy::Delta(delta, base) => {
@@ -233,7 +232,7 @@ impl PolicyChecker {
             cluster_uuid: *cluster.as_bytes(),
             version: verified.version(),
         };
-        let compiled = reading.document().compile(&input)?;
+        let compiled = reading.policy().compile(&input)?;
         let image = &verified.bundle().image;
         if compiled != *image {
             let same = compiled
@@ -245,8 +244,12 @@ impl PolicyChecker {
         }
         let accepted = AcceptedPolicy {
             verified,
-            label: reading.dsp().version_label.clone().unwrap_or_default(),
-            quarantine: reading.dsp().quarantine,
+            label: reading
+                .policy()
+                .version_label()
+                .unwrap_or_default()
+                .to_owned(),
+            quarantine: reading.policy().quarantines(),
             read_in_part: reading.was_partial(),
         };
         *self.0.lock() = Some(reading);
@@ -254,14 +257,14 @@ impl PolicyChecker {
     }
 
     /// Calls `look` on a stored policy's document, which is parsed unless it is cached. `None` if parsing fails.
-    pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Dsp) -> T) -> Option<T> {
+    pub(crate) fn inspect<T>(&self, files: &PolicyFiles, look: impl Fn(&Policy) -> T) -> Option<T> {
         let source = files.image.get(header::SOURCE..)?.first_chunk()?;
         if let Some(last) = &*self.0.lock()
-            && last.dsp().source_sha256 == *source
+            && last.policy().source_sha256() == source
         {
-            return Some(look(last.dsp()));
+            return Some(look(last.policy()));
         }
-        Some(look(&Document::parse(SOURCE_NAME, &files.source).ok()?.dsp))
+        Some(look(&Policy::parse(SOURCE_NAME, &files.source).ok()?))
     }
 
     /// Parses a source that results from applying `edits` to a stored policy's source, incrementally if that is cached.
@@ -270,7 +273,7 @@ impl PolicyChecker {
         base: &PolicyFiles,
         edits: &[[u32; 3]],
         new: &VerifiedPolicy,
-    ) -> Result<IncrementalParser, Diagnostics> {
+    ) -> Result<IncrementalPolicy, Diagnostics> {
         let (source, sha256) = (&new.bundle().source, *new.meta().source_sha256());
         // A stored image's header has the hash of its source.
         let of_base = base
@@ -278,9 +281,9 @@ impl PolicyChecker {
             .get(header::SOURCE..)
             .and_then(<[u8]>::first_chunk);
         let last = self.0.lock().take();
-        match last.filter(|last| Some(&last.dsp().source_sha256) == of_base) {
+        match last.filter(|last| Some(last.policy().source_sha256()) == of_base) {
             Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
-            None => IncrementalParser::of_document(SOURCE_NAME, source),
+            None => IncrementalPolicy::parse(SOURCE_NAME, source),
         }
     }
 }
@@ -322,16 +325,16 @@ pub fn hold_open(
     if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
         return Ok(());
     }
-    let document = Document::parse(SOURCE_NAME, &accepted.verified.bundle().source);
+    let document = Policy::parse(SOURCE_NAME, &accepted.verified.bundle().source);
     let document = document.map_err(|faults| invalid(&faults))?;
-    let policy = Compiled::with_image(document, image.clone());
+    let policy = Compiled::of_signed(document, image.clone());
     let policy = policy.map_err(unreadable)?;
     // Without an active policy, or with one that no longer parses, all fail-safe ports must stay open.
     let before = in_force.and_then(|(version, files)| {
         let name = format!("policy {version}");
-        let document = Document::parse(&name, &files.source).ok()?;
+        let document = Policy::parse(&name, &files.source).ok()?;
         Some((
-            Compiled::with_image(document, files.image.clone()).ok()?,
+            Compiled::of_signed(document, files.image.clone()).ok()?,
             name,
         ))
     });

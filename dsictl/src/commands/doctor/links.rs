@@ -135,7 +135,7 @@ fn symbolic_links(path: &Path, links: &BTreeMap<PathBuf, PathBuf>, this: &mut Su
 mod tests {
     use std::{fs, os::unix::fs::symlink};
 
-    use dsp_schema::{Document, analysis::Compiled};
+    use dsp_schema::{Policy, analysis::Compiled};
 
     use super::*;
     use crate::output::Report as _;
@@ -162,7 +162,7 @@ mod tests {
         let policy = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
             <zone name="a" ScID="10" files="confined"><files write="/a/write" read="/a/read"/></zone>
             <zone name="b" ScID="11"><files private="/b/private" write="/b/write"/></zone></DSP>"#;
-        let policy = Compiled::new(Document::parse("", policy.as_bytes()).unwrap()).unwrap();
+        let policy = Compiled::of(Policy::parse("", policy.as_bytes()).unwrap()).unwrap();
         assert_eq!(
             listed(policy.image()),
             Some(paths("/b/private", "/a/write"))

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! A policy's answer to a query, as `policy can`, `test` and `diff` report it.
 
-use std::io::{self, Write};
+use std::{
+    cell::OnceCell,
+    io::{self, Write},
+};
 
 use dsi_advisor::{
     event::query::danger,
@@ -11,7 +14,8 @@ use dsi_advisor::{
 use dsi_engine::{Reason, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
-    ProtocolAnalysis, ProtocolQuestion, Question, SetSummary, Space, Span, Step, When, Within,
+    ProtocolAnalysis, ProtocolQuestion, Query, Question, SetSummary, Space, Span, Step, Topic,
+    When, Within,
 };
 use serde::Serialize;
 
@@ -122,6 +126,42 @@ pub struct AnswerReport {
     pub(super) warning: Option<String>,
 }
 
+/// Answers queries of any kind about one policy.
+pub struct Answerer<'p> {
+    asked: &'p NamedPolicy,
+    files: OnceCell<FileAnalysis<'p>>,
+    protocols: OnceCell<ProtocolAnalysis<'p>>,
+}
+
+impl<'p> Answerer<'p> {
+    pub const fn new(asked: &'p NamedPolicy) -> Self {
+        Self {
+            asked,
+            files: OnceCell::new(),
+            protocols: OnceCell::new(),
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn answer(&self, query: &Query) -> AnswerReport {
+        let (asked, when, within) = (self.asked, query.when(), query.within());
+        match query.topic() {
+            Topic::Access(question) => AnswerReport::within(asked, question, when, within),
+            Topic::File(question) => {
+                let files = self.files.get_or_init(|| FileAnalysis::new(&asked.policy));
+                AnswerReport::of_file(asked, files, question, when)
+            }
+            Topic::Protocol(question) => {
+                let protocols = self
+                    .protocols
+                    .get_or_init(|| ProtocolAnalysis::new(&asked.policy));
+                AnswerReport::of_protocol(asked, protocols, question, when, within)
+            }
+            _ => unreachable!("the lint above finds a topic without an arm"),
+        }
+    }
+}
+
 impl AnswerReport {
     pub fn of(asked: &NamedPolicy, question: &Question, when: &When, answer: &Answer) -> Self {
         let (class, permission) = match question {
@@ -178,7 +218,7 @@ impl AnswerReport {
     }
 
     /// Answers a question that may name sets or a host.
-    pub fn within(asked: &NamedPolicy, question: &Question, when: &When, within: &Within) -> Self {
+    fn within(asked: &NamedPolicy, question: &Question, when: &When, within: &Within) -> Self {
         let answer = asked.policy.answer_for_any_host(question, when, within);
         let mut report = Self::of(asked, question, when, &answer);
         // The proposed rule would allow all addresses or ports.
@@ -191,7 +231,7 @@ impl AnswerReport {
     }
 
     /// Answers a question about a file. `files` has the rules of `asked`.
-    pub fn of_file(
+    fn of_file(
         asked: &NamedPolicy,
         files: &FileAnalysis<'_>,
         question: &FileQuestion,
@@ -234,7 +274,7 @@ impl AnswerReport {
     }
 
     /// Answers a question about an IP protocol. `protocols` has the rules of `asked`.
-    pub fn of_protocol(
+    fn of_protocol(
         asked: &NamedPolicy,
         protocols: &ProtocolAnalysis<'_>,
         question: &ProtocolQuestion,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dsi_advisor::policy::NamedPolicy;
 use dsi_bundle::policy::MAX_CONFIRM;
-use dsp_schema::Document;
+use dsp_schema::Policy;
 
 use super::{
     delivery::{ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version},
@@ -104,7 +104,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.confirmation.confirm_within.or(canary_deadline);
-        let asked = NamedPolicy::unsigned(
+        let asked = NamedPolicy::of(
             &content.name,
             content.source.clone(),
             content.document.clone(),
@@ -142,7 +142,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
 }
 
 /// The active policy; `None` if there is none.
-fn active_document(profile: &Path) -> Result<Option<Document>, Failure> {
+fn active_document(profile: &Path) -> Result<Option<Policy>, Failure> {
     let session = Session::open(profile)?;
     session.with_leader(async |mut client| {
         let version = status(&mut client).await?.policy_version;

@@ -8,10 +8,10 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::text::replace_unprintable;
-use dsp_schema::analysis::{FileAnalysis, ProtocolAnalysis, Verdict};
+use dsp_schema::analysis::Verdict;
 use serde::Serialize;
 
-use super::answer::{AnswerReport, note_mode};
+use super::answer::{AnswerReport, Answerer, note_mode};
 use crate::{
     exit::Exit,
     failure::Failure,
@@ -132,35 +132,14 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
             text += &format!(" {word}{value}");
         }
     }
-    let invalid = |faults| Failure::Questions(Box::new(faults));
-    let policy = &asked.policy;
-    let of_protocol = policy
-        .protocol_question("question", &text)
-        .map_err(invalid)?;
-    let of_file = policy.file_question("question", &text).map_err(invalid)?;
-    let answers = match (of_protocol, of_file) {
-        (Some((question, when, within)), _) => {
-            let protocols = ProtocolAnalysis::new(policy);
-            vec![AnswerReport::of_protocol(
-                &asked, &protocols, &question, &when, &within,
-            )]
-        }
-        (_, Some((question, when))) => {
-            let files = FileAnalysis::new(policy);
-            vec![AnswerReport::of_file(&asked, &files, &question, &when)]
-        }
-        _ => {
-            let (questions, when, within) = policy
-                .questions_within("question", &text)
-                .map_err(invalid)?;
-            let report = |it| AnswerReport::within(&asked, it, &when, &within);
-            questions.iter().map(report).collect()
-        }
-    };
+    let queries = asked.policy.queries("question", &text);
+    let queries = queries.map_err(|faults| Failure::Questions(Box::new(faults)))?;
+    let answerer = Answerer::new(&asked);
+    let answers = Vec::from_iter(queries.iter().map(|it| answerer.answer(it)));
     let verdict = together(&answers);
     output.report(&Can {
         policy: asked.name.clone(),
-        mode: asked.policy.document().mode.name(),
+        mode: asked.policy.model().mode().name(),
         permissive_zones: asked.permissive_zones(),
         question: text,
         verdict,

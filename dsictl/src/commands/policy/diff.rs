@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsi_advisor::{flows::cut_off::CutOffReport, impact::ImpactCounter, policy::NamedPolicy};
-use dsp_schema::analysis::difference;
+use dsp_schema::analysis::PolicyDifference;
 
 use self::{
     compare::{Pair, compare},
@@ -74,10 +74,11 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
         load_policy::open(before, profile)?,
         load_policy::open(Some(after), profile)?,
     );
-    let found = difference(&before.policy, &after.policy);
+    let found = PolicyDifference::between(&before.policy, &after.policy);
     let (mut hits, mut recorded) = (Vec::new(), None);
     if arguments.recorded || !arguments.events.is_empty() {
-        let mut traffic = ImpactCounter::between(&before.policy, &after.policy, &found.changes);
+        let decisions = found.decisions();
+        let mut traffic = ImpactCounter::between(&before.policy, &after.policy, &decisions);
         recorded::each(&arguments.events, None, profile, &mut |refusal| {
             traffic.take(refusal);
         })?;
@@ -92,7 +93,7 @@ pub fn diff(arguments: &PolicyDiff, profile: &Path, output: &Output) -> Result<E
     let differs = DiffReport {
         recorded,
         live_flows: live_flows(arguments, &before, &after, profile)?,
-        ..compare(&pair, found)
+        ..compare(&pair, &found)
     };
     output.report(&differs)?;
     Ok(

@@ -8,13 +8,10 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
-use dsp_schema::{
-    MAX_SOURCE_LEN,
-    analysis::{FileAnalysis, ProtocolAnalysis, Verdict, Within},
-};
+use dsp_schema::{MAX_SOURCE_LEN, analysis::Verdict};
 use serde::Serialize;
 
-use super::answer::{AnswerReport, note_mode};
+use super::answer::{AnswerReport, Answerer, note_mode};
 use crate::{
     exit::Exit,
     failure::Failure,
@@ -89,7 +86,7 @@ pub fn test(arguments: &PolicyTest, profile: &Path, output: &Output) -> Result<E
     let failed = outcomes.iter().filter(|outcome| !outcome.met).count();
     output.report(&Tested {
         policy: asked.name.clone(),
-        mode: asked.policy.document().mode.name(),
+        mode: asked.policy.model().mode().name(),
         permissive_zones: asked.permissive_zones(),
         passed: outcomes.len() - failed,
         failed,
@@ -105,40 +102,23 @@ fn check_file(asked: &NamedPolicy, file: &Path) -> Result<Vec<Outcome>, Failure>
     let name = input::name(file);
     let all = asked
         .policy
-        .all_expectations(&name, &text)
+        .expected_answers(&name, &text)
         .map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    let outcome = |line, expectation, allowed, answer: AnswerReport| {
-        let expected = if allowed {
+    let answerer = Answerer::new(asked);
+    let outcomes = all.iter().map(|it| {
+        let expected = if it.is_allowed() {
             Verdict::Allowed
         } else {
             Verdict::Denied
         };
+        let answer = answerer.answer(it.query());
         Outcome {
             file: name.clone(),
-            line,
-            expectation,
+            line: it.line(),
+            expectation: it.text().to_owned(),
             met: answer.verdict == expected.name(),
             answer,
         }
-    };
-    let any = Within::default();
-    let within = |line| all.within.get(&line).unwrap_or(&any);
-    let others = all.others.into_iter().map(|it| {
-        let answer = AnswerReport::within(asked, &it.question, &it.when, within(it.line));
-        outcome(it.line, it.text, it.allowed, answer)
     });
-    let files = FileAnalysis::new(&asked.policy);
-    let of_files = all.files.into_iter().map(|it| {
-        let answer = AnswerReport::of_file(asked, &files, &it.question, &it.when);
-        outcome(it.line, it.text, it.allowed, answer)
-    });
-    let protocols = ProtocolAnalysis::new(&asked.policy);
-    let of_protocols = all.protocols.into_iter().map(|it| {
-        let answer =
-            AnswerReport::of_protocol(asked, &protocols, &it.question, &it.when, within(it.line));
-        outcome(it.line, it.text, it.allowed, answer)
-    });
-    let mut outcomes = Vec::from_iter(others.chain(of_files).chain(of_protocols));
-    outcomes.sort_by_key(|outcome| outcome.line);
-    Ok(outcomes)
+    Ok(outcomes.collect())
 }

@@ -153,7 +153,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
         None => (written.text.clone().into(), written.text.clone().into()),
     };
     // Prints the proposal only if it is a valid policy.
-    dsp_schema::Document::parse("the proposal", &whole).map_err(invalid)?;
+    dsp_schema::Policy::parse("the proposal", &whole).map_err(invalid)?;
     let labels = infer::labels(&proposal);
     if let Some(path) = &arguments.labels {
         files::write_public(path, labels.as_bytes())?;

@@ -160,7 +160,7 @@ pub fn rollback(
         let (_, in_force) = fetch_from(&session, &mut client, Some(newest)).await?;
         let (info, policy) = fetch_former(&session, &mut client, Some(to)).await?;
         let content = Content::again(policy)?;
-        let after = NamedPolicy::unsigned(
+        let after = NamedPolicy::of(
             &content.name,
             content.source.clone(),
             content.document.clone(),

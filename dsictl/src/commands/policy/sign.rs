@@ -100,7 +100,7 @@ fn empty() -> Result<NamedPolicy, Failure> {
         dsp_schema::NAMESPACE
     );
     let document = parse(Path::new(NAME), source.as_bytes())?;
-    Ok(NamedPolicy::unsigned(NAME, source.into_bytes(), document)?)
+    Ok(NamedPolicy::of(NAME, source.into_bytes(), document)?)
 }
 
 /// Shows all that a boot policy allows, and signs it.
@@ -122,7 +122,7 @@ fn sign_boot_policy(
     if boot::image(name, &document, cluster)? != policy.image {
         return Err(nothing(MISMATCH.to_owned()));
     }
-    let shown = NamedPolicy::unsigned(NAME, policy.source.clone(), document.clone())?;
+    let shown = NamedPolicy::of(NAME, policy.source.clone(), document.clone())?;
     if arguments.show || !output.is_json() {
         output.line(&differs(&empty()?, &shown))?;
     }
@@ -193,7 +193,7 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
             read(rollback)?;
         }
         let before = before.map(load_policy::signed).transpose()?;
-        let after = NamedPolicy::unsigned(
+        let after = NamedPolicy::of(
             &content.name,
             content.source.clone(),
             content.document.clone(),

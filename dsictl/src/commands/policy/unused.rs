@@ -11,10 +11,10 @@ use std::{
 use clap::Args;
 use dsi_advisor::{
     flows::gaps::Gaps,
-    unused::{AllRules, RuleUsage, UnusedReport},
+    unused::{RuleUsage, UnusedReport},
 };
 use dsi_api::v1;
-use dsp_schema::Document;
+use dsp_schema::Policy;
 use tonic::Code;
 
 use super::live;
@@ -94,14 +94,7 @@ async fn find(
     let active = load_policy::signed(active)?;
     let mut usage = RuleUsage::new(&active, info.applied_unix_ms);
     let numbers = uses.remove(&info.version).unwrap_or_default();
-    let policy = &active.policy;
-    let own = (
-        policy.document(),
-        policy.files(),
-        policy.protocols(),
-        policy.scopes(),
-    );
-    usage.note_all_uses(info.version, Some(own), &numbers);
+    usage.add_uses(info.version, Some(active.policy.model()), &numbers);
 
     // Walks back through the policy history to the version that was active when the examined period began.
     let mut reached_ms = info.applied_unix_ms;
@@ -113,28 +106,19 @@ async fn find(
             continue;
         }
         let document = document(session, client, earlier.version).await?;
-        usage.note_whole_predecessor(document.as_ref().map(rules), earlier.applied_unix_ms);
+        usage.add_predecessor(document.as_ref(), earlier.applied_unix_ms);
         if let Some(numbers) = uses.remove(&earlier.version) {
-            usage.note_all_uses(earlier.version, document.as_ref().map(rules), &numbers);
+            usage.add_uses(earlier.version, document.as_ref(), &numbers);
         }
         reached_ms = earlier.applied_unix_ms;
     }
     // Adds the rule uses under other policy versions: those of canaries, and of nodes that lag behind.
     for (version, numbers) in uses {
         let document = document(session, client, version).await?;
-        usage.note_all_uses(version, document.as_ref().map(rules), &numbers);
+        usage.add_uses(version, document.as_ref(), &numbers);
     }
     let gaps = Gaps::new(since_ms, answer.complete_since_unix_ms, &answer.losses);
     Ok(usage.report(since_ms, gaps))
-}
-
-fn rules(document: &Document) -> AllRules<'_> {
-    (
-        &document.dsp,
-        &document.files,
-        &document.protocols,
-        &document.scopes,
-    )
 }
 
 /// The parsed document of a policy version; `None` if the server no longer has it, or this release cannot verify or
@@ -143,9 +127,9 @@ async fn document(
     session: &Session,
     client: &mut Client,
     version: u64,
-) -> Result<Option<Document>, Failure> {
+) -> Result<Option<Policy>, Failure> {
     match fetch_former(session, client, Some(version)).await {
-        Ok((_, policy)) => Ok(Document::parse("policy", &policy.into_bundle().source).ok()),
+        Ok((_, policy)) => Ok(Policy::parse("policy", &policy.into_bundle().source).ok()),
         Err(Failure::Server { action, status }) if status.code() != Code::NotFound => {
             Err(Failure::Server { action, status })
         }

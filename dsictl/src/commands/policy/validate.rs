@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{text::replace_unprintable, time};
-use dsp_schema::{Diagnostics, Document};
+use dsp_schema::{Diagnostics, Policy};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -71,15 +71,15 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
         file: input::name(&arguments.file),
         valid: true,
         mode: mode_name(&document),
-        default: if document.dsp.default_allow {
+        default: if document.default_allow() {
             "allow"
         } else {
             "deny"
         },
-        version_label: document.dsp.version_label.clone(),
-        contexts: document.dsp.contexts.len(),
-        nodes: document.dsp.nodes.len(),
-        rules: document.rule_count(),
+        version_label: document.version_label().map(str::to_owned),
+        contexts: document.contexts().len(),
+        nodes: document.nodes().len(),
+        rules: document.rules().len(),
         warnings,
     })
 }
@@ -88,7 +88,7 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
 pub fn warn(
     file: &Path,
     source: &[u8],
-    document: &Document,
+    document: &Policy,
     output: &Output,
 ) -> Option<Box<Diagnostics>> {
     let name = input::name(file);

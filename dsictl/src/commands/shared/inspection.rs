@@ -81,7 +81,7 @@ fn stored_names(file: &Path) -> Option<Names> {
     let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
     let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
     Some(
-        dsp_schema::Document::parse("policy", &bundle.source)
+        dsp_schema::Policy::parse("policy", &bundle.source)
             .ok()?
             .names(),
     )

@@ -9,7 +9,7 @@ use std::{
 use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, ZoneUnitKind};
 use dsi_engine::instance::ANY_USER;
-use dsp_schema::{Document, Names, RuleBody};
+use dsp_schema::{Names, Policy, policy::Body};
 use serde::Serialize;
 use tonic::Code;
 
@@ -83,7 +83,7 @@ pub async fn permissive(
     if reports.permissive_zones.is_empty() {
         return Ok(Vec::new());
     }
-    let document = Document::parse("policy", &bundle(client, version).await?.source);
+    let document = Policy::parse("policy", &bundle(client, version).await?.source);
     let names = document.map(|it| it.names()).unwrap_or_default();
     let zones = reports.permissive_zones.iter();
     Ok(zones.map(|zone| names.spell_context(*zone)).collect())
@@ -100,7 +100,7 @@ pub async fn idle_workloads(
     }
     let source = bundle(client, version).await?.source;
     // A policy of a later release may not parse. Its own dsictl reports the workloads.
-    let Ok(document) = Document::parse("policy", &source) else {
+    let Ok(document) = Policy::parse("policy", &source) else {
         return Ok(Vec::new());
     };
     let names = document.names();
@@ -114,12 +114,12 @@ pub async fn idle_workloads(
             )
         }
     };
-    let rules = document.dsp.rules.iter();
-    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id).is_err());
+    let rules = document.rules().iter();
+    let idle = rules.filter(|rule| reports.selecting.binary_search(&rule.id()).is_err());
     let found = idle.filter_map(|rule| {
-        let nearest = reports.nearest.get(&rule.id);
-        let (zone, attributes) = match &rule.body {
-            RuleBody::Workload { zone, selector } => {
+        let nearest = reports.nearest.get(&rule.id());
+        let (zone, attributes) = match rule.body() {
+            Body::Workload { zone, selector, .. } => {
                 let (name, user) = (&selector.whose.name, selector.whose.user);
                 let kind = if name.starts_with('/') {
                     "cgroup"
@@ -132,7 +132,7 @@ pub async fn idle_workloads(
                 (zone, attributes(&all))
             }
             // Nodes do not see stopped containers, so only a similar one that runs unconfined shows a mistake.
-            RuleBody::Container { zone, selector } if nearest.is_some() => {
+            Body::Container { zone, selector, .. } if nearest.is_some() => {
                 let all = [
                     ("container", &selector.name),
                     ("image", &selector.image),
@@ -146,12 +146,12 @@ pub async fn idle_workloads(
         Some(ZoneFinding {
             code: SELECTS_NOTHING,
             scid: zone.0,
-            rule: Some(rule.id),
+            rule: Some(rule.id()),
             nearest: nearest.cloned(),
             message: format!(
                 "{attributes} of zone {} selects nothing on {place} ({})",
                 names.spell_context(zone.0),
-                names.explain_rule(rule.id)
+                names.explain_rule(rule.id())
             ),
             fix: match nearest {
                 Some(nearest) => format!("did you mean {nearest}?"),

@@ -5,7 +5,7 @@ use dsi_engine::{
     Reason, ScId,
     files::{AREAS, Access, Area, Closure, Creator, is_within},
 };
-use dsp_schema::{analysis::FileQuestion, model::FilePath};
+use dsp_schema::{analysis::FileQuestion, policy::FilePath};
 
 use super::{denial::Denial, reasons::Meaning};
 

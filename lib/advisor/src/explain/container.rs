@@ -131,9 +131,9 @@ mod tests {
     }
 
     fn explained(reason: &str, source_process: Option<Process>) -> String {
-        let document = dsp_schema::parse("policy 3", POLICY.as_bytes()).unwrap();
+        let document = dsp_schema::Policy::parse("policy 3", POLICY.as_bytes()).unwrap();
         let context = Context {
-            newest: NamedPolicy::unsigned("policy 3", POLICY.into(), document).ok(),
+            newest: NamedPolicy::of("policy 3", POLICY.into(), document).ok(),
             ..Context::default()
         };
         let denial = Denial {

@@ -13,7 +13,7 @@ pub(super) fn propose(
     question: &Question,
     name: &str,
 ) -> Option<ProposedRules> {
-    let policy = Some(&newest.policy).filter(|it| it.document().uses_short_form())?;
+    let policy = Some(&newest.policy).filter(|it| it.model().uses_short_form())?;
     let question = policy.in_its_terms(question);
     let addition = Addition {
         grant: policy.grant_by_name(&question, name)?,

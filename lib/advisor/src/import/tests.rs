@@ -17,11 +17,11 @@ fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
 /// Compiles an imported document, which must have no warnings.
 fn compile(imported: &Imported) -> Compiled {
     let bytes = imported.document.as_bytes();
-    let document = dsp_schema::parse("out.xml", bytes).unwrap();
-    if let Some(warnings) = dsp_schema::warnings("out.xml", bytes, &document, 0) {
+    let document = dsp_schema::Policy::parse("out.xml", bytes).unwrap();
+    if let Some(warnings) = document.warnings("out.xml", bytes, 0) {
         panic!("{warnings}\n{}", imported.document);
     }
-    Compiled::new(document).unwrap()
+    Compiled::of(document).unwrap()
 }
 
 fn translate(text: &str) -> Imported {
@@ -168,7 +168,7 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
         let comment = format!("<!-- {rule} -->");
         assert!(imported.document.contains(&comment), "{zone}");
         imported.document = imported.document.replace(&comment, &rule);
-        dsp_schema::parse("out.xml", imported.document.as_bytes()).unwrap();
+        dsp_schema::Policy::parse("out.xml", imported.document.as_bytes()).unwrap();
     }
 }
 

@@ -8,9 +8,8 @@ use dsi_engine::{
     instance::{ANY_USER, Instance},
 };
 use dsp_schema::{
-    Dsp, RuleBody,
     analysis::{Compiled, End, Operation, Question},
-    model::short_form::Selector,
+    policy::{Body, Class, Rule, Selector},
 };
 
 use super::{
@@ -78,19 +77,15 @@ impl<'a> Existing<'a> {
         }
     }
 
-    fn document(&self) -> &'a Dsp {
-        self.policy.document()
-    }
-
-    fn rules(&self) -> impl Iterator<Item = &'a RuleBody> {
-        self.document().rules.iter().map(|rule| &rule.body)
+    fn rules(&self) -> impl Iterator<Item = &'a Body> {
+        self.policy.model().rules().iter().map(Rule::body)
     }
 
     /// The zone whose workload names the unit or the program of a service, or else the service's slice or user.
     pub fn selects(&self, service: &Service) -> Option<Known> {
         let matches = self.rules().filter_map(|rule| match rule {
             // As in the module, a unit takes precedence over a path.
-            RuleBody::Workload { zone, selector } => Some((
+            Body::Workload { zone, selector, .. } => Some((
                 selector.whose.name.is_empty(),
                 self.how(selector, service)?,
                 *zone,
@@ -128,7 +123,7 @@ impl<'a> Existing<'a> {
     /// The zone that the label of a service's program names, or else the zone with the name of the service or its program.
     pub fn declares(&self, service: &Service, name: &str) -> Option<Known> {
         let zones = || {
-            let contexts = self.document().contexts.iter();
+            let contexts = self.policy.model().contexts().iter();
             contexts.filter(|context| context.scid == context.last)
         };
         let label = (self.label_of)(&self.root.outer(&service.program));
@@ -154,7 +149,7 @@ impl<'a> Existing<'a> {
     /// Whether `default` may execute programs with this label.
     fn has_transition(&self, label: ScId) -> bool {
         self.rules().any(|rule| {
-            matches!(rule, RuleBody::Transition { parent, binary, .. } if parent.contains(ScId::DEFAULT) && binary.contains(label))
+            matches!(rule, Body::Transition { parent, binary, .. } if parent.contains(ScId::DEFAULT) && binary.contains(label))
         })
     }
 
@@ -168,19 +163,17 @@ impl<'a> Existing<'a> {
 
     /// Whether a context or a group has this name.
     pub fn has_name(&self, name: &str) -> bool {
-        let Dsp {
-            contexts, groups, ..
-        } = self.document();
+        let model = self.policy.model();
+        let (contexts, groups) = (model.contexts(), model.groups());
         contexts.iter().any(|it| it.name == name) || groups.iter().any(|it| it.name == name)
     }
 
     /// The first ScID from `scid` on that is neither declared nor delegated.
     pub fn free_scid(&self, mut scid: u32) -> u32 {
-        let Dsp {
-            contexts, parts, ..
-        } = self.document();
+        let model = self.policy.model();
+        let (contexts, parts) = (model.contexts(), model.parts());
         let declared = contexts.iter().map(|it| (it.scid.0, it.last.0));
-        let delegated = parts.iter().flat_map(|it| it.zones.runs()).copied();
+        let delegated = parts.iter().flat_map(|it| it.zones().runs()).copied();
         let mut taken: Vec<(u32, u32)> = declared.chain(delegated).collect();
         taken.sort_unstable();
         for (first, last) in taken {
@@ -195,35 +188,24 @@ impl<'a> Existing<'a> {
     pub fn names_port(&self, zone: ScId, port: Port) -> bool {
         let covers = |(first, last): &(u16, u16)| (*first..=*last).contains(&port.number);
         let connect = NetworkPermission::Connect.bit();
-        let in_set = |id: u32| {
-            let scope = self.policy.scopes().get(&id);
-            scope.is_some_and(|it| it.ports.iter().any(covers))
-        };
-        self.document().rules.iter().any(|rule| match &rule.body {
-            RuleBody::SocketLabel {
-                protocol,
-                first,
-                last,
-                ..
-            } => *protocol == port.ip_protocol() && (covers(&(*first, *last)) || in_set(rule.id)),
-            RuleBody::NetworkPermission {
-                ends,
-                place: Some(place),
-                permissions,
-            } => {
+        self.rules().any(|rule| match rule {
+            Body::SocketLabel {
+                protocol, ports, ..
+            } => *protocol == port.ip_protocol() && ports.iter().any(covers),
+            Body::Permission(it) if it.class() == Class::Network => {
                 let mask = if port.is_tcp() { connect } else { !connect };
-                ends.target.contains(zone)
-                    && (place.ports.as_ref().is_some_and(covers) || in_set(rule.id))
-                    && (permissions.grant | permissions.deny) & mask != 0
+                it.ends().target.contains(zone)
+                    && it.ports().iter().any(covers)
+                    && (it.permissions().grant | it.permissions().deny) & mask != 0
             }
-            RuleBody::Access(rule) => {
-                let traffic = &rule.traffic;
+            Body::Access(rule) => {
+                let traffic = rule.traffic();
                 let ports = if port.is_tcp() {
-                    &traffic.tcp
+                    traffic.tcp()
                 } else {
-                    &traffic.udp
+                    traffic.udp()
                 };
-                rule.to.zones.as_ref().is_some_and(|to| to.contains(zone))
+                rule.to().zones.as_ref().is_some_and(|to| to.contains(zone))
                     && ports.iter().any(covers)
             }
             _ => false,
@@ -252,9 +234,9 @@ impl<'a> Existing<'a> {
 
     /// Whether a rule lists an AF_UNIX socket of a zone for any client, or allows or denies it to `default`.
     pub fn covers_unix(&self, zone: ScId, path: &str) -> bool {
-        let lists = |rule: &RuleBody| {
-            matches!(rule, RuleBody::Access(rule) if rule.traffic.unix.iter().any(|it| it == path)
-                && rule.to.zones.as_ref().is_some_and(|to| to.contains(zone)))
+        let lists = |rule: &Body| {
+            matches!(rule, Body::Access(rule) if rule.traffic().unix().iter().any(|it| it == path)
+                && rule.to().zones.as_ref().is_some_and(|to| to.contains(zone)))
         };
         if self.rules().any(lists) {
             return true;

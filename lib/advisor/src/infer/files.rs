@@ -10,7 +10,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     analysis::{FileAddition, zone_names},
-    model::{FilePath, Files},
+    policy::{FilePath, ListedPath, Rule},
 };
 
 use super::{
@@ -153,19 +153,22 @@ pub fn propose(
     shared: &[SharedPath],
     existing: Option<&Existing<'_>>,
 ) -> FileProposal {
-    let none = Files::default();
-    let files = existing.map_or(&none, |policy| policy.compiled().files());
+    let policy = existing.map(|it| it.compiled().model());
+    let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
+    let general = policy.and_then(|it| it.file_mode());
+    let modes = policy.map(|it| it.file_modes()).unwrap_or_default();
+    let mode_of = |zone| modes.get(&zone).copied().or(general).unwrap_or_default();
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
     let (mut wanted, mut notes) = (BTreeSet::new(), BTreeSet::new());
     for zone in proposal.zones.iter().filter(|it| it.held_back.is_none()) {
         let (scid, name) = (ScId(zone.scid), zone.name.as_str());
-        let is_open = scid == ScId::DEFAULT || files.mode_of(scid) == FileMode::Open;
-        if zone.known && (is_open || files.rules.iter().any(|rule| rule.zone == scid)) {
+        let is_open = scid == ScId::DEFAULT || mode_of(scid) == FileMode::Open;
+        if zone.known && (is_open || listed.iter().any(|(_, zone, _)| *zone == scid)) {
             continue;
         }
         let addition = zones.entry(name).or_insert_with(|| FileAddition::to(name));
         addition.confines =
-            existing.is_some() && !zone.known && files.mode != Some(FileMode::Confined);
+            existing.is_some() && !zone.known && general != Some(FileMode::Confined);
         let members = zone
             .units
             .iter()
@@ -174,13 +177,13 @@ pub fn propose(
         let is_others = |path| {
             let mut others = needs.iter().filter(|(it, _)| !members.contains(it));
             others.any(|(_, it)| it.overlaps(path))
-                || files
-                    .paths()
-                    .any(|(_, it)| it.role != FileRole::Read && overlap(&it.path, path))
+                || listed
+                    .iter()
+                    .any(|(.., it)| it.role != FileRole::Read && overlap(&it.path, path))
         };
         for needs in members.iter().filter_map(|member| needs.get(*member)) {
             for (target, link) in &needs.links {
-                let reason = obstacle(target, files)
+                let reason = obstacle(target, listed)
                     .or(link.obstacle.map(str::to_owned))
                     .or_else(|| is_others(target).then(|| "another service uses it".to_owned()));
                 let link = &link.path;
@@ -207,7 +210,7 @@ pub fn propose(
     }
     for it in shared {
         let name = it.zone.as_str();
-        if zones.contains_key(name) || (it.is_new && files.mode_of(it.scid) != FileMode::Open) {
+        if zones.contains_key(name) || (it.is_new && mode_of(it.scid) != FileMode::Open) {
             zones.entry(name).or_insert_with(|| FileAddition::to(name));
             wanted.insert((&it.path, FileRole::Write, true, name));
         }
@@ -216,7 +219,7 @@ pub fn propose(
     // asks, and the others may write.
     let mut private: Vec<(&FilePath, &str)> = Vec::new();
     for (path, mut role, _, name) in wanted {
-        if let Some(reason) = obstacle(path, files) {
+        if let Some(reason) = obstacle(path, listed) {
             notes.insert(format!("{name}: left out {path}: {reason}"));
             continue;
         }
@@ -224,9 +227,9 @@ pub fn propose(
             .iter()
             .any(|(above, owner)| *owner != name && path.is_within(above));
         // A new private path would take files from a zone that has a directory above them.
-        let is_listed = files
-            .paths()
-            .any(|(_, it)| path.is_within(&it.path) && it.path != *path);
+        let is_listed = listed
+            .iter()
+            .any(|(.., it)| path.is_within(&it.path) && it.path != *path);
         match role {
             FileRole::Private if is_taken || is_listed => role = FileRole::Write,
             FileRole::Private => private.push((path, name)),
@@ -246,7 +249,7 @@ pub fn propose(
 }
 
 /// Why a path is not proposed.
-fn obstacle(path: &FilePath, files: &Files) -> Option<String> {
+fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<String> {
     // Mail servers create and lock the mailbox of any user.
     if is_shared(path) && path.as_bytes() != b"/var/mail" {
         return Some(
@@ -260,10 +263,12 @@ fn obstacle(path: &FilePath, files: &Files) -> Option<String> {
     if area(path) == Some(Area::Engine) {
         return Some("it is in a container engine's storage".to_owned());
     }
-    let mut private = files.paths().filter(|(_, it)| it.role == FileRole::Private);
-    let (rule, _) = private.find(|(_, it)| path.is_within(&it.path))?;
+    let mut private = listed
+        .iter()
+        .filter(|(.., it)| it.role == FileRole::Private);
+    let (rule, ..) = private.find(|(.., it)| path.is_within(&it.path))?;
     Some(format!(
         "the rule on line {} makes it private to another zone; list it under write if they share it",
-        rule.line
+        rule.line()
     ))
 }

@@ -12,7 +12,7 @@ use dsi_engine::{
     files::{AREAS, Area, Mount, mounts},
     image::FileRole,
 };
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 use super::{files::Needs, ports, root::Root, units::Service};
 use crate::directories::{area, hazard};

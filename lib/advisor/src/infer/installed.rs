@@ -8,7 +8,7 @@ use std::{
 };
 
 use dsi_engine::image::FileRole::{self, Private, Write};
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 use super::{error::InferError, packages::Packages, root::Root, units::Service};
 use crate::{

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, os::unix::ffi::OsStrExt as _, path::Path};
 
 use dsi_engine::image::FileRole;
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 use super::{files::Needs, installed::Installed, units::Service};
 use crate::{

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dsp_schema::model::short_form::is_socket_path;
+use dsp_schema::policy::is_socket_path;
 use procfs::{
     FromRead, FromReadSI, ProcessCGroups, current_system_info,
     net::{TcpNetEntries, TcpState, UdpNetEntries, UnixNetEntries},

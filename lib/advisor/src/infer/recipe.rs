@@ -15,7 +15,7 @@
 use std::sync::LazyLock;
 
 use dsi_engine::{SystemPermission, image::FileRole};
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 use roxmltree::{Document, Node};
 
 use super::{ports::Port, propose::selector};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dsi_engine::ScId;
-use dsp_schema::model::FilePath;
+use dsp_schema::policy::FilePath;
 
 use super::{
     existing::Existing,

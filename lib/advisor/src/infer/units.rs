@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dsp_schema::model::short_form::cgroup_of_slice;
+use dsp_schema::policy::cgroup_of_slice;
 
 use super::{
     error::InferError,

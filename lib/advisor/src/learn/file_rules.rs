@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use dsi_engine::{Heap, ScId, files::Tree};
 use dsp_schema::{
-    Document,
+    Policy,
     analysis::{Compiled, FileAddition, Proposal, ProposalError, with_files, zone_names},
     input::{encoding, files},
-    model::FilePath,
+    policy::FilePath,
 };
 
 use super::{
@@ -135,9 +135,9 @@ impl FileLearner {
         proposal.main = with_files(&proposal.main, &additions).ok_or(ProposalError::NoPlace)?;
         *main = encoding::encode(main, &proposal.main);
         proposal.source = files::pack(&files);
-        let document = Document::parse("proposal", &proposal.source);
+        let document = Policy::parse("proposal", &proposal.source);
         proposal.policy =
-            Compiled::new(document.map_err(|faults| ProposalError::Faults(Box::new(faults)))?)?;
+            Compiled::of(document.map_err(|faults| ProposalError::Faults(Box::new(faults)))?)?;
         let tree = Tree::new(&proposal.policy.policy()).ok_or(ProposalError::Refused)?;
         let is_allowed = rules
             .iter()
@@ -169,7 +169,7 @@ fn add(
     let text =
         with_files(&text, std::slice::from_ref(&rule.addition)).ok_or(ProposalError::NoPlace)?;
     files[index].bytes = encoding::encode(&before, &text);
-    let Err(faults) = Document::parse("proposal", &files::pack(files)) else {
+    let Err(faults) = Policy::parse("proposal", &files::pack(files)) else {
         rule.part = Some(name);
         return Ok(Ok(()));
     };

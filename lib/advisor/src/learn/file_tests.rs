@@ -2,7 +2,7 @@
 //! Tests of learning file rules, from events to the document and the remarks.
 
 use dsp_schema::{
-    Document,
+    Policy,
     input::files::{self, File},
 };
 
@@ -24,10 +24,10 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="audit
 "#;
 
 fn named(source: &[u8]) -> NamedPolicy {
-    NamedPolicy::unsigned(
+    NamedPolicy::of(
         "p.xml",
         source.to_vec(),
-        Document::parse("p.xml", source).unwrap(),
+        Policy::parse("p.xml", source).unwrap(),
     )
     .unwrap()
 }
@@ -302,7 +302,7 @@ fn a_zone_of_an_included_file_learns_only_delegated_paths() {
 #[test]
 fn a_file_rule_has_its_text_and_cannot_be_replaced_by_flows() {
     let policy = named(POLICY.as_bytes());
-    let id = policy.policy.files().rules[0].id;
+    let id = policy.policy.model().paths().next().unwrap().0.id();
     assert!(texts(&policy)[&id].starts_with("<files id=\"data\""));
     let replace = |name: &str| without(&policy, &[name.to_owned()]);
     assert_eq!(

@@ -8,7 +8,7 @@ use dsi_engine::{
 };
 use dsp_schema::{
     analysis::{Compiled, FileQuestion},
-    model::FilePath,
+    policy::FilePath,
 };
 
 use crate::{
@@ -122,9 +122,9 @@ impl FileAccess {
         };
         let listed = || {
             policy
-                .files()
+                .model()
                 .paths()
-                .map(|(rule, it)| (rule.zone, it.role, &it.path))
+                .map(|(_, zone, it)| (zone, it.role, &it.path))
         };
         let covering = || listed().filter(|(.., above)| path.is_within(above));
         // The module follows root's links in listed paths, which the policy does not show.

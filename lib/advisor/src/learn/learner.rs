@@ -229,7 +229,7 @@ impl<'p> Learner<'p> {
         if is_reply_from_outside {
             return Err(UNASKED.to_owned());
         }
-        let is_short = self.policy.document().uses_short_form();
+        let is_short = self.policy.model().uses_short_form();
         if let Some(name) = host.filter(|_| is_short)
             && self.want_host(&question, name, seen)?
         {

@@ -35,7 +35,7 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
 "#;
 
 fn policy() -> Compiled {
-    Compiled::new(dsp_schema::parse("policy", POLICY.as_bytes()).unwrap()).unwrap()
+    Compiled::of(dsp_schema::Policy::parse("policy", POLICY.as_bytes()).unwrap()).unwrap()
 }
 
 fn learned(refusals: &[Denial], wider: Widening) -> LearnedRules {
@@ -147,8 +147,8 @@ fn access_under_a_staged_grant_gets_a_narrower_rule() {
     let staged = "<socket_permission stage=\"audit\"><source_ScID>shop</source_ScID>\
                       <target_ScID>shop</target_ScID><grant>connect send receive</grant></socket_permission></rules>";
     let text = POLICY.replacen("</rules>", staged, 1);
-    let document = dsp_schema::parse("shop.xml", text.as_bytes()).unwrap();
-    let policy = Compiled::new(document).unwrap();
+    let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
+    let policy = Compiled::of(document).unwrap();
     let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
     let mut seen = socket("send", "curl", 1);
     seen.reason = "staged-grant".into();
@@ -237,8 +237,8 @@ fn a_transition_is_learned_only_where_none_tells_processes_apart() {
         (some + &of("", 20), ""),
     ] {
         let text = POLICY.replacen("</rules>", &format!("{rules}</rules>"), 1);
-        let document = dsp_schema::parse("shop.xml", text.as_bytes()).unwrap();
-        let policy = Compiled::new(document).unwrap();
+        let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
+        let policy = Compiled::of(document).unwrap();
         let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
         [executed(10), executed(20)]
             .iter()
@@ -559,8 +559,8 @@ proptest! {
 fn addresses_that_were_looked_up_become_rules_with_names() {
     let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
   <allow from="shop" to="outside" names="*.known.test" tcp="443"/></DSP>"#;
-    let document = dsp_schema::Document::parse("policy", source.as_bytes()).unwrap();
-    let policy = Compiled::new(document).unwrap();
+    let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
+    let policy = Compiled::of(document).unwrap();
     let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
     for (name, address, port) in [
         ("a.test", "192.0.2.1", 443),

@@ -211,7 +211,8 @@ mod tests {
         ports: &[u32],
         wider: Widening,
     ) -> (String, String) {
-        let policy = Compiled::new(dsp_schema::parse("p.xml", POLICY.as_bytes()).unwrap()).unwrap();
+        let policy =
+            Compiled::of(dsp_schema::Policy::parse("p.xml", POLICY.as_bytes()).unwrap()).unwrap();
         let mut learner = Learner::new(&policy, "p.xml", false, wider);
         let address = |scid| {
             if scid == OUTSIDE {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use dsi_api::v1;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
-use dsp_schema::RuleBody;
+use dsp_schema::policy::Body;
 
 use super::Warning;
 use crate::policy::NamedPolicy;
@@ -16,12 +16,11 @@ const SHOWN: usize = 10;
 
 type Network = (IpAddr, u8);
 
-fn networks(rule: &RuleBody) -> Vec<Network> {
+fn networks(rule: &Body) -> Vec<Network> {
     match rule {
-        RuleBody::Access(rule) => [&rule.from.networks[..], &rule.to.networks].concat(),
-        RuleBody::NetworkPermission { place, .. } => {
-            place.and_then(|it| it.network).into_iter().collect()
-        }
+        Body::Access(rule) if rule.has_names() => Vec::new(),
+        Body::Access(rule) => [&rule.from().networks[..], &rule.to().networks].concat(),
+        Body::Permission(rule) => rule.networks().to_vec(),
         _ => Vec::new(),
     }
 }
@@ -66,13 +65,10 @@ pub fn warnings(asked: &NamedPolicy, nodes: &[v1::Node]) -> Vec<Warning> {
         }));
     }
     addresses.sort_unstable();
-    let mut found = asked.policy.document().rules.iter().filter_map(|rule| {
-        let scope = asked.policy.scopes().get(&rule.id).into_iter();
-        let of_set = scope.flat_map(|it| it.networks.iter().copied());
-        let mut networks = networks(&rule.body).into_iter().chain(of_set);
-        networks.find_map(|network| {
+    let mut found = asked.policy.model().rules().iter().filter_map(|rule| {
+        networks(rule.body()).into_iter().find_map(|network| {
             let node = covered(network, &addresses).or_else(|| overlapped(network, &routed))?;
-            Some((rule.id, network, node))
+            Some((rule.id(), network, node))
         })
     });
     let warning = |message| {

@@ -136,7 +136,7 @@ impl Applier {
         }
         let scid = self.zone.0;
         let change =
-            in_force.map(|it| ZoneChange::new(it.policy.document(), asked.policy.document()));
+            in_force.map(|it| ZoneChange::between(it.policy.model(), asked.policy.model()));
         let fate = change.and_then(|it| Some((it.name(scid), it.fate(scid)?)));
         let is_relaxed = |it: &NamedPolicy| it.policy.permissive_zones().contains(&self.zone);
         let begins_to_enforce = enforces
@@ -172,8 +172,8 @@ mod tests {
 
     fn policy(mode: &str, zones: &str) -> NamedPolicy {
         let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}">{zones}</DSP>"#);
-        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-        NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+        let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+        NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
     }
 
     fn applier(zone: u32, cgroup: &str, users: &[u32]) -> Applier {

@@ -164,7 +164,7 @@ impl Protocol {
     /// The rules that allow the protocol, in the form (short or long) that the policy is written in.
     fn rules(&self, policy: &Compiled, zone: &str) -> String {
         let rule = |from: &str, to: &str, port: u16, grant: &str| match policy
-            .document()
+            .model()
             .uses_short_form()
         {
             true => format!("<allow from=\"{from}\" to=\"{to}\" udp=\"{port}\"/>"),
@@ -279,8 +279,8 @@ mod tests {
 
     fn asked(mode: &str, body: &str) -> NamedPolicy {
         let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}">{body}</DSP>"#);
-        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-        NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+        let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+        NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
     }
 
     fn codes(body: &str, in_force: Option<&NamedPolicy>) -> Vec<&'static str> {

@@ -3,7 +3,7 @@
 //! administrators would lose `default` and could not repair the node.
 
 use dsi_engine::{ScId, instance::ANY_USER};
-use dsp_schema::{RuleBody, model::short_form::Selector};
+use dsp_schema::policy::{Body, Selector};
 
 use crate::{
     policy::NamedPolicy,
@@ -36,10 +36,10 @@ fn selects_login(selector: &Selector) -> bool {
 
 /// The workloads that select a login service: rule number, zone and selector.
 fn workloads(asked: &NamedPolicy) -> impl Iterator<Item = (u32, ScId, &Selector)> {
-    let rules = asked.policy.document().rules.iter();
-    rules.filter_map(|rule| match &rule.body {
-        RuleBody::Workload { zone, selector } if selects_login(selector) => {
-            Some((rule.id, *zone, &**selector))
+    let rules = asked.policy.model().rules().iter();
+    rules.filter_map(|rule| match rule.body() {
+        Body::Workload { zone, selector, .. } if selects_login(selector) => {
+            Some((rule.id(), *zone, &**selector))
         }
         _ => None,
     })
@@ -76,8 +76,8 @@ mod tests {
         let text = format!(
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="a" ScID="10"><workload {attributes}/></zone></DSP>"#
         );
-        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-        confined(&NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap())
+        let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+        confined(&NamedPolicy::of("new.xml", Vec::new(), document).unwrap())
     }
 
     #[test]

@@ -276,8 +276,8 @@ mod tests {
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}" default="deny"><contexts><context ScID="10" name="shop"/></contexts>
             <rules>{rules}</rules></DSP>"#
         );
-        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-        NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+        let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+        NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
     }
 
     #[test]
@@ -286,8 +286,8 @@ mod tests {
             let text = format!(
                 "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='allow' perimeter='closed'>{rule}</DSP>"
             );
-            let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-            NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+            let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+            NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
         };
         let connection = Connection::read("192.0.2.9 40000 10.0.0.1 2222").unwrap();
         let session = SshSession::of(connection, &[], None, Some(1)).unwrap();
@@ -441,8 +441,8 @@ mod tests {
             let source = format!(
                 r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing"><zone name="shop" ScID="10" mode="{mode}"/></DSP>"#
             );
-            let document = dsp_schema::Document::parse(mode, source.as_bytes()).unwrap();
-            NamedPolicy::unsigned(mode, source.into(), document).unwrap()
+            let document = dsp_schema::Policy::parse(mode, source.as_bytes()).unwrap();
+            NamedPolicy::of(mode, source.into(), document).unwrap()
         });
         let session = ssh_session(FROM_OUTSIDE, Some(10)).unwrap();
         assert_eq!(session.lacks(&permissive, None), (vec![], vec![]));

@@ -7,7 +7,7 @@ use dsi_engine::image::{
     ContainerEntry, InstanceEntry, SocketEntry, TransitionEntry, WorkloadEntry,
 };
 use dsi_engine::{Image, ScId};
-use dsp_schema::{Document, Dsp, Names, RuleBody};
+use dsp_schema::{Names, Policy, policy::Body};
 
 /// What becomes of a zone whose processes would be stranded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,19 +47,22 @@ struct Zones {
 }
 
 impl Zones {
-    fn of(dsp: &Dsp) -> Self {
+    fn of(policy: &Policy) -> Self {
         let mut selectors = BTreeMap::<_, BTreeSet<_>>::new();
-        for rule in &dsp.rules {
-            let (zone, selector) = match &rule.body {
-                RuleBody::Workload { zone, selector } => (zone, format!("{selector:?}")),
-                RuleBody::Container { zone, selector } => (zone, format!("{selector:?}")),
+        for rule in policy.rules() {
+            let (zone, selector) = match rule.body() {
+                Body::Workload { zone, selector, .. } => (zone, format!("{selector:?}")),
+                Body::Container { zone, selector, .. } => (zone, format!("{selector:?}")),
                 _ => continue,
             };
             selectors.entry(zone.0).or_default().insert(selector);
         }
-        let ends = dsp.contexts.iter().flat_map(|it| [it.scid.0, it.last.0]);
+        let ends = policy
+            .contexts()
+            .iter()
+            .flat_map(|it| [it.scid.0, it.last.0]);
         Self {
-            names: Names::of(dsp),
+            names: policy.names(),
             ends: ends.collect(),
             selectors,
         }
@@ -72,15 +75,15 @@ impl Zones {
 
 impl ZoneChange {
     /// Compares the active policy with a new one.
-    pub fn new(old: &Dsp, new: &Dsp) -> Self {
+    pub fn between(old: &Policy, new: &Policy) -> Self {
         let [old, new] = [old, new].map(Zones::of);
         Self { old, new }
     }
 
-    /// Like [`Self::new`], from the sources; `None` if one cannot be parsed.
+    /// Like [`Self::between`], from the sources; `None` if one cannot be parsed.
     pub fn of_sources(old: &[u8], new: &[u8]) -> Option<Self> {
-        let [old, new] = [old, new].map(|it| Document::parse("policy", it).ok());
-        Some(Self::new(&old?.dsp, &new?.dsp))
+        let [old, new] = [old, new].map(|it| Policy::parse("policy", it).ok());
+        Some(Self::between(&old?, &new?))
     }
 
     /// The name of a ScID in the active policy.
@@ -162,8 +165,8 @@ mod tests {
         });
         let zones: String = zones.collect();
         let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{zones}</DSP>"#);
-        let document = dsp_schema::parse("new.xml", text.as_bytes()).unwrap();
-        NamedPolicy::unsigned("new.xml", Vec::new(), document).unwrap()
+        let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
+        NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
     }
 
     #[test]
@@ -190,7 +193,7 @@ mod tests {
             (vec![("mail", 10, "postfix"), db], replaced("mail"), true),
         ] {
             let new = policy(&zones).policy;
-            let change = ZoneChange::new(old.document(), new.document());
+            let change = ZoneChange::between(old.model(), new.model());
             assert_eq!(change.fate(10), fate, "{zones:?}");
             assert_eq!([change.fate(2), change.fate(99)], [None, None]);
             assert_eq!(

@@ -87,7 +87,7 @@ impl Wanted {
         time: u64,
     ) -> Result<Self, UpdateError> {
         let image = Image::validate(&files.image).map_err(UpdateError::Image)?;
-        let named = || checker.inspect(&files, identities::named);
+        let named = || checker.inspect(&files, dsp_schema::Policy::named_zones);
         let zones = identities::eligible(&image, time, || named().ok_or(UpdateError::Source));
         let mut zones = zones?;
         let mut room = MAX_ZONES;

@@ -10,7 +10,7 @@ use dsi_bundle::{
     signature::{self, Signer},
 };
 use dsi_engine::Image;
-use dsp_schema::Document;
+use dsp_schema::Policy;
 use uuid::Uuid;
 
 use super::step::Step;
@@ -30,7 +30,7 @@ pub struct Content {
     /// The policy's XML source.
     pub source: Vec<u8>,
     /// The parsed policy.
-    pub document: Document,
+    pub document: Policy,
 }
 
 impl Content {
@@ -80,7 +80,7 @@ impl Content {
         Step::Stored {
             version: bundle.version,
             mode: mode_name(&self.document),
-            rules: self.document.rule_count(),
+            rules: self.document.rules().len(),
             image_bytes: bundle.image.len(),
             warnings: self
                 .document

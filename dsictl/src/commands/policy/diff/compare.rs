@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_advisor::policy::NamedPolicy;
-use dsi_engine::ScId;
+use dsi_engine::{Mode, ScId};
 use dsp_schema::analysis::{
-    Change, ChangeKind, Describer, Difference, Outcome, Pairing, Pairs, Set, container_changes,
-    difference,
+    Change, ChangeKind, Describer, Outcome, Pairing, Pairs, PolicyChange, PolicyDifference, Set,
+    container_changes,
 };
 
 use super::{
@@ -292,54 +292,67 @@ pub fn summary(before: &NamedPolicy, after: &NamedPolicy) -> Summary {
 
 /// Lists the differences between two policies.
 pub fn differs(before: &NamedPolicy, after: &NamedPolicy) -> DiffReport {
-    let found = difference(&before.policy, &after.policy);
+    let found = PolicyDifference::between(&before.policy, &after.policy);
     let hits = Vec::new();
     let pair = Pair {
         before,
         after,
         hits,
     };
-    compare(&pair, found)
+    compare(&pair, &found)
 }
 
-pub fn compare(pair: &Pair<'_>, found: Difference) -> DiffReport {
-    let words = pair.words();
+#[deny(clippy::wildcard_enum_match_arm)]
+pub fn compare(pair: &Pair<'_>, found: &PolicyDifference) -> DiffReport {
+    let (words, decisions) = (&pair.words(), found.decisions());
     let nodes = Nodes::from_iter(container_changes(&pair.before.policy, &pair.after.policy));
-    let changes = found.changes.iter().enumerate();
+    let changes = decisions.iter().enumerate();
     let mut report = DiffReport {
         before: pair.before.name.clone(),
         after: pair.after.name.clone(),
         changes: changes
-            .map(|(n, change)| pair.report(&words, change, pair.hits.get(n).copied(), &nodes))
+            .map(|(n, change)| pair.report(words, change, pair.hits.get(n).copied(), &nodes))
             .collect(),
-        lines: pair.lines(&words, &found.changes, &nodes),
-        settings: found.settings,
-        incomplete: found.incomplete,
+        lines: pair.lines(words, &decisions, &nodes),
+        settings: Vec::new(),
+        incomplete: found.is_incomplete(),
         recorded: None,
         live_flows: None,
     };
-    add_zone_modes(pair, &words, &mut report);
-    hosts::add(pair, &words, &mut report);
-    protocols::add(pair, &words, &mut report);
-    files::add(pair, &words, &mut report);
+    for change in found.changes() {
+        let report = &mut report;
+        match change {
+            // These are listed above, because several can share a line.
+            PolicyChange::Decision(_) => {}
+            PolicyChange::Setting(setting) => report.settings.push(*setting),
+            PolicyChange::ZoneMode(zone, mode) => add_zone_mode(pair, words, report, *zone, *mode),
+            PolicyChange::Host(change) => hosts::add(pair, words, report, change),
+            PolicyChange::Resolvers(both) => hosts::add_resolvers(pair, report, both.clone()),
+            PolicyChange::Protocol(change) => protocols::add(pair, words, report, change),
+            PolicyChange::FileMode(mode) => files::add_mode(pair, words, report, mode),
+            PolicyChange::File(change) => files::add(pair, words, report, change),
+            _ => unreachable!("the lint above finds a change without an arm"),
+        }
+    }
     report
 }
 
-/// Adds the zones that become permissive, and those that remain and cease to be.
-fn add_zone_modes(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport) {
-    let [old, new] = [pair.before, pair.after].map(|it| it.policy.permissive_zones());
-    let remains = |zone: &&ScId| pair.after.policy.names().declares(zone.0);
-    for zone in old.symmetric_difference(&new).filter(remains) {
-        let (sign, was, now, fate) = match new.contains(zone) {
-            true => ('+', "enforcing", "permissive", "only logged"),
-            false => ('-', "permissive", "enforcing", "denied"),
-        };
-        let text = format!(
-            "{sign} {} is now {now}: its traffic with outside and with permissive zones is {fate} if no rule covers it (mode)",
-            words.zone(*zone)
-        );
-        let zone = pair.end(*zone);
-        let about = About::ZoneMode { zone, was, now };
-        files::push(pair, report, (about, text), &Default::default());
-    }
+fn add_zone_mode(
+    pair: &Pair<'_>,
+    words: &Describer<'_>,
+    report: &mut DiffReport,
+    zone: ScId,
+    mode: Mode,
+) {
+    let (sign, was, now, fate) = match mode == Mode::Permissive {
+        true => ('+', "enforcing", "permissive", "only logged"),
+        false => ('-', "permissive", "enforcing", "denied"),
+    };
+    let text = format!(
+        "{sign} {} is now {now}: its traffic with outside and with permissive zones is {fate} if no rule covers it (mode)",
+        words.zone(zone)
+    );
+    let zone = pair.end(zone);
+    let about = About::ZoneMode { zone, was, now };
+    files::push(pair, report, (about, text), &Default::default());
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dsi_advisor::policy::NamedPolicy;
 use dsi_engine::files::FileMode;
-use dsp_schema::analysis::{Describer, FileChange, FileSubject, Setting, Space, file_difference};
+use dsp_schema::analysis::{Describer, FileChange, FileSubject, ModeChange, Setting};
 
 use super::{
     compare::Pair,
@@ -25,53 +25,42 @@ pub fn meaning(mode: &str) -> &'static str {
     }
 }
 
-pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport) {
-    let found = file_difference(&pair.before.policy, &pair.after.policy);
-    report.incomplete |= found.incomplete;
-    for mode in found.modes {
-        let (before, after) = (mode.before.name(), mode.after.name());
-        let Some(zone) = mode.zone else {
-            let name = "files";
-            report.settings.push(Setting {
-                name,
-                before,
-                after,
-            });
-            continue;
-        };
-        let sign = match (mode.before, mode.after) {
-            (_, FileMode::Confined) => '-',
-            (FileMode::Confined, _) => '+',
-            _ => '~',
-        };
-        let text = format!(
-            "{sign} {} now has files=\"{after}\" instead of \"{before}\"{} (file)",
-            words.zone(zone),
-            meaning(after)
-        );
-        let about = About::FileMode {
-            zone: pair.end(zone),
-            was: before,
-            now: after,
-        };
-        push(pair, report, (about, text), &Default::default());
-    }
-    for change in &found.changes {
-        push(
-            pair,
-            report,
-            describe(pair, words, change, &found.whole),
-            &change.rules,
-        );
-    }
-}
-
-fn describe(
+pub fn add_mode(
     pair: &Pair<'_>,
     words: &Describer<'_>,
-    change: &FileChange,
-    whole: &Space,
-) -> (About, String) {
+    report: &mut DiffReport,
+    mode: &ModeChange,
+) {
+    let (before, after) = (mode.before.name(), mode.after.name());
+    let Some(zone) = mode.zone else {
+        let name = "files";
+        report.settings.push(Setting {
+            name,
+            before,
+            after,
+        });
+        return;
+    };
+    let sign = match (mode.before, mode.after) {
+        (_, FileMode::Confined) => '-',
+        (FileMode::Confined, _) => '+',
+        _ => '~',
+    };
+    let text = format!(
+        "{sign} {} now has files=\"{after}\" instead of \"{before}\"{} (file)",
+        words.zone(zone),
+        meaning(after)
+    );
+    let about = About::FileMode {
+        zone: pair.end(zone),
+        was: before,
+        now: after,
+    };
+    push(pair, report, (about, text), &Default::default());
+}
+
+pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport, change: &FileChange) {
+    let whole = &change.whole;
     let (zone, modes) = match &change.subject {
         FileSubject::Zone(zone) => (Some(*zone), Vec::new()),
         FileSubject::Others(modes) => (None, modes.iter().map(|it| it.name()).collect()),
@@ -105,7 +94,7 @@ fn describe(
         was: change.outcomes.map(|[was, _]| was.name()),
         now: change.outcomes.map(|[_, now]| now.name()),
     };
-    (about, text)
+    push(pair, report, (about, text), &change.rules);
 }
 
 /// Adds a change with its line of text and its deciding rules.

@@ -152,7 +152,7 @@ pub enum About {
         now: Vec<String>,
     },
     Container {
-        selector: dsp_schema::model::ContainerSelector,
+        selector: dsp_schema::policy::ContainerSelector,
         /// Absent if the change applies on all nodes.
         #[serde(skip_serializing_if = "Option::is_none")]
         nodes: Option<dsp_schema::analysis::SetSummary>,

@@ -17,7 +17,7 @@ const LOOPBACK: &str = "0100007F";
 type Server = (Container, &'static str, u16);
 
 fn compile(text: &str) -> Compiled {
-    Compiled::new(dsp_schema::parse("policy", text.as_bytes()).unwrap()).unwrap()
+    Compiled::of(dsp_schema::Policy::parse("policy", text.as_bytes()).unwrap()).unwrap()
 }
 
 /// The inferred policy of a node that also has the service `web`.
