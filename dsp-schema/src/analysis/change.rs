@@ -30,6 +30,8 @@ pub enum ChangeKind {
     Permission {
         /// The source, operation and target.
         access: AccessRequest,
+        /// The same, under its name in the first two releases.
+        matter: AccessRequest,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
         space: Space,
         /// The outcome under the old policy.
@@ -74,6 +76,8 @@ pub enum ChangeKind {
     Unix {
         /// The source, the operation, and the zone that owns the sockets.
         access: AccessRequest,
+        /// The same, under its name in the first two releases.
+        matter: AccessRequest,
         /// The socket paths, as rules spell them.
         paths: Vec<String>,
         /// The nodes, addresses, ports, phases and times at which the decision changes.
@@ -178,8 +182,9 @@ impl ChangeKind {
     pub fn between(&self, source: ScId, target: ScId) -> Self {
         let mut what = self.clone();
         match &mut what {
-            Self::Permission { access, .. } | Self::Unix { access, .. } => {
+            Self::Permission { access, matter, .. } | Self::Unix { access, matter, .. } => {
                 (access.source, access.target) = (source, target);
+                *matter = *access;
             }
             Self::Transition {
                 parent,

@@ -280,6 +280,7 @@ impl Comparison<'_> {
             for ([before, after], space, rules) in self.parts(access, "", &claims.general) {
                 let what = ChangeKind::Permission {
                     access,
+                    matter: access,
                     space,
                     before,
                     after,
@@ -300,6 +301,7 @@ impl Comparison<'_> {
             for (([before, after], space, rules), paths) in alike {
                 let what = ChangeKind::Unix {
                     access,
+                    matter: access,
                     paths,
                     space,
                     before,

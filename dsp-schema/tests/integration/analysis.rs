@@ -447,8 +447,8 @@ proptest! {
         prop_assert_eq!(forth.changes.len(), back.changes.len());
         for change in forth.changes {
             let what = match change.what {
-                ChangeKind::Permission { access, space, before, after } =>
-                    ChangeKind::Permission { access, space, before: after, after: before },
+                ChangeKind::Permission { access, matter, space, before, after } =>
+                    ChangeKind::Permission { access: matter, matter: access, space, before: after, after: before },
                 ChangeKind::Hosting { scid, nodes, allowed } => ChangeKind::Hosting { scid, nodes, allowed: !allowed },
                 ChangeKind::Transition { parent, binary, before, after, jobs } =>
                     ChangeKind::Transition { parent, binary, before: after, after: before, jobs },

@@ -175,6 +175,7 @@ fn listed<'c>(
                 space,
                 before,
                 after,
+                ..
             } => (access, space, [*before, *after], &[][..]),
             ChangeKind::Unix {
                 access,
@@ -182,6 +183,7 @@ fn listed<'c>(
                 before,
                 after,
                 paths,
+                ..
             } => (access, space, [*before, *after], &paths[..]),
             _ => return None,
         };

@@ -147,6 +147,7 @@ impl Pair<'_> {
                 space,
                 before,
                 after,
+                ..
             }
             | ChangeKind::Unix {
                 access,
@@ -216,6 +217,7 @@ impl Pair<'_> {
                 space,
                 before,
                 after,
+                ..
             }
             | ChangeKind::Unix {
                 access,
