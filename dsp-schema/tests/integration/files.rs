@@ -266,14 +266,11 @@ fn incremental_parsing_equals_a_whole_parse() {
     };
     let mut former = text("", "");
     let mut parser = IncrementalParser::of_document(NAME, former.as_bytes()).unwrap();
-    for (next, is_partial) in [
-        (text(CONFINED, ""), true),
-        (text(CONFINED, "<files write='/a'/>"), false),
-        (
-            text(CONFINED, "<files write='/b'/><workload unit='a.service'/>"),
-            false,
-        ),
-        (text("files='audit'", ""), true),
+    for next in [
+        text(CONFINED, ""),
+        text(CONFINED, "<files write='/a'/>"),
+        text(CONFINED, "<files write='/b'/><workload unit='a.service'/>"),
+        text("files='audit'", ""),
     ] {
         let kept = rules.len() + "</rules></DSP>".len();
         let edits = [[0, former.len() - kept, next.len() - kept].map(|n| n as u32)];
@@ -282,7 +279,7 @@ fn incremental_parsing_equals_a_whole_parse() {
             .change(NAME, old, new, &edits, Sha256::digest(new).into())
             .unwrap();
         assert_eq!(parser.document(), &read(&next));
-        assert_eq!(parser.was_partial(), is_partial, "{next}");
+        assert!(parser.was_partial(), "{next}");
         former = next;
     }
 }

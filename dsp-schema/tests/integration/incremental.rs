@@ -3,10 +3,12 @@
 //! parses only a part of the document after ordinary changes. PROPTEST_CASES in the environment is the number of cases
 //! of each property.
 
+mod short_form;
+
 use crate::support::generate::{cases, document, jobs, rule};
 use crate::support::mutate;
 use dsp_schema::input::files::{self, File};
-use dsp_schema::{IncrementalParser, NAMESPACE, parse};
+use dsp_schema::{Document, IncrementalPolicy, NAMESPACE, Policy};
 use fastrand::Rng;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -68,14 +70,14 @@ enum Read {
 /// A document and its parser state, from one change to the next.
 struct Chain {
     bytes: Vec<u8>,
-    reading: Option<IncrementalParser>,
+    reading: Option<IncrementalPolicy>,
 }
 
 impl Chain {
     fn new(bytes: impl AsRef<[u8]>) -> Self {
         let bytes = bytes.as_ref().to_vec();
-        let reading = IncrementalParser::new(NAME, &bytes).unwrap();
-        assert_eq!(reading.dsp(), &parse(NAME, &bytes).unwrap());
+        let reading = IncrementalPolicy::parse(NAME, &bytes).unwrap();
+        assert_eq!(reading.policy(), &Policy::parse(NAME, &bytes).unwrap());
         assert!(!reading.was_partial());
         Self {
             bytes,
@@ -91,15 +93,16 @@ impl Chain {
     /// Checks a change against `parse`. A refused change leaves the document as it was.
     fn by(&mut self, next: &[u8], edits: &[[u32; 3]]) -> Read {
         let reading = self.reading.take();
-        let reading = reading.unwrap_or_else(|| IncrementalParser::new(NAME, &self.bytes).unwrap());
+        let reading =
+            reading.unwrap_or_else(|| IncrementalPolicy::parse(NAME, &self.bytes).unwrap());
         let found = reading.change(NAME, &self.bytes, next, edits, Sha256::digest(next).into());
         let shown = || {
             let [from, to] = [&self.bytes, next].map(String::from_utf8_lossy);
             format!("from\n{from:.9000}\nto\n{to:.9000}\nby {edits:?}")
         };
-        match (found, parse(NAME, next)) {
+        match (found, Policy::parse(NAME, next)) {
             (Ok(found), Ok(expected)) => {
-                assert_eq!(found.dsp(), &expected, "{}", shown());
+                assert_eq!(found.policy(), &expected, "{}", shown());
                 let partial = found.was_partial();
                 (self.bytes, self.reading) = (next.to_vec(), Some(found));
                 if partial { Read::Partly } else { Read::Wholly }
@@ -470,7 +473,7 @@ fn a_group_is_used_as_long_as_one_rule_names_it() {
         (more, true),
     ] {
         assert_eq!(chain.to(next), Read::Partly);
-        let dsp = chain.reading.as_ref().unwrap().dsp();
+        let dsp = Document::from(chain.reading.as_ref().unwrap().policy()).dsp;
         assert_eq!((dsp.groups[0].used, dsp.node_groups[0].used), (used, used));
     }
 }
@@ -585,5 +588,5 @@ fn rules_that_stay_count_towards_the_namespaces_of_the_parser() {
 #[test]
 fn the_parser_can_be_sent_to_another_thread() {
     fn shared<T: Send + Sync + std::fmt::Debug>() {}
-    shared::<IncrementalParser>();
+    shared::<IncrementalPolicy>();
 }
