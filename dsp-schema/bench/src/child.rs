@@ -11,7 +11,7 @@ use dsi_bundle::delta::{Parts, apply, make};
 use dsi_engine::image::{Image, NetworkEntry};
 use dsi_engine::outside::Address;
 use dsi_engine::{NetworkPermission, Peer, Remote, ScId, SnId};
-use dsp_schema::{CompileInput, Dsp, RuleBody, compile, parse};
+use dsp_schema::{CompileInput, IncrementalPolicy, Policy, RuleBody, parse};
 use prost::Message as _;
 
 use crate::failure::Failure;
@@ -97,22 +97,24 @@ pub fn stages(
     };
     let mut model = match document {
         Some(_) => None,
-        None => Some(Pairs(rules).model(parse("one.xml", &bytes)?)),
+        None => Some(Policy::from(&Pairs(rules).model(parse("one.xml", &bytes)?))),
     };
     print_stage(Stage::Read, 0.0)?;
     if until >= Stage::Parse && document.is_some() {
-        model = Some(timed(Stage::Parse, || parse("policy.xml", &bytes))??);
+        model = Some(timed(Stage::Parse, || {
+            Policy::parse("policy.xml", &bytes)
+        })??);
     }
-    let Some(dsp) = model.filter(|_| until >= Stage::Compile) else {
+    let Some(policy) = model.filter(|_| until >= Stage::Compile) else {
         return Ok(());
     };
-    let compiled = timed(Stage::Compile, || compiled(&dsp))??;
+    let compiled = timed(Stage::Compile, || compiled(&policy))??;
     if until >= Stage::Validate {
         let rules = timed(Stage::Validate, || {
             Image::validate(&compiled).map(|image| image.meta().rules())
         })?
         .map_err(|error| Failure::Image(error.to_string()))?;
-        if rules as usize != dsp.rules.len() {
+        if rules as usize != policy.rules().len() {
             return Err(Failure::Image(format!(
                 "it has {rules} rules, which differs from the document"
             )));
@@ -124,12 +126,12 @@ pub fn stages(
     }
 }
 
-fn compiled(dsp: &Dsp) -> Result<Vec<u8>, dsp_schema::CompileError> {
+fn compiled(policy: &Policy) -> Result<Vec<u8>, dsp_schema::CompileError> {
     let input = CompileInput {
         cluster_uuid: [7; 16],
         version: 1,
     };
-    compile(dsp, &input)
+    policy.compile(&input)
 }
 
 fn timed<T>(stage: Stage, work: impl FnOnce() -> T) -> Result<T, Failure> {
@@ -162,14 +164,17 @@ pub fn delta(rules: u32) -> Result<(), Failure> {
     if source.len() > dsp_schema::MAX_SOURCE_LEN {
         source.clear();
     }
-    let image = compiled(&model)?;
+    let image = compiled(&Policy::from(&model))?;
     let every = (rules / CHANGES).max(1) as usize;
     for rule in model.rules.iter_mut().step_by(every) {
         if let RuleBody::NetworkPermission { permissions, .. } = &mut rule.body {
             permissions.grant = NetworkPermission::Send.bit();
         }
     }
-    let next = (compiled(&model)?, pairs.with_changes(&source, every));
+    let next = (
+        compiled(&Policy::from(&model))?,
+        pairs.with_changes(&source, every),
+    );
     let parts = |version, image, source| Parts {
         version,
         image,
@@ -192,6 +197,44 @@ pub fn delta(rules: u32) -> Result<(), Failure> {
     let whole = next.image.len() + next.source.len();
     println!("{made} {applied} {} {whole}", delta.encoded_len());
     Ok(())
+}
+
+/// Parses a change of [`CHANGES`] rules incrementally, in the long form and in the short form, and prints the seconds of
+/// each. Like a server, the parser has seen earlier changes.
+pub fn reparse(rules: u32) -> Result<(), Failure> {
+    let (pairs, mut sources) = (Pairs(rules), [Vec::new(), Vec::new()]);
+    pairs.dsp(&mut sources[0])?;
+    pairs.short_form(&mut sources[1])?;
+    for old in sources {
+        let new = pairs.with_changes(&old, (rules / CHANGES).max(1) as usize);
+        let mut parser = IncrementalPolicy::parse("policy.xml", &old)?;
+        let mut seconds = 0.0;
+        for [from, to] in [[&old, &new], [&new, &old], [&old, &new]] {
+            let (edits, begin) = (line_edits(from, to), Instant::now());
+            parser = parser.change("policy.xml", from, to, &edits, [0; 32])?;
+            seconds = begin.elapsed().as_secs_f64();
+        }
+        if rules > 4 * CHANGES && !parser.was_partial() {
+            return Err(Failure::Answer("the change was parsed whole".into()));
+        }
+        print!("{seconds} ");
+    }
+    Ok(())
+}
+
+/// The edits between two texts with the same number of lines.
+fn line_edits(from: &[u8], to: &[u8]) -> Vec<[u32; 3]> {
+    let [from, to] = [from, to].map(|text| text.split_inclusive(|byte| *byte == b'\n'));
+    let (mut edits, mut kept) = (Vec::new(), 0);
+    for (old, new) in from.zip(to) {
+        match old == new {
+            true => kept += old.len(),
+            false => {
+                edits.push([std::mem::take(&mut kept), old.len(), new.len()].map(|it| it as u32))
+            }
+        }
+    }
+    edits
 }
 
 /// Runs `number` lookups in one structure, and prints the seconds and how many pairs were allowed.

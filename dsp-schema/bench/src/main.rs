@@ -54,6 +54,11 @@ enum Command {
         #[arg(long)]
         rules: u32,
     },
+    /// One process of a measurement: the same change, parsed incrementally in both forms
+    Reparse {
+        #[arg(long)]
+        rules: u32,
+    },
     /// One process of a measurement: questions
     Ask {
         image: PathBuf,
@@ -78,6 +83,7 @@ fn main() -> ExitCode {
             image,
         } => child::stages(document.as_deref(), rules, until, image.as_deref()),
         Command::Delta { rules } => child::delta(rules),
+        Command::Reparse { rules } => child::reparse(rules),
         Command::Ask {
             image,
             structure,

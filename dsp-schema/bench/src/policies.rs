@@ -64,18 +64,50 @@ impl Pairs {
         write!(to, "</rules>\n</DSP>\n")
     }
 
+    /// Writes a policy of the same pairs in the short form, with names, file rules and a set of ports.
+    pub fn short_form(self, to: &mut dyn Write) -> io::Result<()> {
+        writeln!(
+            to,
+            "<DSP xmlns=\"{NAMESPACE}\" mode=\"enforcing\" files=\"confined\">"
+        )?;
+        writeln!(to, "<ports name=\"web\">80 443</ports>")?;
+        for zone in 0..self.zones() {
+            writeln!(
+                to,
+                "<zone name=\"z{zone}\" ScID=\"{}\"><workload unit=\"z{zone}.service\"/><files private=\"/srv/z{zone}\"/></zone>",
+                FIRST + zone
+            )?;
+        }
+        for (source, target) in self.all() {
+            writeln!(
+                to,
+                "<allow from=\"z{source}\" to=\"z{target}\" tcp=\"web 22\"/>"
+            )?;
+        }
+        writeln!(to, "</DSP>")
+    }
+
     /// The DSP document with fewer permissions in one of each `every` pairs, starting with the first.
     pub fn with_changes(self, dsp: &[u8], every: usize) -> Vec<u8> {
-        const END: &[u8] = b" connect</grant></network_permission>\n";
+        // How a rule of each form ends, before and after the change.
+        const ENDS: [[&[u8]; 2]; 2] = [
+            [
+                b" connect</grant></network_permission>\n",
+                b"</grant></network_permission>\n",
+            ],
+            [b" 22\"/>\n", b"\"/>\n"],
+        ];
         let mut changed = Vec::with_capacity(dsp.len());
         let mut rules = 0;
         for line in dsp.split_inclusive(|byte| *byte == b'\n') {
-            let start = line.strip_suffix(END);
-            match start.filter(|_| rules % every == 0) {
-                Some(start) => changed.extend([start, &END[b" connect".len()..]].concat()),
+            let rule = ENDS
+                .iter()
+                .find_map(|[old, new]| Some([line.strip_suffix(*old)?, new]));
+            match rule.filter(|_| rules % every == 0) {
+                Some(rule) => changed.extend(rule.concat()),
                 None => changed.extend_from_slice(line),
             }
-            rules += usize::from(start.is_some());
+            rules += usize::from(rule.is_some());
         }
         changed
     }

@@ -98,6 +98,8 @@ struct Delta {
     bytes: f64,
     /// The size of the next policy, if it is sent whole.
     whole: f64,
+    /// The seconds to parse the change incrementally, in the long form and in the short form.
+    reparse: [Runs; 2],
 }
 
 /// The measurements of a policy with a given number of rules.
@@ -277,6 +279,12 @@ impl Policy {
         self.delta.make.add(make);
         self.delta.apply.add(apply);
         (self.delta.bytes, self.delta.whole) = (bytes, whole);
+        if self.document.is_some() {
+            let said = output(&[program, "reparse", "--rules", &self.rules.to_string()])?;
+            for (runs, seconds) in self.delta.reparse.iter_mut().zip(said.split_whitespace()) {
+                runs.add(number(seconds)?);
+            }
+        }
         Ok(())
     }
 
@@ -372,6 +380,10 @@ impl Policy {
                 "changed_rules": CHANGES,
                 "make_seconds": runs(&self.delta.make),
                 "apply_seconds": runs(&self.delta.apply),
+                "parse_seconds": {
+                    "long_form": runs(&self.delta.reparse[0]),
+                    "short_form": runs(&self.delta.reparse[1]),
+                },
                 "bytes": self.delta.bytes,
                 "whole_bytes": self.delta.whole,
             },
@@ -429,6 +441,13 @@ impl Policy {
             delta.make.median(),
             delta.apply.median()
         );
+        if self.document.is_some() {
+            let [long, short] = delta.reparse.each_ref().map(Runs::median);
+            text += &format!(
+                "  parsed in {long:.4} s; in the short form in {short:.4} s, {:.2} times as long\n",
+                short / long
+            );
+        }
         text += &header("process");
         for name in ["dsi"].into_iter().chain(PEERS) {
             if let Some(whole) = self.wholes.get(name) {
