@@ -19,9 +19,9 @@ pub const SUITE: Suite = Suite {
     needs: &[Need::Module],
     setup,
     tests: tests! {
-        "ext4-devices-and-set-id-denied-the-rest-ok" => |c| compare(c, "ext4"),
-        "xfs-devices-and-set-id-denied-the-rest-ok" => |c| compare(c, "xfs"),
-        "btrfs-devices-and-set-id-denied-the-rest-ok" => |c| compare(c, "btrfs"),
+        "ext4-mounts-and-other-zones-denied-the-rest-ok" => |c| compare(c, "ext4"),
+        "xfs-mounts-and-other-zones-denied-the-rest-ok" => |c| compare(c, "xfs"),
+        "btrfs-mounts-and-other-zones-denied-the-rest-ok" => |c| compare(c, "btrfs"),
         "btrfs-snapshot-denied-own-subvolume-ok" => subvolumes,
     },
 };
@@ -84,12 +84,7 @@ fn compare(cluster: &mut Cluster, kind: &str) -> TestResult {
     node.wait_kernel_line(mark, " sscid=20 ")?;
     unload(node)?;
 
-    let is_forbidden = |line: &String| {
-        line.contains(" sscid=10 ")
-            && line.contains(" class=file ")
-            && !line.contains(" perm=device ")
-            && !line.contains(" perm=set_id ")
-    };
+    let is_forbidden = |line: &String| line.contains(" sscid=10 ") && line.contains(" class=file ");
     let unexpected: Vec<String> = node
         .kernel_lines_since(mark)
         .into_iter()
@@ -102,22 +97,26 @@ fn compare(cluster: &mut Cluster, kind: &str) -> TestResult {
     let (same, differing): (Vec<&String>, Vec<&String>) = bare
         .keys()
         .partition(|name| passed(&bare, name) == passed(&confined, name));
-    // Each test that differs must have stopped at one of those denials, or at a mount, which needs `sys_admin`. Those
-    // of mknod print the failed call instead of its error.
-    let is_denied = |result: &String| {
-        let signs = ["EACCES", "failed: mknod(", "mount: "];
-        signs.iter().any(|sign| result.contains(sign))
+    // A test may differ only at a mount, which needs `sys_admin`, or because a new link or device gets its mark a moment
+    // after it was made, which changes its ctime.
+    let is_explained = |name: &str, result: &String| {
+        let is_marked = ["::block", "::char", "::symlink"]
+            .iter()
+            .any(|it| name.ends_with(it));
+        result.contains("mount: ") || (is_marked && result.contains("Timestamps changed"))
     };
-    let unexplained = differing
-        .iter()
-        .filter(|name| !confined.get(**name).is_some_and(is_denied));
+    let unexplained = differing.iter().filter(|name| {
+        !confined
+            .get(**name)
+            .is_some_and(|it| is_explained(name, it))
+    });
     let unexplained: Vec<String> = unexplained
         .map(|name| format!("{name}: {:?}", confined.get(*name)))
         .collect();
     check!(unexplained.is_empty(), "{}", unexplained.join("\n"));
     let passing = same.iter().filter(|name| passed(&confined, name)).count();
     println!(
-        "{kind}: of {} tests, {passing} pass in both runs, and {} need a device, a set-id bit or a mount",
+        "{kind}: of {} tests, {passing} pass in both runs, and {} differ",
         bare.len(),
         differing.len()
     );
