@@ -818,12 +818,22 @@ fn apply_short_form(node: &Node, attributes: &str) -> Result<Output, Failure> {
     Ok(node.sh(&apply)?)
 }
 
-/// No earlier revision has file rules.
+/// A policy with file rules needs modules that read image format 10, as those of 1.0.0 do.
 fn short_form_refused(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
-    apply_short_form(cluster.node(life.at)?, r#"files="confined""#)?
-        .exits_with(1)?
-        .says("these nodes cannot enforce it: munster, colby;")?;
+    let node = cluster.node(life.at)?;
+    let listed = ask(node, &["node", "list"])?;
+    let mut nodes = listed["nodes"].as_array().into_iter().flatten();
+    let applied = apply_short_form(node, r#"files="confined""#)?;
+    if nodes.all(|it| it["image_format"].as_u64() >= Some(10)) {
+        applied.ok()?.says("is active on 3 of 3")?;
+        let restore = format!("dsictl policy apply --timeout 170s {POLICY}");
+        node.sh(&restore)?.ok()?;
+    } else {
+        applied
+            .exits_with(1)?
+            .says("these nodes cannot enforce it: munster, colby;")?;
+    }
     life.lost_nothing(cluster)
 }
 
