@@ -2,9 +2,8 @@
 # Sourced after lib.sh, in the checkout. See docs/internals/testing.md.
 # shellcheck shell=bash disable=SC2154
 
-# Each line of both files is "PART RESULT SOURCES SECONDS". The last line that still holds decides.
-saved=qemu-tests/passed.txt
-recent=$cache/results.txt
+# Each line is "PART RESULT SOURCES SECONDS". The last line that still holds decides.
+results=$cache/results.txt
 declare -A touched_since=()
 # The suites whose verdicts depend on two nodes' kernels.
 between_nodes=twins/,label/,ipv6/,handshake/,forgery/,two-operators/
@@ -15,7 +14,7 @@ sources() {
   index=$(mktemp --dry-run)
   tree=$(GIT_INDEX_FILE=$index sh -c 'git read-tree HEAD && git add --all && git write-tree') || die "git cannot read the working tree"
   rm "$index"
-  if git diff --quiet HEAD "$tree" -- ":!$saved"; then git rev-parse --short=12 HEAD; else echo "$tree"; fi
+  if git diff --quiet HEAD "$tree"; then git rev-parse --short=12 HEAD; else echo "$tree"; fi
 }
 
 # Takes the present sources for those that results must hold for.
@@ -31,7 +30,7 @@ shared_manifest() { git show "$1:Cargo.toml" 2>/dev/null | sed '/^#/d; /^\[profi
 touched() {
   local paths
   git cat-file -e "$1" 2>/dev/null || { echo all; return; }
-  mapfile -d '' -t paths < <(git diff -z --name-only --no-renames "$1" "$now" -- ":!$saved")
+  mapfile -d '' -t paths < <(git diff -z --name-only --no-renames "$1" "$now")
   wait $! || return
   [ "$(shared_manifest "$1")" != "$(shared_manifest "$now")" ] || paths=("${paths[@]/#Cargo.toml/Cargo.toml#dsictl}")
   [ ${#paths[@]} -eq 0 ] || scripts/check-changed --list -- "${paths[@]}" | sed 's/.*: //' | tr ' ' '\n' | sort -u
@@ -66,7 +65,7 @@ look_up() {
   # shellcheck disable=SC2034
   while read -r _ result on seconds; do
     ! holds "$1" "$on" || return 0
-  done < <(grep -hs "^$1 " "$saved" "$recent" | tac)
+  done < <(grep -s "^$1 " "$results" | tac)
   # shellcheck disable=SC2034
   result=pending on=- seconds=-
 }
@@ -75,18 +74,8 @@ look_up() {
 record() {
   read_sources
   if holds "$1" "$3"; then
-    echo "$*" >>"$recent"
+    echo "$*" >>"$results"
   else
     say "$1 is not recorded, because its sources changed during the run"
   fi
-}
-
-# save PART...: writes the passes that hold into the checkout, unless other clones lack their sources.
-save() {
-  local part lines=("# Written by \`scripts/check-all --save\`: part, result, commit, seconds.")
-  for part; do
-    look_up "$part"
-    if [[ $result =~ passed|skipped ]] && git merge-base --is-ancestor "$on" HEAD 2>/dev/null; then lines+=("$part $result $on $seconds"); fi
-  done
-  printf '%s\n' "${lines[@]}" >"$saved"
 }
