@@ -18,11 +18,12 @@ refresh() {
   fi
 }
 
-# releases ROOT: the supported kernel releases whose headers the archive has, oldest first.
+# releases ROOT: the supported kernel releases whose headers and image the archive has, oldest first. Debian publishes the headers
+# of a release before its signed image, and removes them earlier.
 releases() {
   local release
   refresh "$1"
-  in_root "$1" apt-cache pkgnames linux-headers- | sed -nE 's/^linux-headers-([0-9].*amd64)$/\1/p' | sort -V | while read -r release; do
+  in_root "$1" apt-cache pkgnames linux- | sed -nE 's/^linux-(headers|image)-([0-9].*amd64)$/\2/p' | sort -V | uniq -d | while read -r release; do
     # Debian 12 has metapackages that are named after the series.
     if [[ $release != "$oldest_kernel"-* ]] && dpkg --compare-versions "${release%%[+-]*}" ge "$oldest_kernel"; then echo "$release"; fi
   done
@@ -45,8 +46,8 @@ choose_kernel() {
   case $1 in
     default | arm64)
       refresh "$root"
-      release=$(dependency "$root" "linux-headers-cloud-$arch" '^linux-headers-')
-      release=${release#linux-headers-}
+      release=$(dependency "$root" "linux-image-cloud-$arch" '^linux-image-')
+      release=${release#linux-image-}
       ;;
     newest) release=$(releases "$root" | grep -- '-cloud-amd64$' | tail -n 1) ;;
     *) release=$1 ;;
