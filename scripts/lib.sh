@@ -50,6 +50,10 @@ is_installed() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q '^insta
 # With --no-remove, apt stops instead of removing a package. With -y alone, it stops instead of downgrading one.
 apt_install=(apt-get -q -y --no-remove --no-install-recommends install)
 
+# Makes a command wait until other runs have finished with the host's apt. The lock is not in the cache, because runs with different
+# caches share one apt.
+apt_lock=(flock --close /var/lib/apt)
+
 # install_missing PACKAGE...: installs the packages that the host lacks, and never removes or downgrades another.
 install_missing() {
   local missing=() p
@@ -58,8 +62,8 @@ install_missing() {
   need_root
   say "installing: ${missing[*]}"
   export DEBIAN_FRONTEND=noninteractive
-  quiet "$cache/log/setup-update.log" apt-get -q update
-  quiet "$cache/log/setup-install.log" "${apt_install[@]}" "${missing[@]}"
+  quiet "$cache/log/setup-update.log" "${apt_lock[@]}" apt-get -q update
+  quiet "$cache/log/setup-install.log" "${apt_lock[@]}" "${apt_install[@]}" "${missing[@]}"
 }
 
 # suite_of RELEASE: the Debian suite whose archive and compilers a kernel release belongs to.
@@ -135,7 +139,7 @@ add_architecture() {
 can_run() {
   [ "$1" != amd64 ] || return 0
   local formats=/proc/sys/fs/binfmt_misc
-  locked setup install_missing qemu-user-static arch-test
+  install_missing qemu-user-static arch-test
   [ -e $formats/register ] || mount -t binfmt_misc binfmt_misc $formats || die "cannot mount $formats, which $1 guests' images need"
   # systemd does this when the package is installed.
   [ -e $formats/qemu-aarch64 ] || grep -v '^#' /usr/lib/binfmt.d/qemu-aarch64.conf >$formats/register

@@ -27,6 +27,6 @@ make_keys() {
   GNUPGHOME=$(mktemp -d)
   export GNUPGHOME REPO_KEY=$1@example.org
   trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
-  locked setup install_missing gpg gpg-agent
+  install_missing gpg gpg-agent
   for name; do quiet "$log" gpg --batch --passphrase '' --quick-generate-key "$name@example.org" ed25519 sign never; done
 }
