@@ -139,6 +139,8 @@ add_architecture() {
 can_run() {
   [ "$1" != amd64 ] || return 0
   local formats=/proc/sys/fs/binfmt_misc
+  # The default processor of qemu-user authenticates pointers, and is many times slower.
+  export QEMU_CPU=cortex-a72
   install_missing qemu-user-static arch-test
   [ -e $formats/register ] || mount -t binfmt_misc binfmt_misc $formats || die "cannot mount $formats, which $1 guests' images need"
   # systemd does this when the package is installed.
