@@ -13,23 +13,21 @@ LONG = QEMU_LIMIT=43200 TEST_LIMIT=43200
 export DSI_CACHE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo check check-all check-changed check-host check-qemu check-packages check-ansible check-arm64 check-attack check-boot check-confinement check-containers check-dkms check-dkms-amd64 check-docker check-faults check-fleet check-kubernetes check-pools check-posix check-programs check-resolvers check-schedules check-selftests check-services check-first-month check-tutorial check-upgrade check-kernels check-debug soak fuzz ansible build package repo release module guest bench-containers bench-failover bench-files bench-history bench-identity bench-joins bench-kernel bench-node-map bench-policy bench-programs bench-scale bench-shared-writes bench-wire kernels reference fmt clean
+.PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo "  KERNEL=<release>, newest or arm64 selects another kernel than Debian 13's own (make kernels lists them); DSI_CACHE=<dir> selects the cache"
+# These targets only run long QEMU suites, one after the other: those in `suites`, or else the one named after the target.
+$(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet kubernetes posix programs resolvers \
+  selftests services) $(addprefix bench-,containers joins wire): setup
+	@for suite in $(suites); do $(LONG) FILTER=$$suite/ scripts/check qemu || exit; done
+suites = $(@:check-%=%)
+
+##@ Start here
 
 demo: setup ## run the demo step by step: the two telecom operators of 2004, then nginx and PostgreSQL under a short policy
 	@scripts/demo
 
-check: setup ## run the standard checks: formatting, lints, host tests, module build, QEMU suites
-	@scripts/check
-
-check-changed: setup ## run the suites that the changes since BASE touch (default: the upstream branch), long ones included
-	@scripts/check-changed $(BASE)
-
-check-all: setup ## run every suite that has not passed since its sources changed (or PARTS), the fault matrix and the debug kernel; takes many hours
-	@set -f; scripts/check-all $(PARTS)
+build: setup ## build smd, ssd and dsictl into target/release
+	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
 check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests
 	@scripts/check host
@@ -37,97 +35,16 @@ check-host: setup ## run only the checks that need no QEMU: formatting, lints, h
 check-qemu: setup ## run only the QEMU suites, with their slow tests (FILTER=<part of a name> selects tests)
 	@scripts/check qemu
 
-check-arm64: setup ## run the module's suites on arm64, some also with 32-bit programs, and the tutorial in a mixed cluster
-	@scripts/check-arm64
+check-changed: setup ## run the suites that the changes since BASE touch (default: the upstream branch), long ones included
+	@scripts/check-changed $(BASE)
 
-check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node
-	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
+check: setup ## run the standard checks: formatting, lints, host tests, module build, QEMU suites
+	@scripts/check
 
-check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM), JOBS runs at a time
-	@scripts/check-faults $(TURNS)
+##@ Build and release
 
-check-posix: setup ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
-	@$(LONG) FILTER=posix/ scripts/check qemu
-
-check-programs: setup ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
-	@$(LONG) FILTER=programs/ scripts/check qemu
-
-check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
-	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
-
-check-selftests: setup ## run the kernel's network selftests with and without the module
-	@$(LONG) FILTER=selftests/ scripts/check qemu
-
-check-services: setup ## run Debian's services with their stock units on full machines, confined by one short policy
-	@$(LONG) FILTER=services/ scripts/check qemu
-
-check-first-month: setup ## take a mail server, a PHP site, keepalived and Compose from infer to enforcing, and replay known surprises
-	@$(LONG) FILTER=applications/ scripts/check qemu
-	@$(LONG) FILTER=surprises/ scripts/check qemu
-
-check-confinement: setup ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
-	@$(LONG) FILTER=confinement/ scripts/check qemu
-
-check-containers: setup ## run Docker, podman and containerd on full machines, with zones by container name and image
-	@$(LONG) FILTER=containers/ scripts/check qemu
-
-check-docker: setup ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
-	@$(LONG) FILTER=docker/ scripts/check qemu
-
-check-fleet: setup ## boot machines from an image, with cloud-init or without a disk, and have them join and leave a pool
-	@$(LONG) FILTER=fleet/ scripts/check qemu
-	@$(LONG) FILTER=images/ scripts/check qemu
-
-check-pools: setup ## pass 100,000 simulated machines through a pool of 500 SnIDs, across changes of leader
-	@DSI_THOROUGH=1 cargo test --locked --workspace --test integration -- pools::churn --nocapture
-
-check-ansible: setup ## take three machines to an enforcing cluster with the Ansible collection, and upgrade them
-	@$(LONG) FILTER=ansible/ scripts/check qemu
-
-check-resolvers: setup ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
-	@$(LONG) FILTER=resolvers/ scripts/check qemu
-
-check-kubernetes: setup ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels
-	@$(LONG) FILTER=kubernetes/ scripts/check qemu
-
-check-boot: setup ## boot a machine with UEFI Secure Boot and a TPM: signed packages, the boot policy, and what must fail closed
-	@$(LONG) FILTER=boot/ scripts/check qemu
-
-check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
-	@scripts/package --lint --dkms --metapackages $(KERNEL)
-	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
-
-check-dkms: setup ## on Debian 13 with its cloud kernel: apt install dsi, confine a service, upgrade the module and the kernel, and reboot
-	@$(LONG) FILTER=dkms/ scripts/check qemu
-
-check-dkms-amd64: setup ## the same with the kernel flavour amd64
-	@$(LONG) FILTER=dkms-amd64/ scripts/check qemu
-
-check-packages: setup ## test the APT repository, DKMS and kernel upgrades with Debian's apt in a temporary root, and builds with KDIR
-	@scripts/check-kdir
-	@scripts/check-apt
-
-# Earlier revisions build only for a kernel with Rust.
-check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
-	@KERNEL=newest FILTER=upgrade/ scripts/check qemu
-
-soak: setup ## load and unload the module 500 times (CYCLES), then run traffic for an hour (MINUTES); check for data loss and leaks
-	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
-
-check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
-	@scripts/check-kernels
-
-check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); takes hours
-	@scripts/check-debug
-
-fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for SECONDS (default 60)
-	@env -u SECONDS scripts/fuzz $(SECONDS)
-
-ansible: ## build the Ansible collection's archive in target/ansible (docs/integrations/ansible.md)
-	@scripts/ansible-collection
-
-build: setup ## build smd, ssd and dsictl into target/release
-	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
+module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
+	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
 
 package: setup ## build the Debian packages: the programs, dsi-dkms, and a prebuilt module for KERNEL (docs/getting-started/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/integrations/trusted-boot.md)
 	@scripts/package --dkms --metapackages $(KERNEL)
@@ -135,17 +52,85 @@ package: setup ## build the Debian packages: the programs, dsi-dkms, and a prebu
 repo: setup ## build an APT repository in target/repo, signed with REPO_KEY, with dsi-dkms, and with prebuilt modules for KERNELS (docs/getting-started/install.md)
 	@scripts/repo
 
+ansible: ## build the Ansible collection's archive in target/ansible (docs/integrations/ansible.md)
+	@scripts/ansible-collection
+
 release: setup ## build a release of URL (default: this checkout) at REF into target/dist, signed with REPO_KEY (docs/internals/releases.md)
 	@scripts/release
 
-module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
-	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
+##@ Test everything, or other kernels and releases
 
-guest: setup ## build the disk images of the test nodes
-	@scripts/guest-image $(KERNEL)
+check-all: setup ## run every suite that has not passed since its sources changed (or PARTS), the fault matrix and the debug kernel; takes many hours
+	@set -f; scripts/check-all $(PARTS)
 
-bench-containers: setup ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
-	@$(LONG) FILTER=container-starts/ scripts/check qemu
+# Earlier revisions build only for a kernel with Rust.
+check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
+	@KERNEL=newest FILTER=upgrade/ scripts/check qemu
+
+check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
+	@scripts/check-kernels
+
+check-arm64: setup ## run the module's suites on arm64, some also with 32-bit programs, and the tutorial in a mixed cluster
+	@scripts/check-arm64
+
+check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); takes hours
+	@scripts/check-debug
+
+##@ Test packages and installation
+
+check-packages: setup ## test the APT repository, DKMS and kernel upgrades with Debian's apt in a temporary root, and builds with KDIR
+	@scripts/check-kdir
+	@scripts/check-apt
+
+check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
+	@scripts/package --lint --dkms --metapackages $(KERNEL)
+	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
+
+check-dkms: ## on Debian 13 with its cloud kernel: apt install dsi, confine a service, upgrade the module and the kernel, and reboot
+check-dkms-amd64: ## run check-dkms with the kernel flavour amd64
+check-boot: ## boot a machine with UEFI Secure Boot and a TPM: signed packages, the boot policy, and what must fail closed
+check-ansible: ## take three machines to an enforcing cluster with the Ansible collection, and upgrade them
+check-fleet: ## boot machines from an image, with cloud-init or without a disk, and have them join and leave a pool
+check-fleet: suites = fleet images
+
+##@ Test real programs
+
+check-programs: ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
+check-services: ## run Debian's services with their stock units on full machines, confined by one short policy
+check-first-month: ## take a mail server, a PHP site, keepalived and Compose from infer to enforcing, and replay known surprises
+check-first-month: suites = applications surprises
+check-confinement: ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
+check-resolvers: ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
+check-containers: ## run Docker, podman and containerd on full machines, with zones by container name and image
+check-docker: ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
+check-kubernetes: ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels
+check-posix: ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
+check-selftests: ## run the kernel's network selftests with and without the module
+
+##@ Test under load, faults and attack
+
+check-attack: setup ## send a million forged packets (PACKETS=<number>) to a test node
+	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
+
+check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM), JOBS runs at a time
+	@scripts/check-faults $(TURNS)
+
+check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
+	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
+
+check-pools: setup ## pass 100,000 simulated machines through a pool of 500 SnIDs, across changes of leader
+	@DSI_THOROUGH=1 cargo test --locked --workspace --test integration -- pools::churn --nocapture
+
+soak: setup ## load and unload the module 500 times (CYCLES), then run traffic for an hour (MINUTES); check for data loss and leaks
+	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
+
+fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for SECONDS (default 60)
+	@env -u SECONDS scripts/fuzz $(SECONDS)
+
+##@ Measure
+
+bench-containers: ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
+bench-containers: suites = container-starts
 
 bench-failover: setup ## measure how long dsictl waits when the leader is killed or falls silent
 	@scripts/bench-failover
@@ -159,8 +144,8 @@ bench-history: setup ## measure two servers that store and query ten million flo
 bench-identity: setup ## measure the Workload API with 1,000 clients; writes target/bench/identity.json
 	@scripts/bench-identity
 
-bench-joins: setup ## measure 500 machines that join at once, and a policy change on real nodes meanwhile
-	@$(LONG) FILTER=join-burst/ scripts/check qemu
+bench-joins: ## measure 500 machines that join at once, and a policy change on real nodes meanwhile
+bench-joins: suites = join-burst
 
 bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
 	@scripts/bench-kernel
@@ -181,14 +166,25 @@ bench-scale: setup ## measure two servers with up to 10,000 simulated managers; 
 bench-shared-writes: setup ## find cache lines that the module writes from several CPUs, and fail if one is hot; writes target/bench/shared-writes.json
 	@scripts/bench-kernel --shared-writes
 
-bench-wire: setup ## measure instructions per MB at the sender and the receiver of a network link; writes target/bench/wire.json
-	@$(LONG) FILTER=wire/ scripts/check qemu
+bench-wire: ## measure instructions per MB at the sender and the receiver of a network link; writes target/bench/wire.json
+bench-wire: suites = wire
+
+##@ Maintain the checkout
+
+help: ## list the targets
+	@awk -F ':.*## ' '/^##@ / {print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  make %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@echo
+	@echo "KERNEL=<release>, newest or arm64 selects another kernel than Debian 13's own (make kernels lists them)."
+	@echo "DSI_CACHE=<dir> selects the cache."
+
+setup: ## install the packages that the other targets need
+	@scripts/setup
 
 kernels: setup ## list the stock kernels in the archive for which the module can be built
 	@scripts/kernel-tree --list
 
-setup: ## install the packages that the other targets need
-	@scripts/setup
+guest: setup ## build the disk images of the test nodes
+	@scripts/guest-image $(KERNEL)
 
 reference: ## regenerate the reference pages in docs/, and the netlink numbers
 	@mkdir -p docs/reference && DSP_REFERENCE=write cargo test --locked --quiet --workspace --bins --test reference -- reference_page generated_numbers
