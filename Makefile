@@ -152,7 +152,7 @@ bench-kernel: setup ## measure instructions per operation, compared with other s
 
 bench-node-map: setup ## measure how long a real node takes for one join into a map of 65,535 nodes
 	@cargo build --locked --workspace --release --bins --examples
-	@"$${CARGO_TARGET_DIR:-target}/release/dsi-qemu-tests" --no-build --bound 1800 --filter large-map/
+	@bash -c '. scripts/lib.sh; "$${CARGO_TARGET_DIR:-target}/release/dsi-qemu-tests" --no-build --bound 1800 --filter large-map/'
 
 bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
 	@scripts/bench-policy
