@@ -63,9 +63,8 @@ release: setup ## build a release of URL (default: this checkout) at REF into ta
 check-all: setup ## run every suite that has not passed since its sources changed (or PARTS), the fault matrix and the debug kernel; takes many hours
 	@set -f; scripts/check-all $(PARTS)
 
-# Earlier revisions build only for a kernel with Rust.
-check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last tag) to this one
-	@KERNEL=newest FILTER=upgrade/ scripts/check qemu
+check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last release) to this one
+	@kernel=$$(scripts/former-release --kernel) && KERNEL=$$kernel FILTER=upgrade/ scripts/check qemu
 
 check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
 	@scripts/check-kernels

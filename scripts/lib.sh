@@ -190,6 +190,9 @@ to_ext4() {
   mv "$2.new" "$2"
 }
 
+# released_commits: the earlier releases of DSI, oldest first.
+released_commits() { grep -v '^#' "$repo_root/lib/reference/released/commits.txt"; }
+
 # package_time: the time that the packages bear, in seconds.
 package_time() { echo "${SOURCE_DATE_EPOCH:-$(git -C "$repo_root" log -1 --format=%ct 2>/dev/null || date +%s)}"; }
 
