@@ -11,8 +11,8 @@ use crate::engine::{files, instance, Peer, Phase, Reason, ScId};
 use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
-use crate::text::Text;
 use crate::sys::handover::{kind, Record, Sink};
+use crate::text::Text;
 use core::fmt;
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -33,9 +33,19 @@ pub(crate) fn init() {
 
 /// Passes on the instance, the last id and what is yet to be reported as `suppressed`.
 pub(crate) fn export(sink: &mut Sink) {
-    let unreported = |it: Channel| sys::held(it).saturating_sub(REPORTED[it as usize].load(Ordering::Relaxed));
+    let unreported =
+        |it: Channel| sys::held(it).saturating_sub(REPORTED[it as usize].load(Ordering::Relaxed));
     let id = LAST_ID.load(Ordering::Relaxed);
-    sink.put(kind::AUDIT, &[sys::instance(), id, unreported(Channel::Log), unreported(Channel::Event)], &[]);
+    sink.put(
+        kind::AUDIT,
+        &[
+            sys::instance(),
+            id,
+            unreported(Channel::Log),
+            unreported(Channel::Event),
+        ],
+        &[],
+    );
 }
 
 /// Takes them.
@@ -66,7 +76,10 @@ pub(crate) fn denial(denial: &Denial<'_>) {
 #[inline(never)]
 fn report(denial: &Denial<'_>, is_logged: bool, is_sent: bool) {
     let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
-    let by = By { version: policy::version(), phase: policy::phase() };
+    let by = By {
+        version: policy::version(),
+        phase: policy::phase(),
+    };
     if is_logged {
         write_line(id, denial, by, take_suppressed(Channel::Log));
     }
@@ -159,7 +172,9 @@ fn directory(denial: &Denial<'_>) -> u32 {
         return 0;
     }
     let slash = denial.path.iter().rposition(|byte| *byte == b'/');
-    slash.and_then(|end| denial.path.get(..end)).map_or(0, |path| instance::Name::whole(path).hash() as u32)
+    slash
+        .and_then(|end| denial.path.get(..end))
+        .map_or(0, |path| instance::Name::whole(path).hash() as u32)
 }
 
 fn is_plain(byte: u8) -> bool {
@@ -168,7 +183,9 @@ fn is_plain(byte: u8) -> bool {
 
 /// The length of a path in an event.
 pub(crate) fn escaped_len(path: &[u8]) -> usize {
-    path.iter().map(|byte| if is_plain(*byte) { 1 } else { 4 }).sum()
+    path.iter()
+        .map(|byte| if is_plain(*byte) { 1 } else { 4 })
+        .sum()
 }
 
 /// A ScID as the log shows it.
@@ -237,14 +254,24 @@ struct Id(u64);
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Half of the number tells loads of one node apart, and can still be typed.
-        write!(f, "{}-{:08x}-{}", nodes::own(), sys::instance() as u32, self.0)
+        write!(
+            f,
+            "{}-{:08x}-{}",
+            nodes::own(),
+            sys::instance() as u32,
+            self.0
+        )
     }
 }
 
 #[inline(never)] // The line takes room on the stack.
 fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
     let mut line = Text::<{ 600 + ESCAPED_PATH }>::new();
-    let comm = denial.comm.split(|byte| *byte == 0).next().unwrap_or_default();
+    let comm = denial
+        .comm
+        .split(|byte| *byte == 0)
+        .next()
+        .unwrap_or_default();
     // The buffer holds the longest line; a cut one would still be told.
     let _ = fmt::write(
         &mut line,

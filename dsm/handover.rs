@@ -7,7 +7,10 @@
 #![forbid(unsafe_code)]
 
 use crate::netlink::transfer;
-use crate::state::{files, hosts, launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets, tasks, transport, udp};
+use crate::state::{
+    files, hosts, launch, levels, nodes, objects, owners, policy, program_signer, signers, sockets,
+    tasks, transport, udp,
+};
 use crate::sys::handover::{kind, Record, Sink, Table};
 use crate::{audit, counters, sys};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -76,13 +79,18 @@ pub(crate) fn count(record: &Record<'_>) {
 /// Keeps memory for the records that were counted, and for objects that are created until the hooks stop.
 pub(crate) fn reserve() -> Result {
     let counts = CENSUS.iter().map(|count| count.swap(0, Ordering::Relaxed));
-    TABLES.iter().zip(counts).try_for_each(|((_, table), count)| table.reserve(count + count / 8 + 1024))
+    TABLES
+        .iter()
+        .zip(counts)
+        .try_for_each(|((_, table), count)| table.reserve(count + count / 8 + 1024))
 }
 
 /// Takes a record of the predecessor.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     match record.kind {
-        kind::IDENTITY..=kind::NETWORKS => nodes::handover::import(record).map_err(|it| it.errno())?,
+        kind::IDENTITY..=kind::NETWORKS => {
+            nodes::handover::import(record).map_err(|it| it.errno())?
+        }
         kind::ANCHOR => signers::set_anchor(record.bytes).map_err(|it| it.errno())?,
         kind::SIGNERS => signers::import(record.bytes).map_err(|it| it.errno())?,
         kind::PROGRAM_SIGNER => program_signer::set(record.bytes)?,
@@ -97,7 +105,11 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::FLOW_KEYS | kind::REPLY_KEY | kind::REPLY => udp::import(record)?,
         kind::AUDIT => audit::import(record),
         kind::COUNTER => counters::import(record),
-        _ => index(record).and_then(|index| TABLES.get(index)).ok_or(EINVAL)?.1.import(record)?,
+        _ => index(record)
+            .and_then(|index| TABLES.get(index))
+            .ok_or(EINVAL)?
+            .1
+            .import(record)?,
     }
     Ok(())
 }

@@ -123,7 +123,10 @@ impl Drop for Hooks {
 fn unless_taken_over<T>(has_taken_over: bool, what: &str, result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if has_taken_over => {
-            pr_err!("cannot {what} (error {}): replace the module again\n", -error.to_errno());
+            pr_err!(
+                "cannot {what} (error {}): replace the module again\n",
+                -error.to_errno()
+            );
             Ok(None)
         }
         result => result.map(Some),
@@ -143,7 +146,11 @@ impl kernel::Module for Dsm {
         let hooks = Hooks::start(predecessor.as_ref())?;
         let drops = match sys::params::hooks_only() {
             true => None,
-            false => unless_taken_over(replaces, "watch dropped packets", sys::records::DropWatch::new())?,
+            false => unless_taken_over(
+                replaces,
+                "watch dropped packets",
+                sys::records::DropWatch::new(),
+            )?,
         };
         drop(predecessor);
         sys::handover::ready();

@@ -85,21 +85,31 @@ pub(crate) fn load_certificates() -> Result {
     load_certificate("anchor", params::anchor(), |der| {
         signers::set_anchor(der).map_err(|refusal| refusal.errno())
     })?;
-    load_certificate("program_signer", params::program_signer(), program_signer::set)
+    load_certificate(
+        "program_signer",
+        params::program_signer(),
+        program_signer::set,
+    )
 }
 
 /// Reads the certificate that a parameter names.
-fn load_certificate(parameter: &str, path: Option<&CStr>, set: impl FnOnce(&[u8]) -> Result) -> Result {
+fn load_certificate(
+    parameter: &str,
+    path: Option<&CStr>,
+    set: impl FnOnce(&[u8]) -> Result,
+) -> Result {
     let Some(path) = path else {
         return Ok(());
     };
-    cms::read(path, set).and_then(|set| set).inspect_err(|error| {
-        pr_err!(
+    cms::read(path, set)
+        .and_then(|set| set)
+        .inspect_err(|error| {
+            pr_err!(
             "cannot load {parameter}={} (error {}): specify a readable X.509 certificate in DER\n",
             path.to_str().unwrap_or("(not UTF-8)"),
             -error.to_errno()
         );
-    })
+        })
 }
 
 /// The registered family: commands come in. The last thing at load, the first to go at unload.
@@ -187,13 +197,26 @@ fn node_of(attr: u16, found: u32) -> Result<SnId, Refusal> {
 /// `config-set`. What can be refused for its value is looked at before anything is set; the anchor
 /// goes first, because only it cannot be taken back.
 pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let (snid, cluster) = (request.number(attribute::CONFIG_SNID), request.array::<16>(attribute::CONFIG_CLUSTER));
-    let (anchor, phase) = (request.bytes(attribute::CONFIG_ANCHOR), request.number(attribute::CONFIG_PHASE));
+    let (snid, cluster) = (
+        request.number(attribute::CONFIG_SNID),
+        request.array::<16>(attribute::CONFIG_CLUSTER),
+    );
+    let (anchor, phase) = (
+        request.bytes(attribute::CONFIG_ANCHOR),
+        request.number(attribute::CONFIG_PHASE),
+    );
     if snid.is_none() && cluster.is_none() && anchor.is_none() && phase.is_none() {
-        return Err(Refusal::Missing { attr: 0, name: "snid, cluster, anchor or phase" });
+        return Err(Refusal::Missing {
+            attr: 0,
+            name: "snid, cluster, anchor or phase",
+        });
     }
-    let phase = phase.map(|found| Phase::from_number(found).ok_or(Refusal::UnknownPhase { found })).transpose()?;
-    let snid = snid.map(|snid| node_of(attribute::CONFIG_SNID, snid)).transpose()?;
+    let phase = phase
+        .map(|found| Phase::from_number(found).ok_or(Refusal::UnknownPhase { found }))
+        .transpose()?;
+    let snid = snid
+        .map(|snid| node_of(attribute::CONFIG_SNID, snid))
+        .transpose()?;
     if let Some(cluster) = cluster {
         policy::check_cluster(cluster)?;
     }
@@ -215,12 +238,18 @@ pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
 
 /// `signers-set`.
 pub(crate) fn signers_set(request: &Request<'_>) -> Result<(), Refusal> {
-    signers::change(need(request, attribute::POLICY_DATA, "data")?, need(request, attribute::POLICY_SIGNATURE, "signature")?)
+    signers::change(
+        need(request, attribute::POLICY_DATA, "data")?,
+        need(request, attribute::POLICY_SIGNATURE, "signature")?,
+    )
 }
 
 /// `node-release`.
 pub(crate) fn node_release(request: &Request<'_>) -> Result<(), Refusal> {
-    policy::release(need(request, attribute::POLICY_DATA, "data")?, need(request, attribute::POLICY_SIGNATURE, "signature")?)
+    policy::release(
+        need(request, attribute::POLICY_DATA, "data")?,
+        need(request, attribute::POLICY_SIGNATURE, "signature")?,
+    )
 }
 
 /// `policy-begin`.
@@ -265,7 +294,10 @@ pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
     let snid = need_node(request, attribute::NODE_SNID)?;
     let (count, sent) = request.addresses();
     if count as usize > MOST_ADDRESSES {
-        return Err(Refusal::Addresses { found: count, most: MOST_ADDRESSES });
+        return Err(Refusal::Addresses {
+            found: count,
+            most: MOST_ADDRESSES,
+        });
     }
     let mut addresses = KVec::new();
     for bytes in sent {
@@ -278,8 +310,14 @@ pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
         };
         addresses.push(address, GFP_KERNEL)?;
     }
-    let key = match (request.number(attribute::NODE_KEY_EPOCH), request.array(attribute::NODE_TX_KEY)) {
-        (Some(epoch), Some(bytes)) => Some(Key { epoch, secret: Secret::new(*bytes) }),
+    let key = match (
+        request.number(attribute::NODE_KEY_EPOCH),
+        request.array(attribute::NODE_TX_KEY),
+    ) {
+        (Some(epoch), Some(bytes)) => Some(Key {
+            epoch,
+            secret: Secret::new(*bytes),
+        }),
         (None, None) => None,
         (Some(_), None) => return Err(Refusal::EpochWithoutKey),
         (None, Some(_)) => return Err(Refusal::KeyWithoutEpoch),
@@ -288,7 +326,13 @@ pub(crate) fn node_set(request: &Request<'_>) -> Result<(), Refusal> {
         ptrmap::read(|held| fetching::before_key(snid, held));
     }
     let addresses = (count > 0).then_some(addresses);
-    change_addresses(|map| map.set_node(NodeSet { snid, addresses, key }))
+    change_addresses(|map| {
+        map.set_node(NodeSet {
+            snid,
+            addresses,
+            key,
+        })
+    })
 }
 
 /// `node-del`.
@@ -299,13 +343,21 @@ pub(crate) fn node_del(request: &Request<'_>) -> Result<(), Refusal> {
 
 /// `networks-set`.
 pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
-    let networks = request.bytes(attribute::NETWORKS_NETWORKS).unwrap_or_default();
-    let unlisted = request.bytes(attribute::NETWORKS_UNLISTED).unwrap_or_default();
+    let networks = request
+        .bytes(attribute::NETWORKS_NETWORKS)
+        .unwrap_or_default();
+    let unlisted = request
+        .bytes(attribute::NETWORKS_UNLISTED)
+        .unwrap_or_default();
     let snid = match request.number(attribute::NETWORKS_SNID) {
         None if unlisted.is_empty() => SnId::NONE,
         _ => need_node(request, attribute::NETWORKS_SNID)?,
     };
-    let kind = if snid.is_none() { Kind::Private } else { Kind::Routed };
+    let kind = if snid.is_none() {
+        Kind::Private
+    } else {
+        Kind::Routed
+    };
     let mut list = List::new();
     list.read(kind, networks, attribute::NETWORKS_NETWORKS)?;
     list.read(Kind::Unlisted, unlisted, attribute::NETWORKS_UNLISTED)?;
@@ -315,15 +367,25 @@ pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
 /// `transport-set`.
 pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
     match request.number(attribute::TRANSPORT_LABEL_OPTION) {
-        Some(found) if !network::is_label_option(found) => return Err(Refusal::LabelOption { found }),
+        Some(found) if !network::is_label_option(found) => {
+            return Err(Refusal::LabelOption { found })
+        }
         Some(number) => packet::set_label_option(number as u8),
         None => {}
     }
     if let Some(fetches) = request.number(attribute::TRANSPORT_FETCHING) {
         transit::set_fetching(fetches != 0).map_err(|_| Refusal::NoMemory)?;
     }
-    for (attr, is_verified) in [(attribute::TRANSPORT_VERIFIED, true), (attribute::TRANSPORT_UNVERIFIED, false)] {
-        for bytes in request.bytes(attr).unwrap_or_default().chunks(2).filter_map(<[u8]>::first_chunk) {
+    for (attr, is_verified) in [
+        (attribute::TRANSPORT_VERIFIED, true),
+        (attribute::TRANSPORT_UNVERIFIED, false),
+    ] {
+        for bytes in request
+            .bytes(attr)
+            .unwrap_or_default()
+            .chunks(2)
+            .filter_map(<[u8]>::first_chunk)
+        {
             transport::set_verified(SnId::from_u16(u16::from_ne_bytes(*bytes)), is_verified);
         }
     }
@@ -347,8 +409,12 @@ pub(crate) fn node_next(after: u32) -> Option<genl::Node> {
 /// `key-set`.
 pub(crate) fn key_set(request: &Request<'_>) -> Result<(), Refusal> {
     let epoch = need_number(request, attribute::KEY_EPOCH, "epoch")?;
-    let secret = request.array(attribute::KEY_SECRET).map(|bytes| Secret::new(*bytes));
-    let activate = request.array(attribute::KEY_ACTIVE).is_some_and(|[active]| *active != 0);
+    let secret = request
+        .array(attribute::KEY_SECRET)
+        .map(|bytes| Secret::new(*bytes));
+    let activate = request
+        .array(attribute::KEY_ACTIVE)
+        .is_some_and(|[active]| *active != 0);
     change(|map| map.set_key(epoch, secret, activate))
 }
 

@@ -5,8 +5,8 @@
 use super::define::entries;
 use super::errno::{errno, status};
 use crate::hooks::cred;
-use crate::sys::task::CredRef;
 use crate::sys::bindings;
+use crate::sys::task::CredRef;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 

@@ -7,13 +7,13 @@ use super::errno::errno;
 use super::inode::on_change;
 use crate::engine::files::Access;
 use crate::engine::machine::Part;
-use crate::hooks::protocols::Kind;
 use crate::hooks::files::{self, deputies, planted, Change};
-use crate::hooks::{machine, process, create};
+use crate::hooks::protocols::Kind;
+use crate::hooks::{create, machine, process};
+use crate::sys::bindings;
 use crate::sys::files::{Dentry, Pinned};
 use crate::sys::sync::ptrmap;
 use crate::sys::system;
-use crate::sys::bindings;
 use kernel::ffi::{c_int, c_void};
 use kernel::prelude::*;
 
@@ -37,7 +37,11 @@ unsafe fn on_device(file: *const bindings::file, hook: &'static str) -> c_int {
 /// `file` is a device that reaches other machines without sockets, or null for a tun device that is being created.
 unsafe fn on_network_device(file: *const bindings::file, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    let kind = if unsafe { bindings::dsm_is_users_tun(file) } { Kind::UsersTun } else { Kind::Other };
+    let kind = if unsafe { bindings::dsm_is_users_tun(file) } {
+        Kind::UsersTun
+    } else {
+        Kind::Other
+    };
     errno(create::unmediated(kind, hook), EACCES)
 }
 
@@ -48,8 +52,17 @@ unsafe fn on_network_device(file: *const bindings::file, hook: &'static str) -> 
 /// `file` is an open file.
 unsafe fn on_command(file: *const bindings::file, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    let (refusal, opened, device) = unsafe { (on_device(file, hook), system::opened(file), Dentry::of_file(file)) };
-    match refusal == 0 && opened.is_closed_device() && !(opened.is_terminal() && opened.reads && opened.writes) {
+    let (refusal, opened, device) = unsafe {
+        (
+            on_device(file, hook),
+            system::opened(file),
+            Dentry::of_file(file),
+        )
+    };
+    match refusal == 0
+        && opened.is_closed_device()
+        && !(opened.is_terminal() && opened.reads && opened.writes)
+    {
         true => errno(files::change(device, Change::Command, hook), EACCES),
         false => refusal,
     }

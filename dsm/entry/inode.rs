@@ -35,25 +35,43 @@ pub(super) fn on_change(file: Dentry<'_>, change: u32, hook: &'static str) -> c_
 /// `file` is a hook's argument.
 unsafe fn on_attributes(file: *const bindings::dentry, hook: &'static str) -> c_int {
     // SAFETY: by the caller's promise.
-    on_change(unsafe { Dentry::from_raw(file) }, bindings::DSM_CHANGE_ATTRIBUTES, hook)
+    on_change(
+        unsafe { Dentry::from_raw(file) },
+        bindings::DSM_CHANGE_ATTRIBUTES,
+        hook,
+    )
 }
 
 /// # Safety
 ///
 /// `name` is a hook's argument.
-unsafe fn on_creation(name: *const bindings::dentry, creation: Creation, hook: &'static str) -> c_int {
+unsafe fn on_creation(
+    name: *const bindings::dentry,
+    creation: Creation,
+    hook: &'static str,
+) -> c_int {
     // SAFETY: by the caller's promise.
-    errno(files::create(unsafe { Dentry::from_raw(name) }, creation, hook), EACCES)
+    errno(
+        files::create(unsafe { Dentry::from_raw(name) }, creation, hook),
+        EACCES,
+    )
 }
 
 /// # Safety
 ///
 /// `file` and `name` are the arguments of a hook for extended attributes.
-unsafe fn on_extended(file: *const bindings::dentry, name: *const c_char, sets: bool, hook: &'static str) -> c_int {
+unsafe fn on_extended(
+    file: *const bindings::dentry,
+    name: *const c_char,
+    sets: bool,
+    hook: &'static str,
+) -> c_int {
     // SAFETY: by the caller's promise; an attribute's name is a string.
     let (file, name) = unsafe { (Dentry::from_raw(file), CStr::from_char_ptr(name)) };
     match errno(option::attribute(name), EPERM) {
-        0 if sets && name.to_bytes() == b"security.capability" => on_change(file, bindings::DSM_CHANGE_SET_ID, hook),
+        0 if sets && name.to_bytes() == b"security.capability" => {
+            on_change(file, bindings::DSM_CHANGE_SET_ID, hook)
+        }
         0 => on_change(file, bindings::DSM_CHANGE_ATTRIBUTES, hook),
         refusal => refusal,
     }

@@ -23,7 +23,14 @@ unsafe fn on_use(object: *const kern_ipc_perm, hook: &'static str) -> c_int {
         return 0;
     }
     // SAFETY: by the caller's promise.
-    errno(shared::use_ipc(object as u64, unsafe { bindings::dsm_ipc_user(object) }, hook), EACCES)
+    errno(
+        shared::use_ipc(
+            object as u64,
+            unsafe { bindings::dsm_ipc_user(object) },
+            hook,
+        ),
+        EACCES,
+    )
 }
 
 entries! {

@@ -6,15 +6,19 @@ use super::define::entries;
 use super::errno::errno;
 use crate::engine::{self, SystemPermission};
 use crate::hooks::machine;
+use crate::sys::bindings;
 use crate::sys::system;
 use crate::sys::task::CredRef;
-use crate::sys::bindings;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 
 /// Whoever acts uses a part of the machine, or none.
 #[inline(always)]
-pub(super) fn on_machine(part: Option<SystemPermission>, hook: &'static str, error: Error) -> c_int {
+pub(super) fn on_machine(
+    part: Option<SystemPermission>,
+    hook: &'static str,
+    error: Error,
+) -> c_int {
     match part {
         Some(part) => errno(machine::access(part, hook), error),
         None => 0,

@@ -6,9 +6,9 @@ use super::define::entries;
 use super::errno::errno;
 use crate::hooks::process;
 use crate::state::owners;
+use crate::sys::bindings;
 use crate::sys::system;
 use crate::sys::task::TaskRef;
-use crate::sys::bindings;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 

@@ -3,8 +3,8 @@
 //! The commands that return records, and the calls that feed the records and a capture.
 
 use super::define::entries;
-use crate::engine::ScId;
 use crate::engine::packet::Headers;
+use crate::engine::ScId;
 use crate::hooks::unanswered;
 use crate::netlink::records;
 use crate::state::{levels, sockets, tasks};

@@ -122,7 +122,13 @@ unsafe fn call<'a>(
     task: *const bindings::task_struct,
 ) -> (SockRef<'a>, TaskRef<'a>, Held<'a>) {
     // SAFETY: by the caller's promise.
-    unsafe { (SockRef::from_raw(sk), TaskRef::from_raw(task), Held::assume()) }
+    unsafe {
+        (
+            SockRef::from_raw(sk),
+            TaskRef::from_raw(task),
+            Held::assume(),
+        )
+    }
 }
 
 entries! {

@@ -7,8 +7,8 @@ use super::errno::{errno, status};
 use crate::engine::packet;
 use crate::hooks::{create, lifecycle};
 use crate::state::{handshakes::Handshake, sockets};
-use crate::sys::net::{self, SockRef};
 use crate::sys::bindings;
+use crate::sys::net::{self, SockRef};
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 

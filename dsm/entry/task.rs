@@ -8,10 +8,10 @@ use super::machine::on_machine;
 use crate::engine::ScId;
 use crate::hooks::exec;
 use crate::state::{owners, tasks};
+use crate::sys::bindings;
 use crate::sys::sync::ptrmap::{self, Context};
 use crate::sys::system;
 use crate::sys::task::{Image, Program, TaskRef};
-use crate::sys::bindings;
 use kernel::ffi::c_int;
 use kernel::prelude::*;
 

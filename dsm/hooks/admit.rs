@@ -29,34 +29,75 @@ pub(super) const HOOK: &str = "socket_sock_rcv_skb";
 #[inline(always)]
 fn read<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Seal)> {
     let (ip, transport) = bytes.split_at_checked(if IPV4 { 40 } else { 64 })?;
-    Some((Headers::new(IPV4, ip, protocol, transport), Seal::alone(IPV4, ip, label_option(), protocol)?))
+    Some((
+        Headers::new(IPV4, ip, protocol, transport),
+        Seal::alone(IPV4, ip, label_option(), protocol)?,
+    ))
 }
 
 /// Whether a segment of `len` bytes is delivered. `is_opening`: its socket exists, but the handshake has not ended.
 #[inline(always)]
-pub(crate) fn segment<const IPV4: bool>(sock: SockRef<'_>, bytes: &[u8], len: usize, is_listening: bool, is_opening: bool, held: &Held<'_>) -> Option<()> {
-    let (generation, tcp, (headers, seal)) = (state::generation(), sockets::peek_tcp(sock, held)?, read::<IPV4>(bytes, TCP)?);
-    let (headers, connection, state, source) = (&headers, &tcp.connection, tcp.connection.state(), seal.label.sender());
+pub(crate) fn segment<const IPV4: bool>(
+    sock: SockRef<'_>,
+    bytes: &[u8],
+    len: usize,
+    is_listening: bool,
+    is_opening: bool,
+    held: &Held<'_>,
+) -> Option<()> {
+    let (generation, tcp, (headers, seal)) = (
+        state::generation(),
+        sockets::peek_tcp(sock, held)?,
+        read::<IPV4>(bytes, TCP)?,
+    );
+    let (headers, connection, state, source) = (
+        &headers,
+        &tcp.connection,
+        tcp.connection.state(),
+        seal.label.sender(),
+    );
     if !headers.is_syn() && !is_listening && connection.is_label_allowed(state, generation, &seal) {
         counters::add(Counted::InLabelled);
         return Some(());
     }
-    let label = sender::verify(&seal, headers, is_listening, Some((connection, state)), held).ok()?;
+    let label = sender::verify(
+        &seal,
+        headers,
+        is_listening,
+        Some((connection, state)),
+        held,
+    )
+    .ok()?;
     let kind = match state.role() {
         _ if source.scid == ScId::KERNEL => {
-            return (headers.is_empty_reply(len) && !is_listening && !is_opening).then(|| counters::add(Counted::InKernel));
+            return (headers.is_empty_reply(len) && !is_listening && !is_opening)
+                .then(|| counters::add(Counted::InKernel));
         }
         _ if is_listening => Kind::ToListener,
         Role::Passive if !headers.is_syn() && tcp.is_recorded() => Kind::ToListener,
         Role::Active if !headers.is_first() => Kind::ToConnector,
         _ => return None,
     };
-    let permit = rules::service(generation, kind, (source, seal.port), tcp, headers, held)?.permit()?.without_tunnel()?;
+    let permit = rules::service(generation, kind, (source, seal.port), tcp, headers, held)?
+        .permit()?
+        .without_tunnel()?;
     if headers.is_first() {
         let counter = permit.ticket.counter(held)?;
-        counter.add(flows::attempt([source.scid, tcp.owner()], headers.source().0, headers.ports(), headers.seq()));
+        counter.add(flows::attempt(
+            [source.scid, tcp.owner()],
+            headers.source().0,
+            headers.ports(),
+            headers.seq(),
+        ));
     } else {
-        take_segment(Some((connection, state)), &label, headers, is_listening, generation).ok()?;
+        take_segment(
+            Some((connection, state)),
+            &label,
+            headers,
+            is_listening,
+            generation,
+        )
+        .ok()?;
     }
     counters::add(Counted::InLabelled);
     // A handshake is logged at its SYN.
@@ -68,15 +109,28 @@ pub(crate) fn segment<const IPV4: bool>(sock: SockRef<'_>, bytes: &[u8], len: us
 
 /// Whether a datagram is delivered. `flow` is what the table has under the key of its sender.
 #[inline(never)]
-pub(super) fn datagram<const IPV4: bool, const LEN: usize>(udp: &Udp, bytes: &[u8; LEN], flow: Option<&Flow>, route: Route<'_>, held: &Held<'_>) -> Known {
+pub(super) fn datagram<const IPV4: bool, const LEN: usize>(
+    udp: &Udp,
+    bytes: &[u8; LEN],
+    flow: Option<&Flow>,
+    route: Route<'_>,
+    held: &Held<'_>,
+) -> Known {
     admit_datagram::<IPV4>(udp, bytes, flow, route, held).map_or(Known::Not, |()| Known::Labelled)
 }
 
 #[inline(always)]
-fn admit_datagram<const IPV4: bool>(udp: &Udp, bytes: &[u8], flow: Option<&Flow>, route: Route<'_>, held: &Held<'_>) -> Option<()> {
+fn admit_datagram<const IPV4: bool>(
+    udp: &Udp,
+    bytes: &[u8],
+    flow: Option<&Flow>,
+    route: Route<'_>,
+    held: &Held<'_>,
+) -> Option<()> {
     let (generation, (headers, seal)) = (state::generation(), read::<IPV4>(bytes, UDP)?);
     let (headers, source) = (&headers, seal.label.sender());
-    if IPV4 && route.leads_to_group() || headers.has_group_address() || source.scid == ScId::KERNEL {
+    if IPV4 && route.leads_to_group() || headers.has_group_address() || source.scid == ScId::KERNEL
+    {
         return None;
     }
     sender::verify(&seal, headers, false, None, held).ok()?;
@@ -86,11 +140,17 @@ fn admit_datagram<const IPV4: bool>(udp: &Udp, bytes: &[u8], flow: Option<&Flow>
         _ if pair.has_asked_group(held) => return None,
         _ => Kind::Request,
     };
-    let permit = rules::service(generation, kind, (source, seal.port), udp, headers, held)?.permit()?.without_tunnel()?;
+    let permit = rules::service(generation, kind, (source, seal.port), udp, headers, held)?
+        .permit()?
+        .without_tunnel()?;
     let counter = permit.ticket.counter(held)?;
     counter.add(match pair.apply(Event::Receive, held) {
         Some(flow) => {
-            flow.allow_arrival(generation, Datagram::of(IPV4, headers.tuple(), headers.next_header()), headers.label_words()?);
+            flow.allow_arrival(
+                generation,
+                Datagram::of(IPV4, headers.tuple(), headers.next_header()),
+                headers.label_words()?,
+            );
             flows::datagram(flow, true, source.scid, permit.reason())
         }
         None => Some(true),
@@ -103,11 +163,28 @@ fn admit_datagram<const IPV4: bool>(udp: &Udp, bytes: &[u8], flow: Option<&Flow>
 
 /// Moves a connection on by a labelled segment that is allowed. `generation` is the verdict's, or 0 if that must not be cached.
 #[inline(always)]
-pub(super) fn take_segment(stream: Option<Stream<'_>>, label: &Verified, headers: &Headers<'_>, is_listening: bool, generation: u64) -> Result<(), OtherPeer> {
+pub(super) fn take_segment(
+    stream: Option<Stream<'_>>,
+    label: &Verified,
+    headers: &Headers<'_>,
+    is_listening: bool,
+    generation: u64,
+) -> Result<(), OtherPeer> {
     if is_listening {
         // The connection's socket is made from this segment, and may never receive another.
-        if let (engine::Start { sender, receiver: Some(ours) }, false) = (opening_start(headers), headers.is_syn()) {
-            Handshake { tuple: headers.tuple(), starts: [ours, sender] }.set_label(label, generation);
+        if let (
+            engine::Start {
+                sender,
+                receiver: Some(ours),
+            },
+            false,
+        ) = (opening_start(headers), headers.is_syn())
+        {
+            Handshake {
+                tuple: headers.tuple(),
+                starts: [ours, sender],
+            }
+            .set_label(label, generation);
         }
     } else if let Some((connection, state)) = stream {
         if connection.receive(state, label, headers, policy::handshake())? {
@@ -122,9 +199,33 @@ pub(super) fn take_segment(stream: Option<Stream<'_>>, label: &Verified, headers
 
 /// Logs a packet that is only tolerated.
 #[inline(never)]
-fn log<const IPV4: bool>(permit: Permit, socket: &Socket, bytes: &[u8], protocol: u8, held: &Held<'_>) -> Option<()> {
+fn log<const IPV4: bool>(
+    permit: Permit,
+    socket: &Socket,
+    bytes: &[u8],
+    protocol: u8,
+    held: &Held<'_>,
+) -> Option<()> {
     let (headers, seal) = read::<IPV4>(bytes, protocol)?;
-    let flow = engine::Flow { dport: socket.ruled_port(headers.dport()), ..headers.flow() };
-    let target = nodes::local(policy::socket_scid(policy::get(held).as_ref(), socket.owner(), protocol, flow.dport));
-    carry_out(permit.decision(), &Question::of_packet(HOOK, [seal.label.sender(), target], &flow, protocol == TCP, false)).ok()
+    let flow = engine::Flow {
+        dport: socket.ruled_port(headers.dport()),
+        ..headers.flow()
+    };
+    let target = nodes::local(policy::socket_scid(
+        policy::get(held).as_ref(),
+        socket.owner(),
+        protocol,
+        flow.dport,
+    ));
+    carry_out(
+        permit.decision(),
+        &Question::of_packet(
+            HOOK,
+            [seal.label.sender(), target],
+            &flow,
+            protocol == TCP,
+            false,
+        ),
+    )
+    .ok()
 }

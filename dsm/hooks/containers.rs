@@ -42,14 +42,19 @@ pub(crate) fn entered(task: TaskRef<'_>, zone: ScId) {
 /// Whether the running process may be a runtime that manages this task. It must be able to enter the container, and to stop
 /// it even after a new policy has removed its zone. Any context.
 pub(super) fn manages((subject, zone): (ScId, ScId), target: TaskRef<'_>) -> bool {
-    subject == ScId::DEFAULT && task::is_root() && (are_in(zone) || ptrmap::read(|held| tasks::is_container(target, held)))
+    subject == ScId::DEFAULT
+        && task::is_root()
+        && (are_in(zone) || ptrmap::read(|held| tasks::is_container(target, held)))
 }
 
 /// Checks the manager's answer against the active policy. The kernel's ScID refuses the container.
 pub(crate) fn check_answer(version: u64, zone: ScId) -> Result<(), Refusal> {
     let active = policy::version();
     if version != active {
-        return Err(Refusal::OtherPolicy { found: version, active });
+        return Err(Refusal::OtherPolicy {
+            found: version,
+            active,
+        });
     }
     match zone == ScId::KERNEL || zone == ScId::DEFAULT || are_in(zone) {
         true => Ok(()),

@@ -5,8 +5,8 @@
 use crate::engine::counting::{Age, Seen};
 use crate::engine::records::process;
 use crate::engine::ScId;
-use crate::state::sockets::Socket;
 use crate::state::records;
+use crate::state::sockets::Socket;
 use crate::sys::records::{self as sys, Identity};
 use crate::sys::sync::ptrmap::Held;
 use core::sync::atomic::Ordering;
@@ -18,7 +18,10 @@ static RECORDED: Seen<{ 1 << 11 }> = Seen::new();
 #[inline(always)]
 fn identify(zone: ScId) -> Option<(Identity, u64)> {
     let identity = sys::identity()?;
-    Some((identity, records::hash(&[identity.pid_uid, identity.instance, zone.0.into()])))
+    Some((
+        identity,
+        records::hash(&[identity.pid_uid, identity.instance, zone.0.into()]),
+    ))
 }
 
 /// Whether it has been recorded in this period.
@@ -29,7 +32,9 @@ pub(super) fn is_recorded(zone: ScId) -> bool {
 
 /// Records it, once in a period. Not for the packet path: reading its paths may take locks.
 pub(super) fn process(zone: ScId, held: &Held<'_>) {
-    if let Some((identity, hash)) = identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current) {
+    if let Some((identity, hash)) =
+        identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current)
+    {
         if describe(identity, zone.0.into(), held) {
             RECORDED.set(hash, records::period(), false);
         }
@@ -53,7 +58,9 @@ pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_
     let pid = sys::pid();
     let is_new = pid != 0 && socket.recorded_user.load(Ordering::Relaxed) != user(pid, port);
     if is_new && records::add_port(pid, protocol, port, held) {
-        socket.recorded_user.store(user(pid, port), Ordering::Relaxed);
+        socket
+            .recorded_user
+            .store(user(pid, port), Ordering::Relaxed);
     }
     is_new
 }
@@ -67,7 +74,9 @@ pub(super) fn is_user(socket: &Socket) -> bool {
 /// Makes it that one. It has been recorded, and the socket has no port yet.
 #[inline(always)]
 pub(super) fn set_user(socket: &Socket) {
-    socket.recorded_user.store(user(sys::pid(), 0), Ordering::Relaxed);
+    socket
+        .recorded_user
+        .store(user(sys::pid(), 0), Ordering::Relaxed);
 }
 
 #[inline(always)]

@@ -52,24 +52,39 @@ fn restricted() -> Option<(ScId, u64)> {
 /// withdrawn the permission since.
 pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
     let needs_permission = |(subject, generation): &(ScId, u64)| {
-        !calls::is_granted(*generation, [*subject; 2], UNMEDIATED) && !policy::with(|policy, _| protocols::covers(policy, *subject, kind))
+        !calls::is_granted(*generation, [*subject; 2], UNMEDIATED)
+            && !policy::with(|policy, _| protocols::covers(policy, *subject, kind))
     };
-    restricted().filter(needs_permission).map_or(Ok(()), |(subject, generation)| {
-        calls::ask(generation, [subject; 2], UNMEDIATED, hook, Some(&Flow { protocol: kind.protocol(), ..NO_FLOW }))
-    })
+    restricted()
+        .filter(needs_permission)
+        .map_or(Ok(()), |(subject, generation)| {
+            calls::ask(
+                generation,
+                [subject; 2],
+                UNMEDIATED,
+                hook,
+                Some(&Flow {
+                    protocol: kind.protocol(),
+                    ..NO_FLOW
+                }),
+            )
+        })
 }
 
 /// The same for a call on an open socket. Packets are checked as their socket's owner's, so a rule for a protocol covers
 /// only the zone's own sockets.
 pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
     let is_own = ptrmap::read(|held| sockets::owner(sock, held) == Some(tasks::current(held)));
-    let kind = Some(Kind::of_socket(sock)).filter(|kind| is_own && (sends || *kind != Kind::Announcer));
+    let kind =
+        Some(Kind::of_socket(sock)).filter(|kind| is_own && (sends || *kind != Kind::Announcer));
     unmediated(kind.unwrap_or(Kind::Other), hook)
 }
 
 /// The process has been allowed to send through a socket that is neither TCP nor UDP, nor AF_UNIX.
 pub(crate) fn sends_other(sock: SockRef<'_>) {
-    ptrmap::read(|held| sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held))));
+    ptrmap::read(|held| {
+        sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held)))
+    });
 }
 
 /// May the process read what the ICMP errors of a socket quote? The sender chooses that data, and it cannot be verified.
@@ -78,9 +93,14 @@ pub(crate) fn sends_other(sock: SockRef<'_>) {
 pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
     match restricted() {
         None => Ok(true),
-        Some((subject, generation)) if more => calls::ask(generation, [subject; 2], UNMEDIATED, "socket_recvmsg", None).map(|()| true),
-        Some((subject, _)) => {
-            Ok(policy::with(|policy, _| decide(policy, subject, |policy| policy.socket(subject, nodes::own(), subject, UNMEDIATED))).permit)
+        Some((subject, generation)) if more => {
+            calls::ask(generation, [subject; 2], UNMEDIATED, "socket_recvmsg", None).map(|()| true)
         }
+        Some((subject, _)) => Ok(policy::with(|policy, _| {
+            decide(policy, subject, |policy| {
+                policy.socket(subject, nodes::own(), subject, UNMEDIATED)
+            })
+        })
+        .permit),
     }
 }

@@ -76,6 +76,15 @@ pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
     if current.is_exempt() || owner == current {
         return Ok(());
     }
-    let question = Question::local(Class::Process, "use_credentials", "uring_override_creds", [current, owner], Object::None);
-    carry_out(policy::with(|policy, _| refuse(policy, Reason::NoPermission)), &question)
+    let question = Question::local(
+        Class::Process,
+        "use_credentials",
+        "uring_override_creds",
+        [current, owner],
+        Object::None,
+    );
+    carry_out(
+        policy::with(|policy, _| refuse(policy, Reason::NoPermission)),
+        &question,
+    )
 }

@@ -51,28 +51,53 @@ impl Leaving<'_, '_> {
     #[inline(always)]
     fn hidden_port(&self, sock: SockRef<'_>, socket: Option<&Socket>) -> u16 {
         let shown = self.packet.source().1;
-        let own = if self.out.is_by_ipvs() { sock.port() } else { shown };
-        Some(socket.map_or(own, |socket| socket.ruled_port(own))).filter(|port| *port != shown).unwrap_or(0)
+        let own = if self.out.is_by_ipvs() {
+            sock.port()
+        } else {
+            shown
+        };
+        Some(socket.map_or(own, |socket| socket.ruled_port(own)))
+            .filter(|port| *port != shown)
+            .unwrap_or(0)
     }
 
     /// Whether it has IPv6 extension headers of its own that must not leave.
     #[inline(always)]
     pub(super) fn is_deceiving(&self) -> bool {
-        !self.packet.is_ipv4() && !self.packet.options().is_empty() && !self.reserved && is_deceiving(self.packet)
+        !self.packet.is_ipv4()
+            && !self.packet.options().is_empty()
+            && !self.reserved
+            && is_deceiving(self.packet)
     }
 }
 
 /// See above.
 #[inline(always)]
-pub(super) fn departure(sock: SockRef<'_>, leaving: &Leaving<'_, '_>, held: &Held<'_>) -> Departure {
-    let (generation, packet, is_udp) = (state::generation(), leaving.packet, leaving.out.sender() == Sender::Udp);
-    let (tcp, udp) = if is_udp { (None, sockets::udp(sock, held)) } else { (sockets::tcp(sock, held), None) };
+pub(super) fn departure(
+    sock: SockRef<'_>,
+    leaving: &Leaving<'_, '_>,
+    held: &Held<'_>,
+) -> Departure {
+    let (generation, packet, is_udp) = (
+        state::generation(),
+        leaving.packet,
+        leaving.out.sender() == Sender::Udp,
+    );
+    let (tcp, udp) = if is_udp {
+        (None, sockets::udp(sock, held))
+    } else {
+        (sockets::tcp(sock, held), None)
+    };
     let socket = tcp.map(|tcp| &**tcp).or(udp.map(|udp| &**udp));
     let owner = sockets::owner_of(socket);
     if is_unlabelled(sock, socket, packet.protocol()) {
         // A manager tests whether labels reach a node.
         let is_probe = owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE;
-        return if is_probe { plain(packet, (owner, 0), held) } else { Departure::Bare };
+        return if is_probe {
+            plain(packet, (owner, 0), held)
+        } else {
+            Departure::Bare
+        };
     }
     if socket.is_none() && sock.is_lost() && is_refused(Reason::NoMemory, owner, packet, generation)
         || packet.is_source_routed() && is_refused(Reason::SourceRoute, owner, packet, generation)
@@ -87,7 +112,18 @@ pub(super) fn departure(sock: SockRef<'_>, leaving: &Leaving<'_, '_>, held: &Hel
         // The socket is older than the module, so the process that runs has sent it.
         (_, None, UDP) if is_udp => match tasks::current(held) {
             ScId::MANAGEMENT => Departure::Bare,
-            running => plain(packet, (if running == ScId::KERNEL { owner } else { running }, port), held),
+            running => plain(
+                packet,
+                (
+                    if running == ScId::KERNEL {
+                        owner
+                    } else {
+                        running
+                    },
+                    port,
+                ),
+                held,
+            ),
         },
         // What a tunnel makes of a packet goes in the name of who sent that.
         _ => plain(packet, (owner, port), held),
@@ -95,12 +131,27 @@ pub(super) fn departure(sock: SockRef<'_>, leaving: &Leaving<'_, '_>, held: &Hel
 }
 
 #[inline(always)]
-fn segment(tcp: &Tcp, leaving: &Leaving<'_, '_>, port: u16, generation: u64, held: &Held<'_>) -> Departure {
+fn segment(
+    tcp: &Tcp,
+    leaving: &Leaving<'_, '_>,
+    port: u16,
+    generation: u64,
+    held: &Held<'_>,
+) -> Departure {
     let (packet, out, scid) = (leaving.packet, leaving.out, tcp.owner());
     // A retransmission that a label would split into fragments gets one every other time: the network may drop fragments.
     let is_again = || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
-    let is_listeners = matches!(out.sender(), Sender::Listener | Sender::Request | Sender::None) && packet.is_syn_ack();
-    let peer_start = || if is_listeners { Some(out.client_start(packet)) } else { out.peer_start() };
+    let is_listeners = matches!(
+        out.sender(),
+        Sender::Listener | Sender::Request | Sender::None
+    ) && packet.is_syn_ack();
+    let peer_start = || {
+        if is_listeners {
+            Some(out.client_start(packet))
+        } else {
+            out.peer_start()
+        }
+    };
     let (state, labelling) = labels::labelling(tcp, packet, is_listeners, is_again, peer_start);
     if labelling == Labelling::Bare {
         counters::add(Counted::OutBare);
@@ -113,7 +164,9 @@ fn segment(tcp: &Tcp, leaving: &Leaving<'_, '_>, port: u16, generation: u64, hel
         if !packet.is_syn() && !out.enters_vrf() {
             tcp.connection.set_outside(state, generation);
         }
-        let is_due = !is_open(generation) && (packet.is_first() || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
+        let is_due = !is_open(generation)
+            && (packet.is_first()
+                || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
         if !is_due {
             return Departure::Bare;
         }
@@ -128,47 +181,96 @@ fn segment(tcp: &Tcp, leaving: &Leaving<'_, '_>, port: u16, generation: u64, hel
     let Labelling::Label(start) = labelling else {
         return Departure::Bare;
     };
-    labels::of_segment((tcp, state, generation), node, packet, (scid, port), start, held).map_or(Departure::Bare, Departure::Label)
+    labels::of_segment(
+        (tcp, state, generation),
+        node,
+        packet,
+        (scid, port),
+        start,
+        held,
+    )
+    .map_or(Departure::Bare, Departure::Label)
 }
 
 #[inline(always)]
-fn datagram(udp: &Udp, packet: &Packet<'_>, port: u16, generation: u64, held: &Held<'_>) -> Departure {
+fn datagram(
+    udp: &Udp,
+    packet: &Packet<'_>,
+    port: u16,
+    generation: u64,
+    held: &Held<'_>,
+) -> Departure {
     // If NAT has changed its destination, that is no flow's peer.
-    let cache = udp::find(udp, packet.destination(), held).or(packet.is_ipv4().then_some(&udp.first)).filter(|_| !udp.is_lent());
+    let cache = udp::find(udp, packet.destination(), held)
+        .or(packet.is_ipv4().then_some(&udp.first))
+        .filter(|_| !udp.is_lent());
     let datagram = Datagram::of(packet.is_ipv4(), packet.tuple(), UDP);
     // Rules name the address before NAT, which a cached verdict does not hold.
     let is_cacheable = |label: &LabelWords| *label != NO_LABEL || packet.asked() == packet.flow();
-    if let Some(label) = cache.and_then(|flow| flow.label(generation, datagram)).filter(is_cacheable) {
-        return if label == NO_LABEL { Departure::Bare } else { Departure::Label(label) };
+    if let Some(label) = cache
+        .and_then(|flow| flow.label(generation, datagram))
+        .filter(is_cacheable)
+    {
+        return if label == NO_LABEL {
+            Departure::Bare
+        } else {
+            Departure::Label(label)
+        };
     }
-    let scid = match udp.speaker(|| tasks::current(held), |scid| may_borrow(scid, udp, packet.source().1, held)) {
+    let scid = match udp.speaker(
+        || tasks::current(held),
+        |scid| may_borrow(scid, udp, packet.source().1, held),
+    ) {
         Some(ScId::MANAGEMENT) => return Departure::Bare,
         Some(scid) => scid,
-        None if is_refused(Reason::NoPermission, udp.owner(), packet, generation) => return Departure::Drop,
+        None if is_refused(Reason::NoPermission, udp.owner(), packet, generation) => {
+            return Departure::Drop
+        }
         None => udp.owner(),
     };
     let is_open = is_open(generation);
     if !is_open {
         contexts::uses_port(udp, UDP, packet.source().1, held);
     }
-    let label = match nodes::get(packet.daddr(), held).map(|node| labels::make(node, packet, (scid, port), None, held)) {
+    let label = match nodes::get(packet.daddr(), held)
+        .map(|node| labels::make(node, packet, (scid, port), None, held))
+    {
         Some(Some(made)) => seal::words(&made, packet),
         Some(None) => return Departure::Bare,
-        None if !is_open && matches!(to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held), Departure::Refuse) => return Departure::Refuse,
+        None if !is_open
+            && matches!(
+                to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held),
+                Departure::Refuse
+            ) =>
+        {
+            return Departure::Refuse
+        }
         None => NO_LABEL,
     };
     if let Some(flow) = cache.filter(|_| is_cacheable(&label)) {
         flow.set_label(generation, datagram, label);
     }
-    if label[0] == 0 { Departure::Bare } else { Departure::Label(label) }
+    if label[0] == 0 {
+        Departure::Bare
+    } else {
+        Departure::Label(label)
+    }
 }
 
 /// Whether one of the zones that have sent through another's socket may still do so.
 #[cold]
 fn may_borrow(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
-    let target = policy::socket_scid(policy.as_ref(), socket.owner(), UDP, socket.ruled_port(port));
-    decide(policy.as_ref(), scid, |policy| policy.socket(scid, nodes::own(), target, SocketPermission::Send)).permit
+    let target = policy::socket_scid(
+        policy.as_ref(),
+        socket.owner(),
+        UDP,
+        socket.ruled_port(port),
+    );
+    decide(policy.as_ref(), scid, |policy| {
+        policy.socket(scid, nodes::own(), target, SocketPermission::Send)
+    })
+    .permit
 }
 
 /// Checks and records a datagram or a segment that goes outside.
@@ -177,12 +279,28 @@ fn may_borrow(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
 /// call: one call may send a thousand (sendmmsg), of which the kernel checks the first, and a corked one leaves without a call.
 /// `pattern` is as in [`egress::decision`], for a segment.
 #[inline(never)]
-fn to_outside(socket: &Socket, udp: Option<&Udp>, packet: &Packet<'_>, (scid, pattern): (ScId, &mut HostId), held: &Held<'_>) -> Departure {
+fn to_outside(
+    socket: &Socket,
+    udp: Option<&Udp>,
+    packet: &Packet<'_>,
+    (scid, pattern): (ScId, &mut HostId),
+    held: &Held<'_>,
+) -> Departure {
     // Rules name the address that the program used, and a reply comes from there.
     let (asked, source) = (packet.asked(), nodes::local(scid));
-    let (flow, remote) = (&Flow { sport: socket.ruled_port(asked.sport), ..asked }, Address::of(asked.daddr));
+    let (flow, remote) = (
+        &Flow {
+            sport: socket.ruled_port(asked.sport),
+            ..asked
+        },
+        Address::of(asked.daddr),
+    );
     let pair = udp.map(|udp| Pair::of(udp, (remote, asked.dport), held));
-    let way = Way::of(flow.protocol, udp.is_some() && packet.leaves_to_group(), pair.and_then(|pair| pair.side));
+    let way = Way::of(
+        flow.protocol,
+        udp.is_some() && packet.leaves_to_group(),
+        pair.and_then(|pair| pair.side),
+    );
     let named = udp.filter(|_| policy::has_host_names());
     *pattern = named.map_or(*pattern, |udp| udp.host((remote, asked.dport)));
     let decision = egress::decision(source, way, flow, pattern, held);
@@ -192,15 +310,20 @@ fn to_outside(socket: &Socket, udp: Option<&Udp>, packet: &Packet<'_>, (scid, pa
     let is_new = match pair.and_then(|pair| pair.flow) {
         _ if !decision.permit => None,
         Some(state) => flows::datagram(state, false, scid, decision.reason.number()),
-        None if udp.is_some() || packet.is_first() => flows::attempt([scid, ScId::OUTSIDE], remote, packet.ports(), packet.seq()),
+        None if udp.is_some() || packet.is_first() => {
+            flows::attempt([scid, ScId::OUTSIDE], remote, packet.ports(), packet.seq())
+        }
         None => Some(false),
     };
     if let Some(is_new) = is_new {
         egress::packets(source, way, flow).record(decision, is_new, held);
     }
     // Unless the check was left to this hook, the call has logged what is only tolerated.
-    let is_left_here = transit::has_nat() && way != Way::Group && (udp.is_some() || packet.is_first());
-    if !is_left_here && (decision.permit || udp.is_none()) || egress::enforce(decision, source, way, flow, HOOK, held).is_ok() {
+    let is_left_here =
+        transit::has_nat() && way != Way::Group && (udp.is_some() || packet.is_first());
+    if !is_left_here && (decision.permit || udp.is_none())
+        || egress::enforce(decision, source, way, flow, HOOK, held).is_ok()
+    {
         return Departure::Bare;
     }
     if let Some(pair) = pair.filter(|_| way == Way::Datagram && scid == socket.owner()) {
@@ -215,7 +338,8 @@ fn to_outside(socket: &Socket, udp: Option<&Udp>, packet: &Packet<'_>, (scid, pa
 #[cold]
 pub(super) fn is_deceiving(packet: &Packet<'_>) -> bool {
     let survey = header6::survey(packet.next_header(), packet.options(), packet.protocol());
-    let is_deceiving = !nodes::own().is_none() && !survey.is_ok_and(|survey| survey.label.is_none() && !survey.routed);
+    let is_deceiving = !nodes::own().is_none()
+        && !survey.is_ok_and(|survey| survey.label.is_none() && !survey.routed);
     if is_deceiving {
         counters::add(Counted::OutDeceiving);
     }
@@ -227,15 +351,23 @@ pub(super) fn is_deceiving(packet: &Packet<'_>) -> bool {
 pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol: u8) -> bool {
     // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels. A tunnel may be older
     // than the module.
-    sockets::owner_of(socket).is_exempt() || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
+    sockets::owner_of(socket).is_exempt()
+        || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
 }
 
 /// Whether a packet that no rule can excuse is dropped. Logs and counts it.
 #[cold]
 pub(super) fn is_refused(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> bool {
     let flow = packet.flow();
-    let question = Question::of_packet(HOOK, [nodes::local(scid), Peer::OUTSIDE], &flow, false, false);
-    let is_refused = !is_open(generation) && policy::with(|policy, _| carry_out(refuse(policy, reason), &question)).is_err();
+    let question = Question::of_packet(
+        HOOK,
+        [nodes::local(scid), Peer::OUTSIDE],
+        &flow,
+        false,
+        false,
+    );
+    let is_refused = !is_open(generation)
+        && policy::with(|policy, _| carry_out(refuse(policy, reason), &question)).is_err();
     if is_refused {
         counters::add(Counted::OutRefused);
     }
@@ -245,6 +377,9 @@ pub(super) fn is_refused(reason: Reason, scid: ScId, packet: &Packet<'_>, genera
 /// A packet leaves with a label that covers only its addresses and ports, if it goes to a node. `sender` is as in [`labels::make`].
 #[inline(always)]
 pub(super) fn plain(packet: &Packet<'_>, sender: (ScId, u16), held: &Held<'_>) -> Departure {
-    let made = nodes::get(packet.daddr(), held).and_then(|node| labels::make(node, packet, sender, None, held));
-    made.map_or(Departure::Bare, |made| Departure::Label(seal::words(&made, packet)))
+    let made = nodes::get(packet.daddr(), held)
+        .and_then(|node| labels::make(node, packet, sender, None, held));
+    made.map_or(Departure::Bare, |made| {
+        Departure::Label(seal::words(&made, packet))
+    })
 }

@@ -51,7 +51,13 @@ impl Way {
 }
 
 /// The decision on a zone's flow. `pattern` is the one that the flow remembers, and afterwards the one that allows it.
-pub(super) fn decision(source: Peer, way: Way, flow: &Flow, pattern: &mut HostId, held: &Held<'_>) -> Decision {
+pub(super) fn decision(
+    source: Peer,
+    way: Way,
+    flow: &Flow,
+    pattern: &mut HostId,
+    held: &Held<'_>,
+) -> Decision {
     // Its servers, and the resolver that finds them, need not be nodes.
     if source.scid == ScId::MANAGEMENT {
         return Decision::PERMIT;
@@ -61,8 +67,13 @@ pub(super) fn decision(source: Peer, way: Way, flow: &Flow, pattern: &mut HostId
         if !policy.meta().has_host_names() {
             return way.ask(policy, source, &remote);
         }
-        let host = Host { zone: source.scid, address: remote.address, remembered: *pattern };
-        let (decision, found) = host.decide(policy, held, &|policy| way.ask(policy, source, &remote));
+        let host = Host {
+            zone: source.scid,
+            address: remote.address,
+            remembered: *pattern,
+        };
+        let (decision, found) =
+            host.decide(policy, held, &|policy| way.ask(policy, source, &remote));
         *pattern = found;
         decision
     })
@@ -75,36 +86,100 @@ pub(super) fn lacks_name(host: Host, way: Way, remote: &Remote, held: &Held<'_>)
     };
     let source = nodes::local(host.zone);
     let is_named = |policy: &Policy<'_>| policy.grants_host(source, remote, way == Way::Connection);
-    host.find(&policy, held, |policy| is_named(policy).then_some(())).is_none()
+    host.find(&policy, held, |policy| is_named(policy).then_some(()))
+        .is_none()
         && is_named(&policy.named(HostId::ANY))
         && way.ask(&policy, source, remote).reason == Reason::NoPermission
 }
 
 /// Its packets, for the records.
 pub(super) fn packets(source: Peer, way: Way, flow: &Flow) -> Packets<'_> {
-    Packets { source, target: Peer::OUTSIDE, flow, remote: flow.daddr, reply: way == Way::Reply, multicast: way == Way::Group }
+    Packets {
+        source,
+        target: Peer::OUTSIDE,
+        flow,
+        remote: flow.daddr,
+        reply: way == Way::Reply,
+        multicast: way == Way::Group,
+    }
 }
 
 /// Carries the decision out. A TCP or UDP flow that passes is recorded with its packet, and any other here.
-pub(super) fn enforce(decision: Decision, source: Peer, way: Way, flow: &Flow, hook: &'static str, held: &Held<'_>) -> Verdict {
+pub(super) fn enforce(
+    decision: Decision,
+    source: Peer,
+    way: Way,
+    flow: &Flow,
+    hook: &'static str,
+    held: &Held<'_>,
+) -> Verdict {
     if !decision.permit || !matches!(flow.protocol, TCP | UDP) {
         flows::record_attempt(&packets(source, way, flow), decision, held);
     }
-    carry_out(decision, &Question::of_packet(hook, [source, Peer::OUTSIDE], flow, way == Way::Connection, way == Way::Group))
+    carry_out(
+        decision,
+        &Question::of_packet(
+            hook,
+            [source, Peer::OUTSIDE],
+            flow,
+            way == Way::Connection,
+            way == Way::Group,
+        ),
+    )
 }
 
 /// Both for a zone on this node.
-pub(super) fn check(subject: ScId, way: Way, flow: &Flow, mut pattern: HostId, hook: &'static str, held: &Held<'_>) -> Verdict {
+pub(super) fn check(
+    subject: ScId,
+    way: Way,
+    flow: &Flow,
+    mut pattern: HostId,
+    hook: &'static str,
+    held: &Held<'_>,
+) -> Verdict {
     let source = nodes::local(subject);
-    enforce(decision(source, way, flow, &mut pattern, held), source, way, flow, hook, held)
+    enforce(
+        decision(source, way, flow, &mut pattern, held),
+        source,
+        way,
+        flow,
+        hook,
+        held,
+    )
 }
 
 /// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
 #[cold]
-pub(super) fn in_transit(decision: Decision, source: Peer, receiver: SnId, (flow, reply): (&Flow, bool), held: &Held<'_>) -> Fate {
-    let target = Peer { scid: ScId::DEFAULT, snid: receiver };
+pub(super) fn in_transit(
+    decision: Decision,
+    source: Peer,
+    receiver: SnId,
+    (flow, reply): (&Flow, bool),
+    held: &Held<'_>,
+) -> Fate {
+    let target = Peer {
+        scid: ScId::DEFAULT,
+        snid: receiver,
+    };
     if !decision.permit || !matches!(flow.protocol, TCP | UDP) {
-        flows::record_attempt(&Packets { reply, ..Packets::on_their_way([source, target], decision, flow, false) }, decision, held);
+        flows::record_attempt(
+            &Packets {
+                reply,
+                ..Packets::on_their_way([source, target], decision, flow, false)
+            },
+            decision,
+            held,
+        );
     }
-    carry_out(decision, &Question::of_packet("transit", [source, target], flow, flow.protocol == TCP, false)).map_or(Fate::Drop, |()| Fate::Keep)
+    carry_out(
+        decision,
+        &Question::of_packet(
+            "transit",
+            [source, target],
+            flow,
+            flow.protocol == TCP,
+            false,
+        ),
+    )
+    .map_or(Fate::Drop, |()| Fate::Keep)
 }

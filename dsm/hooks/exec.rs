@@ -8,7 +8,10 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{carry_out, containers, files, identity, programs, recorded, refuse, Object, Question, Refused, Verdict};
+use super::{
+    carry_out, containers, files, identity, programs, recorded, refuse, Object, Question, Refused,
+    Verdict,
+};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::state::launch::{self, Launch};
@@ -54,9 +57,16 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let is_command = launch == Some(Launch::Launcher);
     let stays_launcher = is_command && is_executor(&program.image());
     let is_undecided = transition.decision.rule == 0
-        && matches!(transition.decision.reason, Reason::None | Reason::NoTransition);
+        && matches!(
+            transition.decision.reason,
+            Reason::None | Reason::NoTransition
+        );
     // A unit with RootDirectory= is no container.
-    let place = if is_command { Containment::Host } else { containers::containment(&inside) };
+    let place = if is_command {
+        Containment::Host
+    } else {
+        containers::containment(&inside)
+    };
     let in_container = place != Containment::Host;
     let mut found = None;
     if parent == ScId::DEFAULT && place == Containment::Runtime {
@@ -72,7 +82,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     }
     let changes = transition.decision.permit && transition.scid != parent;
     // An image's author chooses its files' labels.
-    if changes && (in_container && selected.is_none() || is_unsafe(program, parent, launch, selected)) {
+    if changes
+        && (in_container && selected.is_none() || is_unsafe(program, parent, launch, selected))
+    {
         transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
     }
     conclude(transition.decision, (parent, target), HOOK)?;
@@ -81,7 +93,12 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     }
     let verified = programs::may_execute(transition.scid, &program.image());
     if !verified.is_by_right() {
-        conclude_for(verified, (parent, transition.scid), HOOK, Object::Path(program.path()))?;
+        conclude_for(
+            verified,
+            (parent, transition.scid),
+            HOOK,
+            Object::Path(program.path()),
+        )?;
     }
     // A service keeps the environment that its unit gives it, LD_LIBRARY_PATH and the like too.
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
@@ -92,14 +109,21 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
     owners::CREDS
-        .try_set(program.credentials().key(), transition.scid, Context::Process)
+        .try_set(
+            program.credentials().key(),
+            transition.scid,
+            Context::Process,
+        )
         .and_then(|()| tasks::prepare(task, parent, transition.scid))
         .map_err(|_| Refused)
 }
 
 /// The zone that a container selector has for the running task, which leaves a runtime. Sleeps.
 #[cold]
-fn container_zone(task: TaskRef<'_>, inside: &Sleeper) -> core::result::Result<Option<ScId>, Refused> {
+fn container_zone(
+    task: TaskRef<'_>,
+    inside: &Sleeper,
+) -> core::result::Result<Option<ScId>, Refused> {
     let zone = containers::classify(task, inside);
     if zone.is_none() {
         let decision = policy::with(|policy, _| refuse(policy, Reason::UnclassifiedContainer));
@@ -119,7 +143,9 @@ fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition 
         scid: parent,
     };
     policy::with(|policy, _| match (binary, policy) {
-        (Ok(binary), _) if binary == ScId::KERNEL || binary == parent => unchanged(Decision::PERMIT),
+        (Ok(binary), _) if binary == ScId::KERNEL || binary == parent => {
+            unchanged(Decision::PERMIT)
+        }
         (Err(()), policy) => unchanged(refuse(policy, Reason::BadLabel)),
         (Ok(binary), Some(policy)) => transition(policy, parent, binary),
         (Ok(ScId::MANAGEMENT), None) => unchanged(Decision::PERMIT),
@@ -157,7 +183,9 @@ fn chroots_without_sys_admin(zone: ScId) -> bool {
     policy::with(|policy, _| {
         policy.is_some_and(|policy| {
             !policy.chroot(zone, own).is_refusal()
-                && policy.system(zone, own, SystemPermission::SysAdmin).is_refusal()
+                && policy
+                    .system(zone, own, SystemPermission::SysAdmin)
+                    .is_refusal()
         })
     })
 }
@@ -180,8 +208,16 @@ fn conclude(decision: Decision, ends: (ScId, ScId), hook: &'static str) -> Verdi
     conclude_for(decision, ends, hook, Object::None)
 }
 
-fn conclude_for(decision: Decision, (from, to): (ScId, ScId), hook: &'static str, object: Object<'_>) -> Verdict {
-    carry_out(decision, &Question::local(Class::Transition, "execute", hook, [from, to], object))
+fn conclude_for(
+    decision: Decision,
+    (from, to): (ScId, ScId),
+    hook: &'static str,
+    object: Object<'_>,
+) -> Verdict {
+    carry_out(
+        decision,
+        &Question::local(Class::Transition, "execute", hook, [from, to], object),
+    )
 }
 
 /// The exec can no longer fail. Its credentials are whose the process now is, also if a manager was

@@ -68,12 +68,20 @@ pub(crate) enum Creation {
 
 /// Whether the position alone shows that a zone may open an ordinary file. Does not sleep.
 #[inline(always)]
-pub(crate) fn is_known_open(zone: ScId, (device, words): (u32, &[u64]), access: Access, held: &Held<'_>) -> bool {
+pub(crate) fn is_known_open(
+    zone: ScId,
+    (device, words): (u32, &[u64]),
+    access: Access,
+    held: &Held<'_>,
+) -> bool {
     let Some(view) = files::view(held) else {
         return true;
     };
     let at = view.places.at(&view.rules.tree, device, words);
-    match at.allows(Request::new(zone, access, policy::moment()), &Unchecked(Closure::None)) {
+    match at.allows(
+        Request::new(zone, access, policy::moment()),
+        &Unchecked(Closure::None),
+    ) {
         Some(rule) if view.is_current() => record(view, rule),
         _ => return false,
     }
@@ -87,8 +95,16 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
             check.never(file, "handle")?;
         }
         // A descriptor that is open for neither still takes commands.
-        let usage = if writes && !reads { Use::Content } else { Use::Control };
-        check.access(file, if writes { Access::Write } else { Access::Read }, usage)?;
+        let usage = if writes && !reads {
+            Use::Content
+        } else {
+            Use::Control
+        };
+        check.access(
+            file,
+            if writes { Access::Write } else { Access::Read },
+            usage,
+        )?;
         // Root's writes leave the set-id bits in place.
         match writes && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
             true => check.only_as_copy(file, "set_id"),
@@ -103,10 +119,17 @@ pub(crate) fn use_log(access: Access) -> Verdict {
     const LOG: &[u8] = b"/dev/kmsg";
     ptrmap::read(|held| {
         let zone = tasks::current(held);
-        let Some(check) = files::view(held).filter(|_| is_checked(zone)).map(|view| Check::of(zone, view, "syslog", held)) else {
+        let Some(check) = files::view(held)
+            .filter(|_| is_checked(zone))
+            .map(|view| Check::of(zone, view, "syslog", held))
+        else {
             return Ok(());
         };
-        let result = check.tree().decide(&check.request(access), &check.tree().locate(LOG), &Unchecked(Closure::Mount));
+        let result = check.tree().decide(
+            &check.request(access),
+            &check.tree().locate(LOG),
+            &Unchecked(Closure::Mount),
+        );
         record(check.view, result.decision.rule);
         check.report(result.decision, result.owner, access.name(), LOG)
     })
@@ -117,10 +140,14 @@ pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Ve
     in_zone(file, hook, |check| match change {
         Change::Content => check.change(file, Use::Content),
         Change::Attributes => check.change(file, Use::Attributes),
-        Change::SetId => check.change(file, Use::Attributes).and_then(|()| check.only_as_copy(file, "set_id")),
+        Change::SetId => check
+            .change(file, Use::Attributes)
+            .and_then(|()| check.only_as_copy(file, "set_id")),
         Change::Snapshot => check.never(file, "snapshot"),
         Change::Command => check.access(file, Access::Write, Use::Control),
-        Change::Removal => check.change(file, Use::Attributes).and_then(|()| keep_link(check, file)),
+        Change::Removal => check
+            .change(file, Use::Attributes)
+            .and_then(|()| keep_link(check, file)),
     })
 }
 
@@ -141,7 +168,10 @@ pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -
 /// A zone that made a link on a listed path would choose its own grant, and on the way to a home directory its keys.
 #[inline(never)] // The position takes room on the stack.
 fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
-    match check.locate(name, &mut Room::new()).is_some_and(|at| at.is_on_a_path() || at.is_watched() || at.leads_to_keys()) {
+    match check
+        .locate(name, &mut Room::new())
+        .is_some_and(|at| at.is_on_a_path() || at.is_watched() || at.leads_to_keys())
+    {
         true => check.never(name, "redirect"),
         false => Ok(()),
     }
@@ -158,13 +188,18 @@ fn keep_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
 
 #[inline(never)] // The position takes room on the stack.
 fn is_needed(check: &Check<'_>, link: Dentry<'_>) -> bool {
-    check.locate(link, &mut Room::new()).is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
+    check
+        .locate(link, &mut Room::new())
+        .is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
 }
 
 /// Rules know a device in a sandbox's own file system only by its name.
 #[inline(never)] // The position takes room on the stack.
 fn keep_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
-    match check.locate(device, &mut Room::new()).is_some_and(|at| at.is_mounted()) {
+    match check
+        .locate(device, &mut Room::new())
+        .is_some_and(|at| at.is_mounted())
+    {
         true => Ok(()),
         false => check.never(device, "device"),
     }
@@ -175,7 +210,11 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     in_zone(file, "inode_link", |check| {
         check.change(name, Use::Attributes)?;
         if !may_link(check, file, name) {
-            let refused = check.conclude(check.tree().refuse(check.mode_or(FileMode::Confined)), file, "link");
+            let refused = check.conclude(
+                check.tree().refuse(check.mode_or(FileMode::Confined)),
+                file,
+                "link",
+            );
             return refused.map_err(|_| Obstacle::Crossing);
         }
         match file.inode(check.held) {
@@ -192,9 +231,13 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
 #[inline(never)] // The positions take room on the stack.
 fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
     let (mut first, mut second) = (Room::new(), Room::new());
-    let ends = check.locate(file, &mut first).zip(check.locate(name, &mut second));
+    let ends = check
+        .locate(file, &mut first)
+        .zip(check.locate(name, &mut second));
     // The check of a file without a position denies it where that matters.
-    ends.is_none_or(|(from, to)| check.private_only || check.tree().may_link(check.zone, &from, &to))
+    ends.is_none_or(|(from, to)| {
+        check.private_only || check.tree().may_link(check.zone, &from, &to)
+    })
 }
 
 /// May the process give a file another name, in place of the file that has it, if any? An exchange is checked both ways.
@@ -210,7 +253,10 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
             keep_device(check, file)?;
         }
         let is_directory = inode.is_directory();
-        let (from_shared, to_shared) = (inspect_end(check, file, is_directory, false)?, inspect_end(check, name, is_directory, true)?);
+        let (from_shared, to_shared) = (
+            inspect_end(check, file, is_directory, false)?,
+            inspect_end(check, name, is_directory, true)?,
+        );
         // A file would arrive in a shared place without a creator, or stay open to it elsewhere. `mv` copies instead.
         if from_shared != to_shared && !check.tree().refuse(check.mode()).decision.permit {
             return Err(Obstacle::Crossing);
@@ -225,15 +271,23 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
 /// Refuses to move a directory from or to a place above a closed path, or to one above an account's `.ssh`. Returns whether
 /// the name is in a shared place.
 #[inline(never)] // The position takes room on the stack.
-fn inspect_end(check: &Check<'_>, name: Dentry<'_>, is_directory: bool, is_target: bool) -> Result<bool, Refused> {
-    let (mode, is_shared) = check.locate(name, &mut Room::new()).map_or((FileMode::Open, false), |at| {
-        let mode = match is_directory {
-            true if at.is_guarded(check.zone) => FileMode::Confined,
-            true if is_target && at.leads_to_keys() && !at.is_in_keys() => check.mode(),
-            _ => FileMode::Open,
-        };
-        (mode, check.tree().depth_in(&at, Area::Shared).is_some())
-    });
+fn inspect_end(
+    check: &Check<'_>,
+    name: Dentry<'_>,
+    is_directory: bool,
+    is_target: bool,
+) -> Result<bool, Refused> {
+    let (mode, is_shared) =
+        check
+            .locate(name, &mut Room::new())
+            .map_or((FileMode::Open, false), |at| {
+                let mode = match is_directory {
+                    true if at.is_guarded(check.zone) => FileMode::Confined,
+                    true if is_target && at.leads_to_keys() && !at.is_in_keys() => check.mode(),
+                    _ => FileMode::Open,
+                };
+                (mode, check.tree().depth_in(&at, Area::Shared).is_some())
+            });
     if mode != FileMode::Open {
         check.conclude(check.tree().refuse(mode), name, "move")?;
     }

@@ -24,8 +24,18 @@ static ATTEMPTS: Seen<{ 1 << 13 }> = Seen::new();
 /// Whether such a packet makes a new flow; `None` if that was recorded in this period. `detail` tells flows with the same
 /// ends apart.
 #[inline(always)]
-pub(super) fn attempt([source, target]: [ScId; 2], Address(high, low): Address, ports: u32, detail: u32) -> Option<bool> {
-    let hash = records::hash(&[high, low, u64::from(source.0) << 32 | u64::from(target.0), u64::from(ports) << 32 | u64::from(detail)]);
+pub(super) fn attempt(
+    [source, target]: [ScId; 2],
+    Address(high, low): Address,
+    ports: u32,
+    detail: u32,
+) -> Option<bool> {
+    let hash = records::hash(&[
+        high,
+        low,
+        u64::from(source.0) << 32 | u64::from(target.0),
+        u64::from(ports) << 32 | u64::from(detail),
+    ]);
     match ATTEMPTS.touch(hash, records::period(), false).0 {
         Age::Unseen => Some(true),
         Age::Previous => Some(false),
@@ -35,8 +45,17 @@ pub(super) fn attempt([source, target]: [ScId; 2], Address(high, low): Address, 
 
 /// The same for a datagram of a flow, from this zone and with a verdict of this reason.
 #[inline(always)]
-pub(super) fn datagram(flow: &sockets::Flow, is_inbound: bool, source: ScId, reason: u32) -> Option<bool> {
-    flow.state.count(is_inbound, records::period(), ((source.0 ^ reason << 24).wrapping_mul(0x9E37_79B9) >> 16) as u16)
+pub(super) fn datagram(
+    flow: &sockets::Flow,
+    is_inbound: bool,
+    source: ScId,
+    reason: u32,
+) -> Option<bool> {
+    flow.state.count(
+        is_inbound,
+        records::period(),
+        ((source.0 ^ reason << 24).wrapping_mul(0x9E37_79B9) >> 16) as u16,
+    )
 }
 
 /// Whether a TCP socket has opened its connection. `ports` has its own in the upper half. Of a connection that is older
@@ -49,12 +68,25 @@ pub(super) fn is_client(role: Role, ports: u32) -> bool {
 /// Records packets that belong to no flow with a state, if that is due.
 #[cold]
 pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &Held<'_>) {
-    let Flow { protocol, sport, dport, .. } = *packets.flow;
-    let (ports, detail) = (u32::from(sport) << 16 | u32::from(dport), decision.reason.number() << 8 | u32::from(protocol));
+    let Flow {
+        protocol,
+        sport,
+        dport,
+        ..
+    } = *packets.flow;
+    let (ports, detail) = (
+        u32::from(sport) << 16 | u32::from(dport),
+        decision.reason.number() << 8 | u32::from(protocol),
+    );
     // A socket has no port before its first call that is allowed.
     let is_new = match protocol {
         TCP | UDP if sport == 0 => Some(true),
-        _ => attempt([packets.source.scid, packets.target.scid], Address::of(packets.remote), ports, detail),
+        _ => attempt(
+            [packets.source.scid, packets.target.scid],
+            Address::of(packets.remote),
+            ports,
+            detail,
+        ),
     };
     if let Some(is_new) = is_new {
         packets.record(decision, is_new, held);
@@ -74,9 +106,25 @@ pub(super) struct Packets<'a> {
 
 impl<'a> Packets<'a> {
     /// Those that are checked before they reach a socket, or without a label.
-    pub(super) fn on_their_way([source, target]: [Peer; 2], decision: Decision, flow: &'a Flow, multicast: bool) -> Self {
+    pub(super) fn on_their_way(
+        [source, target]: [Peer; 2],
+        decision: Decision,
+        flow: &'a Flow,
+        multicast: bool,
+    ) -> Self {
         let source = audit::proven(decision.reason, source);
-        Self { source, target, flow, remote: if source == Peer::OUTSIDE { flow.saddr } else { flow.daddr }, reply: false, multicast }
+        Self {
+            source,
+            target,
+            flow,
+            remote: if source == Peer::OUTSIDE {
+                flow.saddr
+            } else {
+                flow.daddr
+            },
+            reply: false,
+            multicast,
+        }
     }
 
     /// Records their flow, and counts it if it is new. Returns where the same service's next flows are counted.
@@ -90,15 +138,37 @@ impl<'a> Packets<'a> {
     }
 
     /// The same, with a verdict that is not the policy's.
-    pub(super) fn record_as(&self, verdict: Verdict, decision: Decision, is_new: bool, held: &Held<'_>) -> Ticket {
+    pub(super) fn record_as(
+        &self,
+        verdict: Verdict,
+        decision: Decision,
+        is_new: bool,
+        held: &Held<'_>,
+    ) -> Ticket {
         let level = levels::of([self.source.scid, self.target.scid]);
-        if level < if verdict == Verdict::Allowed { Level::Flows } else { Level::Denied } {
+        if level
+            < if verdict == Verdict::Allowed {
+                Level::Flows
+            } else {
+                Level::Denied
+            }
+        {
             return Ticket::UNRECORDED;
         }
         let is_detailed = level == Level::Connections;
-        let has_address = is_detailed || self.source == Peer::OUTSIDE || self.target == Peer::OUTSIDE;
-        let Flow { protocol, sport, dport, .. } = *self.flow;
-        let (client_port, port) = if self.reply { (dport, sport) } else { (sport, dport) };
+        let has_address =
+            is_detailed || self.source == Peer::OUTSIDE || self.target == Peer::OUTSIDE;
+        let Flow {
+            protocol,
+            sport,
+            dport,
+            ..
+        } = *self.flow;
+        let (client_port, port) = if self.reply {
+            (dport, sport)
+        } else {
+            (sport, dport)
+        };
         let key = FlowKey {
             source: self.source,
             target: self.target,
@@ -111,9 +181,17 @@ impl<'a> Packets<'a> {
             policy_version: policy::get(held).map_or(0, |policy| policy.meta().version()),
             reply: self.reply,
             multicast: self.multicast,
-            address: if has_address { Address::of(self.remote) } else { Address(0, 0) },
+            address: if has_address {
+                Address::of(self.remote)
+            } else {
+                Address(0, 0)
+            },
         };
         let ticket = records::add_flow(&key, is_new, held);
-        if has_address { Ticket::NONE } else { ticket }
+        if has_address {
+            Ticket::NONE
+        } else {
+            ticket
+        }
     }
 }

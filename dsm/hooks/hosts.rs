@@ -21,18 +21,38 @@ pub(super) struct Host {
 impl Host {
     /// The first answer of `ask` under one of its patterns that is no refusal, and that pattern.
     #[inline(always)]
-    pub(super) fn find<R>(self, policy: &Policy<'_>, held: &Held<'_>, ask: impl Fn(&Policy<'_>) -> Option<R>) -> Option<(R, HostId)> {
+    pub(super) fn find<R>(
+        self,
+        policy: &Policy<'_>,
+        held: &Held<'_>,
+        ask: impl Fn(&Policy<'_>) -> Option<R>,
+    ) -> Option<(R, HostId)> {
         let under = |pattern| ask(&policy.named(pattern)).map(|answer| (answer, pattern));
-        Some(self.remembered).filter(|it| *it != HostId::NONE).and_then(under).or_else(|| {
-            let found = hosts::patterns(self.zone, self.address, held).filter(|it| *it != self.remembered).find_map(under);
-            // A node has this address, although the server has not accepted it.
-            found.filter(|_| networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none())
-        })
+        Some(self.remembered)
+            .filter(|it| *it != HostId::NONE)
+            .and_then(under)
+            .or_else(|| {
+                let found = hosts::patterns(self.zone, self.address, held)
+                    .filter(|it| *it != self.remembered)
+                    .find_map(under);
+                // A node has this address, although the server has not accepted it.
+                found.filter(|_| {
+                    networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none()
+                })
+            })
     }
 
     /// The decision of `ask` under the pattern that allows it, or else under none.
     #[inline(never)]
-    pub(super) fn decide(self, policy: &Policy<'_>, held: &Held<'_>, ask: &dyn Fn(&Policy<'_>) -> Decision) -> (Decision, HostId) {
-        self.find(policy, held, |policy| Some(ask(policy)).filter(|it| !it.is_refusal())).unwrap_or_else(|| (ask(policy), HostId::NONE))
+    pub(super) fn decide(
+        self,
+        policy: &Policy<'_>,
+        held: &Held<'_>,
+        ask: &dyn Fn(&Policy<'_>) -> Decision,
+    ) -> (Decision, HostId) {
+        self.find(policy, held, |policy| {
+            Some(ask(policy)).filter(|it| !it.is_refusal())
+        })
+        .unwrap_or_else(|| (ask(policy), HostId::NONE))
     }
 }

@@ -15,12 +15,14 @@ use crate::sys::task::TaskRef;
 /// Whether this is the workload socket, or the manager's end of a connection to it. Does not sleep.
 #[inline(never)] // The name takes room on the stack.
 pub(super) fn is_workload_socket(server: SockRef<'_>) -> bool {
-    sockets::owner_now(server) == Some(ScId::MANAGEMENT) && server.unix_name().as_bytes() == WORKLOAD_SOCKET
+    sockets::owner_now(server) == Some(ScId::MANAGEMENT)
+        && server.unix_name().as_bytes() == WORKLOAD_SOCKET
 }
 
 /// Refuses a client whose socket belongs to another zone than the running process, in permissive mode too. Does not sleep.
 pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
-    let (subject, owner) = ptrmap::read(|held| (tasks::current(held), sockets::owner(client, held)));
+    let (subject, owner) =
+        ptrmap::read(|held| (tasks::current(held), sockets::owner(client, held)));
     if owner == Some(subject) {
         return Ok(());
     }
@@ -33,7 +35,10 @@ pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
 pub(crate) fn leave(task: TaskRef<'_>, zone: ScId) {
     revoke::for_each_socket(task, Holders::Any, |held| {
         let client = held.sock();
-        let Some(server) = client.unix_peer().filter(|server| is_workload_socket(server.sock())) else {
+        let Some(server) = client
+            .unix_peer()
+            .filter(|server| is_workload_socket(server.sock()))
+        else {
             return;
         };
         if sockets::owner_now(client) != Some(zone) {

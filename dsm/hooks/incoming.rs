@@ -38,8 +38,17 @@ impl<'a> Receiver<'a> {
         if packet.protocol() == TCP {
             let tcp = sockets::tcp(sock, held);
             let stream = tcp.map(|tcp| (&tcp.connection, tcp.connection.state()));
-            let role = if packet.is_listening() { Role::Passive } else { stream.map_or(Role::Unknown, |(_, state)| state.role()) };
-            return Self { socket: tcp.map(|tcp| &**tcp), stream, pair: None, standing: Standing::Stream(role) };
+            let role = if packet.is_listening() {
+                Role::Passive
+            } else {
+                stream.map_or(Role::Unknown, |(_, state)| state.role())
+            };
+            return Self {
+                socket: tcp.map(|tcp| &**tcp),
+                stream,
+                pair: None,
+                standing: Standing::Stream(role),
+            };
         }
         let udp = sockets::udp(sock, held);
         let pair = udp.map(|udp| Pair::of(udp, packet.source(), held));
@@ -48,7 +57,12 @@ impl<'a> Receiver<'a> {
             Some(pair) if pair.has_asked_group(held) => Standing::GroupsClient,
             _ => Standing::Server,
         };
-        Self { socket: udp.map(|udp| &**udp), stream: None, pair, standing }
+        Self {
+            socket: udp.map(|udp| &**udp),
+            stream: None,
+            pair,
+            standing,
+        }
     }
 }
 
@@ -59,20 +73,37 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
     if is_open(generation) {
         return Ok(());
     }
-    let Receiver { socket, stream, pair, standing } = Receiver::of(sock, packet, held);
+    let Receiver {
+        socket,
+        stream,
+        pair,
+        standing,
+    } = Receiver::of(sock, packet, held);
     let (owner, policy) = (sockets::owner_of(socket), policy::get(held));
     if owner.is_exempt() {
         return Ok(());
     }
-    let arrival = Arrival { sock, socket, standing, packet, policy: policy.as_ref(), generation, held };
+    let arrival = Arrival {
+        sock,
+        socket,
+        standing,
+        packet,
+        policy: policy.as_ref(),
+        generation,
+        held,
+    };
     let sender = identify(&arrival, stream, incoming);
     let ruling = judge(&arrival, &sender, stream, incoming);
     let mut decision = excuse(&arrival, &sender, ruling.decision, incoming);
     let is_excused = decision != ruling.decision && !decision.is_refusal();
     // The caches do not know which way a packet has come.
-    let needs_tunnel = arrival.policy.is_some_and(|policy| plaintext::needs_tunnel(policy, sender.peer, owner));
+    let needs_tunnel = arrival
+        .policy
+        .is_some_and(|policy| plaintext::needs_tunnel(policy, sender.peer, owner));
     let cached_for = if needs_tunnel { 0 } else { generation };
-    let is_flows = decision.permit && sender.fault.is_none() && !matches!(decision.reason, Reason::NotBound | Reason::NoMemory);
+    let is_flows = decision.permit
+        && sender.fault.is_none()
+        && !matches!(decision.reason, Reason::NotBound | Reason::NoMemory);
     if is_flows && sender.peer.scid == ScId::KERNEL && !decision.is_refusal() {
         counters::add(Counted::InKernel);
         return Ok(());
@@ -82,46 +113,91 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
     }
     let mut flow = None;
     if is_flows && sender.peer.scid != ScId::KERNEL {
-        flow = pair.and_then(|pair| pair.apply(if ruling.is_reply { Event::ReceiveReply } else { Event::Receive }, held));
+        flow = pair.and_then(|pair| {
+            pair.apply(
+                if ruling.is_reply {
+                    Event::ReceiveReply
+                } else {
+                    Event::Receive
+                },
+                held,
+            )
+        });
         if let Some((flow, label)) = flow.filter(|_| cached_for != 0).zip(packet.label_words()) {
-            flow.allow_arrival(generation, Datagram::of(packet.is_ipv4(), packet.tuple(), packet.next_header()), label);
+            flow.allow_arrival(
+                generation,
+                Datagram::of(packet.is_ipv4(), packet.tuple(), packet.next_header()),
+                label,
+            );
         }
         if packet.protocol() == TCP && !take(stream, &sender, packet, cached_for) {
             decision = refuse(arrival.policy, Reason::NotBound);
         } else if sender.peer == Peer::OUTSIDE {
             counters::add(Counted::InUnlabelled);
         } else {
-            counters::add(if sender.label.is_some() { Counted::InLabelled } else { Counted::InBare });
+            counters::add(if sender.label.is_some() {
+                Counted::InLabelled
+            } else {
+                Counted::InBare
+            });
         }
     } else if let Some(pair) = pair.filter(|_| !packet.to_group()) {
         // Anybody can send without a label from a node's address.
-        let is_outside = sender.peer == Peer::OUTSIDE && sender.fault.is_none() && nodes::get(packet.saddr(), held).is_none();
+        let is_outside = sender.peer == Peer::OUTSIDE
+            && sender.fault.is_none()
+            && nodes::get(packet.saddr(), held).is_none();
         if decision.reason == Reason::NoPermission || is_outside && !decision.permit {
             pair.apply(Event::ReceiveRefused, held);
         }
     }
-    let ruled = Flow { dport: ruling.own_port, ..packet.flow() };
+    let ruled = Flow {
+        dport: ruling.own_port,
+        ..packet.flow()
+    };
     // What the management sends on its own node is not counted.
-    let ticket = if is_excused { None } else { count(&arrival, &sender, (decision, &ruled), flow) };
-    if let Some((service, ticket)) = ruling.service.zip(ticket).filter(|_| decision == ruling.decision && is_flows) {
+    let ticket = if is_excused {
+        None
+    } else {
+        count(&arrival, &sender, (decision, &ruled), flow)
+    };
+    if let Some((service, ticket)) = ruling
+        .service
+        .zip(ticket)
+        .filter(|_| decision == ruling.decision && is_flows)
+    {
         service.set_ticket(ticket);
     }
     if decision.is_by_right() {
         return Ok(());
     }
-    report(decision, &sender, arrival.targets()[0], (packet, &ruled), incoming, held)
+    report(
+        decision,
+        &sender,
+        arrival.targets()[0],
+        (packet, &ruled),
+        incoming,
+        held,
+    )
 }
 
 /// A packet's sender, with a fault if it has taken a forbidden way.
 #[inline(always)]
 fn identify(arrival: &Arrival<'_>, stream: Option<Stream<'_>>, incoming: &Incoming<'_>) -> Sender {
-    let mut sender = Sender::of(arrival.packet, stream, arrival.held, || incoming.handshake());
+    let mut sender = Sender::of(arrival.packet, stream, arrival.held, || {
+        incoming.handshake()
+    });
     let Some(policy) = arrival.policy.filter(|_| sender.fault.is_none()) else {
         return sender;
     };
-    if plaintext::needs_tunnel(policy, sender.peer, sockets::owner_of(arrival.socket)) && incoming.is_plaintext() {
+    if plaintext::needs_tunnel(policy, sender.peer, sockets::owner_of(arrival.socket))
+        && incoming.is_plaintext()
+    {
         sender.fault = Some(Reason::Plaintext);
-    } else if sender.peer == Peer::OUTSIDE && sender.unmapped.is_none() && policy.meta().has_zone_denies() && !arrival.is_reply() {
+    } else if sender.peer == Peer::OUTSIDE
+        && sender.unmapped.is_none()
+        && policy.meta().has_zone_denies()
+        && !arrival.is_reply()
+    {
         match unmapped::sender(arrival.packet, arrival.held, incoming) {
             Ok(zone) => sender.unmapped = zone,
             Err(reason) => sender.fault = Some(reason),
@@ -132,18 +208,31 @@ fn identify(arrival: &Arrival<'_>, stream: Option<Stream<'_>>, incoming: &Incomi
 
 /// What the rules say, unless the state of the socket forbids the packet.
 #[inline(always)]
-fn judge(arrival: &Arrival<'_>, sender: &Sender, stream: Option<Stream<'_>>, incoming: &Incoming<'_>) -> Ruling {
+fn judge(
+    arrival: &Arrival<'_>,
+    sender: &Sender,
+    stream: Option<Stream<'_>>,
+    incoming: &Incoming<'_>,
+) -> Ruling {
     let (ruling, packet) = (arrival.rule(sender), arrival.packet);
-    let is_kernels = sender.peer.scid == ScId::KERNEL && sender.fault.is_none() && packet.is_kernel_reply();
-    let has_peer = || !packet.is_listening() && stream.is_some_and(|(connection, _)| connection.peer().is_some());
+    let is_kernels =
+        sender.peer.scid == ScId::KERNEL && sender.fault.is_none() && packet.is_kernel_reply();
+    let has_peer = || {
+        !packet.is_listening() && stream.is_some_and(|(connection, _)| connection.peer().is_some())
+    };
     let reason = match sender.peer {
         _ if arrival.socket.is_none() && arrival.sock.is_lost() => Reason::NoMemory,
         // Its label covers no sequence numbers. With it and a SYN that it has seen, an attacker would have a connection.
         _ if is_kernels && incoming.establishes() => Reason::NotBound,
-        Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => Reason::NotBound,
+        Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => {
+            Reason::NotBound
+        }
         _ => return ruling,
     };
-    Ruling { decision: refuse(arrival.policy, reason), ..ruling }
+    Ruling {
+        decision: refuse(arrival.policy, reason),
+        ..ruling
+    }
 }
 
 /// The final decision on a packet, of which the rules have said `decision`.
@@ -151,7 +240,12 @@ fn judge(arrival: &Arrival<'_>, sender: &Sender, stream: Option<Stream<'_>>, inc
 /// The management sends without labels, so that no key or policy can cut it off. On its own node it is recognized by its
 /// socket. It may reach any socket there, such as a resolver's, and it answers those who may connect to the default zone.
 #[inline(always)]
-fn excuse(arrival: &Arrival<'_>, sender: &Sender, decision: Decision, incoming: &Incoming<'_>) -> Decision {
+fn excuse(
+    arrival: &Arrival<'_>,
+    sender: &Sender,
+    decision: Decision,
+    incoming: &Incoming<'_>,
+) -> Decision {
     if sender.peer != Peer::OUTSIDE || decision.is_by_right() {
         return decision;
     }
@@ -160,13 +254,23 @@ fn excuse(arrival: &Arrival<'_>, sender: &Sender, decision: Decision, incoming: 
     if incoming.is_from_users_tun() && tasks::current(held) == owner {
         return Decision::PERMIT;
     }
-    let is_managements = || incoming.local_sender().is_some_and(|key| sockets::owner_at(key, held) == ScId::MANAGEMENT);
-    match arrival.policy.filter(|_| decision.reason != Reason::NoMemory && sender.fault.is_none() && is_managements()) {
+    let is_managements = || {
+        incoming
+            .local_sender()
+            .is_some_and(|key| sockets::owner_at(key, held) == ScId::MANAGEMENT)
+    };
+    match arrival.policy.filter(|_| {
+        decision.reason != Reason::NoMemory && sender.fault.is_none() && is_managements()
+    }) {
         None => decision,
-        Some(_) if arrival.standing != Standing::Stream(Role::Active) || owner == ScId::DEFAULT => Decision::PERMIT,
+        Some(_) if arrival.standing != Standing::Stream(Role::Active) || owner == ScId::DEFAULT => {
+            Decision::PERMIT
+        }
         Some(policy) => {
             let remote = Remote::sender_of(&arrival.packet.flow()).reversed();
-            decision.or(|| policy.network_connect(nodes::local(owner), nodes::local(ScId::DEFAULT), &remote))
+            decision.or(|| {
+                policy.network_connect(nodes::local(owner), nodes::local(ScId::DEFAULT), &remote)
+            })
         }
     }
 }
@@ -177,14 +281,23 @@ fn take(stream: Option<Stream<'_>>, sender: &Sender, packet: &Packet<'_>, genera
     if let Some(label) = &sender.label {
         return take_segment(stream, label, packet, packet.is_listening(), generation).is_ok();
     }
-    if let Some((connection, state)) = stream.filter(|_| !packet.is_listening() && !packet.is_syn()) {
+    if let Some((connection, state)) = stream.filter(|_| !packet.is_listening() && !packet.is_syn())
+    {
         let is_outside = sender.peer == Peer::OUTSIDE;
         if !is_outside {
             connection.receive_bare(state);
         }
         // Under another policy, a bound peer soon has to label each segment.
         if generation != 0 && packet.options().is_empty() && (is_outside || policy::handshake()) {
-            connection.allow_bare(state, generation, if is_outside { Unlabelled::Outside } else { Unlabelled::Peer });
+            connection.allow_bare(
+                state,
+                generation,
+                if is_outside {
+                    Unlabelled::Outside
+                } else {
+                    Unlabelled::Peer
+                },
+            );
         }
     }
     true
@@ -192,7 +305,12 @@ fn take(stream: Option<Stream<'_>>, sender: &Sender, packet: &Packet<'_>, genera
 
 /// Whether a node's segment is for a connection that no longer exists. TCP answers it with a reset, and nothing else comes of it.
 #[cold]
-fn is_stray(packet: &Packet<'_>, sender: &Sender, held: &Held<'_>, incoming: &Incoming<'_>) -> bool {
+fn is_stray(
+    packet: &Packet<'_>,
+    sender: &Sender,
+    held: &Held<'_>,
+    incoming: &Incoming<'_>,
+) -> bool {
     let is_unlabelled = sender.peer == Peer::OUTSIDE && sender.fault.is_none();
     let is_stray = packet.protocol() == TCP
         && packet.is_listening()
@@ -208,25 +326,59 @@ fn is_stray(packet: &Packet<'_>, sender: &Sender, held: &Held<'_>, incoming: &In
 
 /// Records a packet's flow, if that is due.
 #[inline(always)]
-fn count(arrival: &Arrival<'_>, sender: &Sender, (decision, ruled): (Decision, &Flow), flow: Option<&sockets::Flow>) -> Option<Ticket> {
-    let (packet, source, owner) = (arrival.packet, sender.verified(), sockets::owner_of(arrival.socket));
+fn count(
+    arrival: &Arrival<'_>,
+    sender: &Sender,
+    (decision, ruled): (Decision, &Flow),
+    flow: Option<&sockets::Flow>,
+) -> Option<Ticket> {
+    let (packet, source, owner) = (
+        arrival.packet,
+        sender.verified(),
+        sockets::owner_of(arrival.socket),
+    );
     let reply = match arrival.standing {
         Standing::Stream(role) => flows::is_client(role, packet.ports().rotate_left(16)),
         _ => arrival.is_answer(),
     };
-    let attempt = |detail| flows::attempt([source.scid, owner], packet.source().0, packet.ports(), detail);
+    let attempt = |detail| {
+        flows::attempt(
+            [source.scid, owner],
+            packet.source().0,
+            packet.ports(),
+            detail,
+        )
+    };
     let is_new = match flow {
         Some(flow) => flows::datagram(flow, true, source.scid, decision.reason.number()),
         None if packet.is_first() => attempt(packet.seq()),
         // The server's node records a connection as still active.
-        None if packet.protocol() == TCP && decision.permit => {
-            arrival.socket.is_some_and(|socket| socket.is_due(|| !packet.is_listening() && !reply)).then_some(false)
-        }
+        None if packet.protocol() == TCP && decision.permit => arrival
+            .socket
+            .is_some_and(|socket| socket.is_due(|| !packet.is_listening() && !reply))
+            .then_some(false),
         None => attempt(decision.reason.number() << 8 | u32::from(packet.protocol())),
     };
-    let flow = &Flow { sport: if reply && sender.port != 0 { sender.port } else { ruled.sport }, ..*ruled };
+    let flow = &Flow {
+        sport: if reply && sender.port != 0 {
+            sender.port
+        } else {
+            ruled.sport
+        },
+        ..*ruled
+    };
     let (target, multicast) = (nodes::local(owner), packet.to_group());
-    Some(Packets { source, target, flow, remote: flow.saddr, reply, multicast }.record(decision, is_new?, arrival.held))
+    Some(
+        Packets {
+            source,
+            target,
+            flow,
+            remote: flow.saddr,
+            reply,
+            multicast,
+        }
+        .record(decision, is_new?, arrival.held),
+    )
 }
 
 /// Carries out the decision on a packet for a socket of this ScID. If the policy says so, its sender learns of a denial.
@@ -243,8 +395,21 @@ pub(super) fn report(
         _ => (decision, sender.peer),
     };
     let is_connection = packet.protocol() == TCP && !packet.is_raw();
-    let verdict = carry_out(decision, &Question::of_packet(HOOK, [source, nodes::local(scid)], flow, is_connection, packet.to_group()));
-    if verdict.is_err() && !packet.is_raw() && packet.opens() && policy::get(held).is_some_and(|policy| policy.meta().reject()) {
+    let verdict = carry_out(
+        decision,
+        &Question::of_packet(
+            HOOK,
+            [source, nodes::local(scid)],
+            flow,
+            is_connection,
+            packet.to_group(),
+        ),
+    );
+    if verdict.is_err()
+        && !packet.is_raw()
+        && packet.opens()
+        && policy::get(held).is_some_and(|policy| policy.meta().reject())
+    {
         incoming.reject();
     }
     verdict
@@ -252,22 +417,53 @@ pub(super) fn report(
 
 /// The ends of an allowed packet from port 53, if it may be a resolver's answer. The manager decides whom it trusts.
 pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Reply> {
-    let Receiver { socket, stream, standing, .. } = Receiver::of(sock, packet, held);
-    let (zone, sender) = (sockets::owner_of(socket), Sender::of(packet, stream, held, || None));
-    let is_answer = matches!(standing, Standing::Client | Standing::Stream(Role::Active)) && !packet.to_group();
-    let is_proven = sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
+    let Receiver {
+        socket,
+        stream,
+        standing,
+        ..
+    } = Receiver::of(sock, packet, held);
+    let (zone, sender) = (
+        sockets::owner_of(socket),
+        Sender::of(packet, stream, held, || None),
+    );
+    let is_answer =
+        matches!(standing, Standing::Client | Standing::Stream(Role::Active)) && !packet.to_group();
+    let is_proven =
+        sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
     // Any user can bind the port that NAT shows as 53.
     let is_server = sender.port == 0 || resolver::is_answer(sender.peer.scid, packet);
     let is_own = sender.peer.scid == zone && zone != ScId::DEFAULT;
-    (is_answer && is_proven && is_server && !is_own && !zone.is_exempt())
-        .then(|| Reply::new(sender.peer, packet.source().0, zone, records::hash(&[sock.key() as u64])))
+    (is_answer && is_proven && is_server && !is_own && !zone.is_exempt()).then(|| {
+        Reply::new(
+            sender.peer,
+            packet.source().0,
+            zone,
+            records::hash(&[sock.key() as u64]),
+        )
+    })
 }
 
 /// May a datagram in a UDP socket's queue be read, as things now are? Its label is verified again: it may have arrived under
 /// a policy that accepted anything. Any context; the caller logs and counts.
 pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let (generation, policy) = (state::generation(), policy::get(held));
-    let Receiver { socket, standing, .. } = Receiver::of(sock, packet, held);
-    let arrival = Arrival { sock, socket, standing, packet, policy: policy.as_ref(), generation, held };
-    is_open(generation) || sockets::owner_of(socket).is_exempt() || arrival.rule(&Sender::of(packet, None, held, || None)).decision.permit
+    let Receiver {
+        socket, standing, ..
+    } = Receiver::of(sock, packet, held);
+    let arrival = Arrival {
+        sock,
+        socket,
+        standing,
+        packet,
+        policy: policy.as_ref(),
+        generation,
+        held,
+    };
+    is_open(generation)
+        || sockets::owner_of(socket).is_exempt()
+        || arrival
+            .rule(&Sender::of(packet, None, held, || None))
+            .decision
+            .permit
 }

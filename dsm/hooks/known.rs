@@ -18,7 +18,10 @@ use crate::sys::sync::ptrmap::Held;
 /// Whether a connection's segment without any IP option may arrive. Counts it.
 #[inline(always)]
 pub(crate) fn segment_arrives(sock: SockRef<'_>, held: &Held<'_>) -> bool {
-    match sockets::peek_tcp(sock, held).and_then(|tcp| tcp.connection.allowed_bare(state::generation(), policy::handshake)) {
+    match sockets::peek_tcp(sock, held).and_then(|tcp| {
+        tcp.connection
+            .allowed_bare(state::generation(), policy::handshake)
+    }) {
         Some(Unlabelled::Peer) => counters::add(Event::InBare),
         Some(Unlabelled::Outside) => counters::add(Event::InUnlabelled),
         None => return false,
@@ -41,18 +44,32 @@ pub(crate) fn segment_leaves(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 
 /// Whether a datagram with at most a label may arrive. `headers` are those of IP and UDP.
 #[inline(always)]
-pub(crate) fn datagram_arrives(sock: SockRef<'_>, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
+pub(crate) fn datagram_arrives(
+    sock: SockRef<'_>,
+    headers: &[u8],
+    route: Route<'_>,
+    held: &Held<'_>,
+) -> Known {
     let Some(udp) = sockets::peek_udp(sock, held) else {
         return Known::Not;
     };
     let Some(headers) = Ends::labelled_datagram(headers) else {
         return match Ends::of_plain_datagram(headers) {
-            Some(ends) if udp.first.may_arrive(state::generation(), Datagram::V4(ends), NO_LABEL) => Known::Outside,
+            Some(ends)
+                if udp
+                    .first
+                    .may_arrive(state::generation(), Datagram::V4(ends), NO_LABEL) =>
+            {
+                Known::Outside
+            }
             _ => other_arrives(udp, headers, route, held),
         };
     };
     let (ends, label) = Ends::of_labelled_datagram(headers);
-    match udp.first.may_arrive(state::generation(), Datagram::V4(ends), label) {
+    match udp
+        .first
+        .may_arrive(state::generation(), Datagram::V4(ends), label)
+    {
         true => Known::Labelled,
         false => further_arrives(udp, headers, route, held),
     }
@@ -90,13 +107,29 @@ fn other_arrives(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -
             false => admit::datagram::<false, 72>(udp, headers, flow, route, held),
         };
     }
-    let is_known = match (Ends::of_plain_datagram(headers), headers.first().map(|first| first >> 4)) {
-        (Some(ends), _) => has_arrived(udp::find(udp, ends.tuple().source(true), held), Datagram::V4(ends), NO_LABEL),
-        (None, Some(6)) => Tuple::of_plain_datagram6(headers)
-            .is_some_and(|tuple| has_arrived(udp::find(udp, tuple.source(false), held), Datagram::V6(tuple, UDP), NO_LABEL)),
+    let is_known = match (
+        Ends::of_plain_datagram(headers),
+        headers.first().map(|first| first >> 4),
+    ) {
+        (Some(ends), _) => has_arrived(
+            udp::find(udp, ends.tuple().source(true), held),
+            Datagram::V4(ends),
+            NO_LABEL,
+        ),
+        (None, Some(6)) => Tuple::of_plain_datagram6(headers).is_some_and(|tuple| {
+            has_arrived(
+                udp::find(udp, tuple.source(false), held),
+                Datagram::V6(tuple, UDP),
+                NO_LABEL,
+            )
+        }),
         _ => false,
     };
-    if is_known { Known::Outside } else { Known::Not }
+    if is_known {
+        Known::Outside
+    } else {
+        Known::Not
+    }
 }
 
 #[inline(always)]
@@ -121,7 +154,10 @@ pub(crate) fn datagram_leaves4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held
             None => new_label::<true>(udp, buffer, Some(flow.unwrap_or(&udp.first)), held),
         }
     }
-    let (Some(udp), Some(ends)) = (sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()), Ends::of_plain_datagram(buffer)) else {
+    let (Some(udp), Some(ends)) = (
+        sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()),
+        Ends::of_plain_datagram(buffer),
+    ) else {
         return Known::Not;
     };
     match udp.first.label(state::generation(), Datagram::V4(ends)) {
@@ -133,7 +169,10 @@ pub(crate) fn datagram_leaves4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held
 /// The same over IPv6.
 #[inline(always)]
 pub(crate) fn datagram_leaves6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
-    let (Some(udp), Some(tuple)) = (sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()), Tuple::of_plain_datagram6(buffer)) else {
+    let (Some(udp), Some(tuple)) = (
+        sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()),
+        Tuple::of_plain_datagram6(buffer),
+    ) else {
         return Known::Not;
     };
     let flow = udp::find(udp, tuple.destination(false), held);
@@ -145,9 +184,17 @@ pub(crate) fn datagram_leaves6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held
 
 /// The same for the first datagram to a node, whose label is then cached in `flow`.
 #[inline(never)]
-fn new_label<const IPV4: bool>(udp: &Udp, buffer: &mut [u8], flow: Option<&Flow>, held: &Held<'_>) -> Known {
+fn new_label<const IPV4: bool>(
+    udp: &Udp,
+    buffer: &mut [u8],
+    flow: Option<&Flow>,
+    held: &Held<'_>,
+) -> Known {
     let (generation, ip_len) = (state::generation(), if IPV4 { FIXED4 } else { FIXED6 });
-    let Some((ip, transport)) = buffer.get(..ip_len + 8).and_then(|headers| headers.split_at_checked(ip_len)) else {
+    let Some((ip, transport)) = buffer
+        .get(..ip_len + 8)
+        .and_then(|headers| headers.split_at_checked(ip_len))
+    else {
         return Known::Not;
     };
     let headers = Headers::new(IPV4, ip, UDP, transport);

@@ -19,21 +19,41 @@ use crate::sys::task::TaskRef;
 
 /// Whether a process may receive through a socket.
 #[inline(always)]
-pub(crate) fn may_receive(socket: Option<&Socket>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
+pub(crate) fn may_receive(
+    socket: Option<&Socket>,
+    task: TaskRef<'_>,
+    port: u16,
+    held: &Held<'_>,
+) -> bool {
     matches!(socket, Some(socket) if socket.may(tasks::scid(task, held), Use::Receive, state::generation(), port))
 }
 
 /// Whether a process may accept a listener's connections.
 #[inline(always)]
 pub(crate) fn may_accept(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
-    sockets::peek_tcp(sock, held).is_some_and(|tcp| tcp.may(tasks::scid(task, held), Use::Accept, state::generation(), port) && contexts::is_user(tcp))
+    sockets::peek_tcp(sock, held).is_some_and(|tcp| {
+        tcp.may(
+            tasks::scid(task, held),
+            Use::Accept,
+            state::generation(),
+            port,
+        ) && contexts::is_user(tcp)
+    })
 }
 
 /// Whether a process may connect a closed socket without a port to a node.
 #[inline(always)]
-pub(crate) fn may_connect(sock: SockRef<'_>, is_stream: bool, task: TaskRef<'_>, address: Address, held: &Held<'_>) -> bool {
+pub(crate) fn may_connect(
+    sock: SockRef<'_>,
+    is_stream: bool,
+    task: TaskRef<'_>,
+    address: Address,
+    held: &Held<'_>,
+) -> bool {
     let (generation, subject) = (state::generation(), tasks::scid(task, held));
-    if Service::of_calls(generation, subject, subject).permissions() & SocketPermission::Connect.bit() == 0
+    if Service::of_calls(generation, subject, subject).permissions()
+        & SocketPermission::Connect.bit()
+        == 0
         || nodes::get(address.to_ip(), held).is_none()
         || !contexts::is_recorded(subject)
     {
@@ -41,10 +61,14 @@ pub(crate) fn may_connect(sock: SockRef<'_>, is_stream: bool, task: TaskRef<'_>,
     }
     let is_own = |socket: &Socket| socket.creator() == subject && socket.ruled_port(0) == 0;
     if !is_stream {
-        return sockets::peek_udp(sock, held).filter(|udp| is_own(udp)).inspect(|udp| contexts::set_user(udp)).is_some();
+        return sockets::peek_udp(sock, held)
+            .filter(|udp| is_own(udp))
+            .inspect(|udp| contexts::set_user(udp))
+            .is_some();
     }
     // Otherwise room for labels is reserved first.
-    let Some(tcp) = sockets::peek_tcp(sock, held).filter(|tcp| is_own(tcp) && policy::handshake()) else {
+    let Some(tcp) = sockets::peek_tcp(sock, held).filter(|tcp| is_own(tcp) && policy::handshake())
+    else {
         return false;
     };
     tcp.begin(Role::Active);
@@ -55,27 +79,53 @@ pub(crate) fn may_connect(sock: SockRef<'_>, is_stream: bool, task: TaskRef<'_>,
 #[inline(always)]
 pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
-        let (subject, generation, state) = (tasks::scid(task, held), state::generation(), tcp.connection.state());
-        (state.is_bare() || tcp.connection.is_outside(state, generation)) && !tcp.may_hold_room() && tcp.may(subject, Use::Send, generation, port)
+        let (subject, generation, state) = (
+            tasks::scid(task, held),
+            state::generation(),
+            tcp.connection.state(),
+        );
+        (state.is_bare() || tcp.connection.is_outside(state, generation))
+            && !tcp.may_hold_room()
+            && tcp.may(subject, Use::Send, generation, port)
     })
 }
 
 /// Whether a process may send a datagram from a port to a peer.
 #[inline(always)]
-pub(crate) fn may_send(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, peer: Endpoint, held: &Held<'_>) -> bool {
+pub(crate) fn may_send(
+    sock: SockRef<'_>,
+    task: TaskRef<'_>,
+    port: u16,
+    peer: Endpoint,
+    held: &Held<'_>,
+) -> bool {
     let Some(udp) = sockets::peek_udp(sock, held) else {
         return false;
     };
     let (subject, generation) = (tasks::scid(task, held), state::generation());
-    udp.may(subject, Use::Send, generation, port) && udp.first.may_send(generation, port, false) && udp.first.state.is_with(peer)
+    udp.may(subject, Use::Send, generation, port)
+        && udp.first.may_send(generation, port, false)
+        && udp.first.state.is_with(peer)
         || may_send_further(udp, subject, port, peer.1, peer.0, held)
 }
 
 #[inline(never)]
-fn may_send_further(udp: &Udp, subject: ScId, port: u16, peer_port: u16, address: Address, held: &Held<'_>) -> bool {
+fn may_send_further(
+    udp: &Udp,
+    subject: ScId,
+    port: u16,
+    peer_port: u16,
+    address: Address,
+    held: &Held<'_>,
+) -> bool {
     let generation = state::generation();
     match udp::further(udp, (address, peer_port), held) {
-        Some(flow) if flow.may_send(generation, port, false) && udp.may(subject, Use::Send, generation, port) => flow.state.renew(clock::now()),
+        Some(flow)
+            if flow.may_send(generation, port, false)
+                && udp.may(subject, Use::Send, generation, port) =>
+        {
+            flow.state.renew(clock::now())
+        }
         _ => return may_send_first(udp, subject, port, peer_port, address, held),
     }
     true
@@ -83,15 +133,32 @@ fn may_send_further(udp: &Udp, subject: ScId, port: u16, peer_port: u16, address
 
 /// The same for the first datagram to a node, which decides on it.
 #[inline(never)]
-fn may_send_first(udp: &Udp, subject: ScId, port: u16, peer_port: u16, address: Address, held: &Held<'_>) -> bool {
+fn may_send_first(
+    udp: &Udp,
+    subject: ScId,
+    port: u16,
+    peer_port: u16,
+    address: Address,
+    held: &Held<'_>,
+) -> bool {
     let generation = state::generation();
     // Without a policy no mask is filled, and no flow is followed.
     let permissions = Service::of_calls(generation, subject, subject).permissions();
-    if permissions & SocketPermission::Send.bit() == 0 || !contexts::is_user(udp) || nodes::get(address.to_ip(), held).is_none() {
+    if permissions & SocketPermission::Send.bit() == 0
+        || !contexts::is_user(udp)
+        || nodes::get(address.to_ip(), held).is_none()
+    {
         return false;
     }
     if !udp.may(subject, Use::Send, generation, port) {
-        if subject != udp.creator() || policy::socket_scid(policy::get(held).as_ref(), subject, UDP, udp.ruled_port(port)) != subject {
+        if subject != udp.creator()
+            || policy::socket_scid(
+                policy::get(held).as_ref(),
+                subject,
+                UDP,
+                udp.ruled_port(port),
+            ) != subject
+        {
             return false;
         }
         udp.allow(subject, Use::Send, generation, port);

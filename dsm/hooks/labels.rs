@@ -18,7 +18,13 @@ use crate::sys::sync::ptrmap::Held;
 
 /// A zone's label for a packet to a node; `None` if labels do not reach that, or there is no key. `port` is as in [`Seal`].
 #[inline(always)]
-pub(super) fn make(node: &Node, headers: &Headers<'_>, (scid, port): (ScId, u16), start: Option<Start>, held: &Held<'_>) -> Option<Seal> {
+pub(super) fn make(
+    node: &Node,
+    headers: &Headers<'_>,
+    (scid, port): (ScId, u16),
+    start: Option<Start>,
+    held: &Held<'_>,
+) -> Option<Seal> {
     let snid = nodes::own();
     let (epoch, key) = match fetching::provisional(node, scid, held) {
         _ if snid.is_none() => return None,
@@ -26,7 +32,19 @@ pub(super) fn make(node: &Node, headers: &Headers<'_>, (scid, port): (ScId, u16)
         None if !transport::carries_labels(node.snid()) && scid != ScId::MANAGEMENT => return None,
         None => node.tx().or_else(without_key)?,
     };
-    Some(Seal::new::<KernelPrf>(Label { stream: false, epoch, snid, scid, mac: 0 }, port, headers.flow_words(), start, key))
+    Some(Seal::new::<KernelPrf>(
+        Label {
+            stream: false,
+            epoch,
+            snid,
+            scid,
+            mac: 0,
+        },
+        port,
+        headers.flow_words(),
+        start,
+        key,
+    ))
 }
 
 #[cold]
@@ -43,12 +61,21 @@ fn is_ordinary(socket: &Socket) -> bool {
 
 /// The label of a datagram that an ordinary socket's owner sends to a node that has a key.
 #[inline(always)]
-pub(super) fn of_owners_datagram(udp: &Udp, headers: &Headers<'_>, generation: u64, held: &Held<'_>) -> Option<LabelWords> {
-    let node = nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(udp))?;
+pub(super) fn of_owners_datagram(
+    udp: &Udp,
+    headers: &Headers<'_>,
+    generation: u64,
+    held: &Held<'_>,
+) -> Option<LabelWords> {
+    let node =
+        nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(udp))?;
     if !is_open(generation) {
         contexts::uses_port(udp, UDP, headers.source().1, held);
     }
-    Some(seal::words(&make(node, headers, (udp.creator(), 0), None, held)?, headers))
+    Some(seal::words(
+        &make(node, headers, (udp.creator(), 0), None, held)?,
+        headers,
+    ))
 }
 
 /// How a socket's segment is labelled. `is_listeners`: it answers a SYN, whose sequence number is `peer_start`.
@@ -61,9 +88,17 @@ pub(super) fn labelling(
     peer_start: impl FnOnce() -> Option<u32>,
 ) -> (State, Labelling) {
     match (is_listeners, policy::handshake()) {
-        (true, true) => (State::default(), Labelling::Label(Some(Start { sender: headers.seq(), receiver: peer_start() }))),
+        (true, true) => (
+            State::default(),
+            Labelling::Label(Some(Start {
+                sender: headers.seq(),
+                receiver: peer_start(),
+            })),
+        ),
         (true, false) => (State::default(), Labelling::Label(None)),
-        (false, by_handshake) => tcp.connection.send(headers, by_handshake, is_again, peer_start),
+        (false, by_handshake) => tcp
+            .connection
+            .send(headers, by_handshake, is_again, peer_start),
     }
 }
 
@@ -78,14 +113,24 @@ pub(super) fn of_segment(
     held: &Held<'_>,
 ) -> Option<LabelWords> {
     if !headers.is_syn() {
-        if let Some((epoch, mac)) = tcp.connection.label(state, generation, headers.tuple(), start.is_some()) {
-            let label = Label { stream: start.is_some(), epoch, snid: nodes::own(), scid, mac };
+        if let Some((epoch, mac)) =
+            tcp.connection
+                .label(state, generation, headers.tuple(), start.is_some())
+        {
+            let label = Label {
+                stream: start.is_some(),
+                epoch,
+                snid: nodes::own(),
+                scid,
+                mac,
+            };
             return Some(seal::words(&Seal { label, port }, headers));
         }
     }
     let made = make(node, headers, (scid, port), start, held)?;
     if !headers.is_syn() {
-        tcp.connection.set_label(state, generation, headers.tuple(), &made);
+        tcp.connection
+            .set_label(state, generation, headers.tuple(), &made);
     }
     Some(seal::words(&made, headers))
 }
@@ -93,18 +138,41 @@ pub(super) fn of_segment(
 /// The short path of a handshake: inserts the label of an ordinary socket's segment to a node that has a key. The buffer
 /// has room for that, an IP header without options and a TCP header. `peer_start`: see [`labelling`].
 #[inline(always)]
-pub(crate) fn insert<const IPV4: bool>(sock: SockRef<'_>, buffer: &mut [u8], total: usize, is_listeners: bool, peer_start: u32, held: &Held<'_>) -> Option<()> {
-    let (generation, tcp, ip_len) = (state::generation(), sockets::peek_tcp(sock, held)?, if IPV4 { FIXED4 } else { FIXED6 });
-    let (ip, transport) = buffer.get(rewrite::label_len(IPV4)..)?.split_at_checked(ip_len)?;
+pub(crate) fn insert<const IPV4: bool>(
+    sock: SockRef<'_>,
+    buffer: &mut [u8],
+    total: usize,
+    is_listeners: bool,
+    peer_start: u32,
+    held: &Held<'_>,
+) -> Option<()> {
+    let (generation, tcp, ip_len) = (
+        state::generation(),
+        sockets::peek_tcp(sock, held)?,
+        if IPV4 { FIXED4 } else { FIXED6 },
+    );
+    let (ip, transport) = buffer
+        .get(rewrite::label_len(IPV4)..)?
+        .split_at_checked(ip_len)?;
     let headers = &Headers::new(IPV4, ip, TCP, transport);
-    let node = nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(tcp))?;
-    let (state, Labelling::Label(start)) = labelling(tcp, headers, is_listeners, || false, || Some(peer_start)) else {
+    let node =
+        nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(tcp))?;
+    let (state, Labelling::Label(start)) =
+        labelling(tcp, headers, is_listeners, || false, || Some(peer_start))
+    else {
         return None;
     };
     if headers.is_first() && !is_open(generation) {
         contexts::uses_port(tcp, TCP, headers.source().1, held);
     }
-    let label = of_segment((tcp, state, generation), node, headers, (tcp.creator(), 0), start, held)?;
+    let label = of_segment(
+        (tcp, state, generation),
+        node,
+        headers,
+        (tcp.creator(), 0),
+        start,
+        held,
+    )?;
     match IPV4 {
         true => rewrite::insert4(buffer, Room::Head, label),
         false => rewrite::insert6(buffer, Room::Head, FIXED6, total, label),

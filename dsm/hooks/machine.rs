@@ -26,7 +26,12 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
 }
 
 /// May a confined zone change it otherwise than by opening a file? Under `files="audit"`, a denial `is_logged_only`.
-pub(super) fn change(zone: ScId, permission: SystemPermission, hook: &'static str, is_logged_only: bool) -> Verdict {
+pub(super) fn change(
+    zone: ScId,
+    permission: SystemPermission,
+    hook: &'static str,
+    is_logged_only: bool,
+) -> Verdict {
     let mut decision = decide(zone, permission);
     decision.permit |= is_logged_only;
     conclude(decision, zone, permission, hook)
@@ -71,9 +76,23 @@ fn decide_chroot(subject: ScId) -> Decision {
     })
 }
 
-fn conclude(decision: Decision, subject: ScId, permission: SystemPermission, hook: &'static str) -> Verdict {
+fn conclude(
+    decision: Decision,
+    subject: ScId,
+    permission: SystemPermission,
+    hook: &'static str,
+) -> Verdict {
     if decision.is_by_right() {
         return Ok(());
     }
-    carry_out(decision, &Question::local(Class::System, permission.name(), hook, [subject, ScId::KERNEL], Object::None))
+    carry_out(
+        decision,
+        &Question::local(
+            Class::System,
+            permission.name(),
+            hook,
+            [subject, ScId::KERNEL],
+            Object::None,
+        ),
+    )
 }

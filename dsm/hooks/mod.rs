@@ -47,7 +47,9 @@ pub(crate) mod workload;
 
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
-use crate::engine::{decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SocketPermission, Told};
+use crate::engine::{
+    decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SocketPermission, Told,
+};
 use crate::state::{self, nodes, policy, records, tasks};
 use crate::sys::{params, sync::ptrmap, task};
 use core::net::{IpAddr, Ipv4Addr};
@@ -71,20 +73,63 @@ struct Question<'a> {
 
 impl<'a> Question<'a> {
     /// May one ScID of this node do this to another, or to itself?
-    fn local(class: Class, permission: &'static str, hook: &'static str, ends: [ScId; 2], object: Object<'a>) -> Self {
+    fn local(
+        class: Class,
+        permission: &'static str,
+        hook: &'static str,
+        ends: [ScId; 2],
+        object: Object<'a>,
+    ) -> Self {
         let [source, target] = ends.map(nodes::local);
-        Self { class, permission, hook, source, target, object }
+        Self {
+            class,
+            permission,
+            hook,
+            source,
+            target,
+            object,
+        }
     }
 
     /// May a packet pass from one end to the other?
-    fn of_packet(hook: &'static str, [source, target]: [Peer; 2], flow: &'a Flow, is_connection: bool, to_group: bool) -> Self {
-        let permission = if is_connection { "connect" } else if to_group { "multicast" } else { "send" };
-        Self { class: Class::Network, permission, hook, source, target, object: Object::Flow(flow) }
+    fn of_packet(
+        hook: &'static str,
+        [source, target]: [Peer; 2],
+        flow: &'a Flow,
+        is_connection: bool,
+        to_group: bool,
+    ) -> Self {
+        let permission = if is_connection {
+            "connect"
+        } else if to_group {
+            "multicast"
+        } else {
+            "send"
+        };
+        Self {
+            class: Class::Network,
+            permission,
+            hook,
+            source,
+            target,
+            object: Object::Flow(flow),
+        }
     }
 
     /// May a process of one ScID do this with a socket of another or the same?
-    fn of_call(hook: &'static str, ends: [ScId; 2], permission: SocketPermission, flow: Option<&'a Flow>) -> Self {
-        Self::local(Class::Socket, permission.name(), hook, ends, flow.map_or(Object::None, Object::Flow))
+    fn of_call(
+        hook: &'static str,
+        ends: [ScId; 2],
+        permission: SocketPermission,
+        flow: Option<&'a Flow>,
+    ) -> Self {
+        Self::local(
+            Class::Socket,
+            permission.name(),
+            hook,
+            ends,
+            flow.map_or(Object::None, Object::Flow),
+        )
     }
 }
 
@@ -116,7 +161,13 @@ fn carry_out_to(decision: Decision, question: &Question<'_>, heard: bool) -> Ver
 /// The flow of a denial that has none.
 const NO_FLOW: Flow = {
     let nowhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    Flow { protocol: 0, saddr: nowhere, daddr: nowhere, sport: 0, dport: 0 }
+    Flow {
+        protocol: 0,
+        saddr: nowhere,
+        daddr: nowhere,
+        sport: 0,
+        dport: 0,
+    }
 };
 
 #[cold]

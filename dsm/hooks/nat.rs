@@ -25,7 +25,10 @@ const HOOK: &str = "transit";
 /// Decides what becomes of the label of a translated packet.
 #[inline(always)]
 pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
-    if transit.is_in_user_namespace() && transit.before().daddr != packet.daddr() && nodes::get(packet.daddr(), held).is_some() {
+    if transit.is_in_user_namespace()
+        && transit.before().daddr != packet.daddr()
+        && nodes::get(packet.daddr(), held).is_some()
+    {
         // The namespace's owner could send another zone's label anywhere. As it is, its receiver denies it.
         return Fate::Keep;
     }
@@ -46,20 +49,52 @@ fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation
         return None;
     }
     let [a, b, c] = packet.label_words()?;
-    let header = if packet.is_ipv4() { 1 << 8 } else { u64::from(packet.next_header()) };
+    let header = if packet.is_ipv4() {
+        1 << 8
+    } else {
+        u64::from(packet.next_header())
+    };
     let way = header << 3
         | u64::from(transit.is_delivered()) << 2
         | u64::from(transit.is_reply()) << 1
         | u64::from(transit.is_from_inside());
-    let Tuple { saddr: [w, x], daddr: [y, z], ports } = transit.origin();
-    let Tuple { saddr: [s0, s1], daddr: [d0, d1], .. } = packet.tuple();
+    let Tuple {
+        saddr: [w, x],
+        daddr: [y, z],
+        ports,
+    } = transit.origin();
+    let Tuple {
+        saddr: [s0, s1],
+        daddr: [d0, d1],
+        ..
+    } = packet.tuple();
     let ports = u64::from(ports) << 32 | u64::from(packet.ports());
-    Some(Translation([a, b, c, state::generation(), way, ports, w, x, y, z, s0, s1, d0, d1]))
+    Some(Translation([
+        a,
+        b,
+        c,
+        state::generation(),
+        way,
+        ports,
+        w,
+        x,
+        y,
+        z,
+        s0,
+        s1,
+        d0,
+        d1,
+    ]))
 }
 
 /// Decides without the cache, and notes a new label there under `cache`.
 #[inline(never)]
-fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Translation>, held: &Held<'_>) -> Fate {
+fn evaluate(
+    packet: &Packet<'_>,
+    transit: &Transit<'_>,
+    mut cache: Option<&Translation>,
+    held: &Held<'_>,
+) -> Fate {
     let Ok(Some(found)) = seal::find(packet) else {
         return Fate::Keep;
     };
@@ -118,7 +153,10 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
         port => port,
     };
     counters::add(Event::Resealed);
-    let words = seal::words(&Seal::new::<KernelPrf>(label, port, &after, start, key), packet);
+    let words = seal::words(
+        &Seal::new::<KernelPrf>(label, port, &after, start, key),
+        packet,
+    );
     if let Some(translation) = cache {
         translation.note(words);
     }
@@ -126,9 +164,16 @@ fn evaluate(packet: &Packet<'_>, transit: &Transit<'_>, mut cache: Option<&Trans
 }
 
 /// Whether a packet's label was made for a flow.
-pub(super) fn verifies(found: &Seal, flow: &Flow, packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> bool {
+pub(super) fn verifies(
+    found: &Seal,
+    flow: &Flow,
+    packet: &Packet<'_>,
+    transit: &Transit<'_>,
+    held: &Held<'_>,
+) -> bool {
     let start = found.label.stream.then(|| opening_start(packet));
-    key_of(&found.label, flow, transit, held).is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
+    key_of(&found.label, flow, transit, held)
+        .is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
 }
 
 /// The key under which a genuine label was made for a flow.
@@ -148,7 +193,11 @@ fn key_of<'a>(
             let (epoch, key) = node.tx()?;
             (label.snid == own && label.epoch == epoch && transit.is_from_inside()).then_some(key)
         }
-        _ => Some(seal::receive_key((label.snid, label.epoch), flow.saddr, held).ok()?.0),
+        _ => Some(
+            seal::receive_key((label.snid, label.epoch), flow.saddr, held)
+                .ok()?
+                .0,
+        ),
     }
 }
 
@@ -173,10 +222,19 @@ fn leaves_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
 fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
     let is_own = nodes::get(flow.saddr, held).is_some_and(|node| node.snid() == nodes::own());
-    let decision = if !is_own || policy.as_ref().is_some_and(|policy| policy.meta().has_node_rules()) {
+    let decision = if !is_own
+        || policy
+            .as_ref()
+            .is_some_and(|policy| policy.meta().has_node_rules())
+    {
         refuse(policy.as_ref(), Reason::WrongSource)
     } else {
-        decide(policy.as_ref(), label.scid, |policy| policy.hosting(label.snid, label.scid))
+        decide(policy.as_ref(), label.scid, |policy| {
+            policy.hosting(label.snid, label.scid)
+        })
     };
-    matches!(in_transit(decision, label.sender(), nodes::own(), (flow, false), held), Fate::Keep)
+    matches!(
+        in_transit(decision, label.sender(), nodes::own(), (flow, false), held),
+        Fate::Keep
+    )
 }

@@ -42,10 +42,15 @@ pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>)
         Err(_) => return Verdict::Drop,
     };
     let reserved = packet.has_label_first(label_option());
-    let leaving = Leaving { packet: &packet, out, reserved };
+    let leaving = Leaving {
+        packet: &packet,
+        out,
+        reserved,
+    };
     let departure = match speaker(&leaving) {
         Speaker::Nobody => return Verdict::Accept,
-        Speaker::Raw(sock) => protocols::departure(sock, &packet, held).unwrap_or_else(|| raw::leaves(sock, &packet, held)),
+        Speaker::Raw(sock) => protocols::departure(sock, &packet, held)
+            .unwrap_or_else(|| raw::leaves(sock, &packet, held)),
         Speaker::Other(sock) => match protocols::departure(sock, &packet, held) {
             Some(Departure::Refuse) => Departure::Refuse,
             _ => return Verdict::Accept,
@@ -78,7 +83,13 @@ pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>)
 }
 
 #[inline(always)]
-fn speaker<'a>(Leaving { packet, out, reserved }: &Leaving<'_, 'a>) -> Speaker<'a> {
+fn speaker<'a>(
+    Leaving {
+        packet,
+        out,
+        reserved,
+    }: &Leaving<'_, 'a>,
+) -> Speaker<'a> {
     let (ipv4, protocol) = (packet.is_ipv4(), packet.protocol());
     let or_kernel = |sock: Option<SockRef<'a>>| sock.map_or(Speaker::Kernel, Speaker::Socket);
     match out.sender() {
@@ -88,8 +99,12 @@ fn speaker<'a>(Leaving { packet, out, reserved }: &Leaving<'_, 'a>) -> Speaker<'
         // The kernel answers a stray segment in the name of the socket that it came to (orig_sk of ip_send_unicast_reply).
         // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and an attacker
         // who provokes it could reuse the label on another connection. IPv6 sends these from a control socket.
-        Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => Speaker::Kernel,
-        Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => or_kernel(out.sock()),
+        Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => {
+            Speaker::Kernel
+        }
+        Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => {
+            or_kernel(out.sock())
+        }
         // A tunnel makes datagrams of anything, but only a TCP socket can be asked about a segment: tc can rewrite a header.
         Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
         Sender::TimeWait => Speaker::Kernel,
@@ -108,5 +123,7 @@ fn speaker<'a>(Leaving { packet, out, reserved }: &Leaving<'_, 'a>) -> Speaker<'
 #[inline(always)]
 fn is_labelled(packet: &Packet<'_>) -> bool {
     let protocol = packet.protocol();
-    (matches!(protocol, TCP | UDP) || protocol == ICMP && packet.is_ipv4()) && packet.has_transport() && !packet.is_fragment()
+    (matches!(protocol, TCP | UDP) || protocol == ICMP && packet.is_ipv4())
+        && packet.has_transport()
+        && !packet.is_fragment()
 }

@@ -48,7 +48,8 @@ pub(crate) fn passes(
     // Unlabelled traffic between two others that is only routed here may be their tunnel.
     let is_here = |end| label.is_some() || end == Some(own);
     let is_peer = |end| end != Some(own) && Option::is_some(&end);
-    let leaves = transit.leaves_in_plaintext() && is_peer(to) && (!transit.is_forwarded() || is_here(from));
+    let leaves =
+        transit.leaves_in_plaintext() && is_peer(to) && (!transit.is_forwarded() || is_here(from));
     let enters = transit.entered_in_plaintext() && is_peer(from) && is_here(to);
     if !leaves && !enters {
         return Fate::Keep;
@@ -59,7 +60,9 @@ pub(crate) fn passes(
         // A container's connection after its handshake: the zone is not known here.
         _ if transit.is_forwarded() => None,
         (None, Some(sock)) => match sockets::get(sock, held) {
-            socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => return Fate::Keep,
+            socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => {
+                return Fate::Keep
+            }
             socket => Some(socket.map_or(ScId::DEFAULT, Socket::owner)),
         },
         (None, None) => return Fate::Keep,
@@ -79,6 +82,14 @@ pub(crate) fn passes(
         scid: zone.unwrap_or(ScId::DEFAULT),
         snid: from.unwrap_or(own),
     };
-    let is_reply = sock.and_then(|sock| sockets::udp(sock, held)).is_some_and(|udp| Pair::of(udp, packet.destination(), held).side == Some(Side::Server));
-    in_transit(policy.refuse(Reason::Plaintext), source, to.unwrap_or(own), (&packet.flow(), is_reply), held)
+    let is_reply = sock
+        .and_then(|sock| sockets::udp(sock, held))
+        .is_some_and(|udp| Pair::of(udp, packet.destination(), held).side == Some(Side::Server));
+    in_transit(
+        policy.refuse(Reason::Plaintext),
+        source,
+        to.unwrap_or(own),
+        (&packet.flow(), is_reply),
+        held,
+    )
 }

@@ -8,7 +8,10 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{carry_out, carry_out_to, containers, is_open, recorded, refuse, unless_told, workload, Object, Question, Refused, Verdict};
+use super::{
+    carry_out, carry_out_to, containers, is_open, recorded, refuse, unless_told, workload, Object,
+    Question, Refused, Verdict,
+};
 use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
 use crate::state::{self, files, nodes, owners, policy, tasks};
 use crate::sys::files::root_of_superuser;
@@ -36,7 +39,10 @@ pub(super) fn access(
 
 pub(super) fn decide((subject, target): (ScId, ScId), permission: ProcessPermission) -> Decision {
     policy::with(|policy, _| match policy {
-        Some(policy) => recorded(policy, policy.process(subject, nodes::own(), target, permission)),
+        Some(policy) => recorded(
+            policy,
+            policy.process(subject, nodes::own(), target, permission),
+        ),
         None => decide::process_without_policy(params::enrolled(), subject, target, permission),
     })
 }
@@ -48,12 +54,27 @@ pub(super) fn lost(subject: ScId, permission: ProcessPermission, hook: &'static 
     conclude(decision, (subject, ScId::DEFAULT), permission, hook)
 }
 
-fn conclude(decision: Decision, ends: (ScId, ScId), permission: ProcessPermission, hook: &'static str) -> Verdict {
+fn conclude(
+    decision: Decision,
+    ends: (ScId, ScId),
+    permission: ProcessPermission,
+    hook: &'static str,
+) -> Verdict {
     carry_out(decision, &question(ends, permission, hook))
 }
 
-pub(super) fn question((subject, target): (ScId, ScId), permission: ProcessPermission, hook: &'static str) -> Question<'static> {
-    Question::local(Class::Process, permission.name(), hook, [subject, target], Object::None)
+pub(super) fn question(
+    (subject, target): (ScId, ScId),
+    permission: ProcessPermission,
+    hook: &'static str,
+) -> Question<'static> {
+    Question::local(
+        Class::Process,
+        permission.name(),
+        hook,
+        [subject, target],
+        Object::None,
+    )
 }
 
 /// May the running process send the task a signal, or know that it could?
@@ -154,15 +175,23 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
         }
         Look::Attaching => {}
     }
-    conclude(decision, ends, ProcessPermission::Trace, "ptrace_access_check")
+    conclude(
+        decision,
+        ends,
+        ProcessPermission::Trace,
+        "ptrace_access_check",
+    )
 }
 
 /// Whether the running process is the node's root, in the default zone and in no container, and the target is a `<zone>`.
 /// Tools such as `ss`, `lsof` and `start-stop-daemon` then work on its processes.
 fn administers((subject, target): (ScId, ScId)) -> bool {
-    let is_on_node = |held: &Held<'_>| files::with_path(root_of_superuser(held)?, held, |path| path == b"/");
+    let is_on_node =
+        |held: &Held<'_>| files::with_path(root_of_superuser(held)?, held, |path| path == b"/");
     subject == ScId::DEFAULT
-        && policy::with(|policy, _| policy.is_some_and(|policy| policy.is_short_form_zone(target, nodes::own())))
+        && policy::with(|policy, _| {
+            policy.is_some_and(|policy| policy.is_short_form_zone(target, nodes::own()))
+        })
         && ptrmap::read(is_on_node) == Some(true)
 }
 

@@ -53,16 +53,27 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     let Some(signed) = rule().map(|rule| rule.signed) else {
         return Decision::PERMIT;
     };
-    let is_pinned = |digest| policy::with(|policy, _| policy.is_some_and(|policy| policy.is_pinned(zone, digest)));
+    let is_pinned = |digest| {
+        policy::with(|policy, _| policy.is_some_and(|policy| policy.is_pinned(zone, digest)))
+    };
     let digest = measure();
-    if digest.as_ref().is_ok_and(|digest| is_pinned(digest) || signed && is_signed(ZONE, digest)) {
+    if digest
+        .as_ref()
+        .is_ok_and(|digest| is_pinned(digest) || signed && is_signed(ZONE, digest))
+    {
         return Decision::PERMIT;
     }
     // Measuring sleeps, so the policy may have changed.
     policy::with(|policy, _| {
         let refusal = |policy: &Policy<'_>| {
             let rule = policy.programs(zone)?.rule;
-            Some(recorded(policy, Decision { rule, ..policy.refuse(Reason::UnverifiedProgram) }))
+            Some(recorded(
+                policy,
+                Decision {
+                    rule,
+                    ..policy.refuse(Reason::UnverifiedProgram)
+                },
+            ))
         };
         policy.and_then(refusal).unwrap_or(Decision::PERMIT)
     })
@@ -75,16 +86,22 @@ pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
 
 /// Whether a management process that executes this file stays in the management zone.
 pub(super) fn keeps_management(image: &Image<'_>) -> bool {
-    params::program_signer().is_none() || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
+    params::program_signer().is_none()
+        || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
 }
 
 /// Whether a running process may be moved into a zone. A process that is not adopted sets its zone before it executes
 /// the zone's program, which is checked then.
 pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(), Refusal> {
     if zone == ScId::MANAGEMENT && params::program_signer().is_some() {
-        let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured { error: -error.to_errno() })?;
+        let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured {
+            error: -error.to_errno(),
+        })?;
         if !is_signed(MANAGEMENT, &digest) {
-            pr_err!("no valid management signature for the program with SHA-256 {}\n", Text::<64>::of(&Hex(&digest)).as_str());
+            pr_err!(
+                "no valid management signature for the program with SHA-256 {}\n",
+                Text::<64>::of(&Hex(&digest)).as_str()
+            );
             return Err(Refusal::UnsignedManager);
         }
     }

@@ -11,7 +11,9 @@ use super::{carry_out, decide, is_open, refuse, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::outside::Address;
 use crate::engine::protocols::{is_nameable, Far, Opener, SCTP, VRRP};
-use crate::engine::{Class, Decision, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission};
+use crate::engine::{
+    Class, Decision, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission,
+};
 use crate::state::{self, nodes, policy, sockets};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
@@ -43,7 +45,9 @@ impl Kind {
         const ARP: i32 = 0x0806_u16.to_be() as i32;
         const IPV6: i32 = 0x86DD_u16.to_be() as i32;
         match (family, kind, u8::try_from(protocol)) {
-            (AF_INET | AF_INET6, SOCK_RAW, Ok(number)) if is_nameable(number) => Self::Protocol(number),
+            (AF_INET | AF_INET6, SOCK_RAW, Ok(number)) if is_nameable(number) => {
+                Self::Protocol(number)
+            }
             (AF_INET | AF_INET6, SOCK_STREAM | SOCK_SEQPACKET, Ok(SCTP)) => Self::Protocol(SCTP),
             (AF_PACKET, ..) if matches!(protocol, ARP | IPV6) => Self::Announcer,
             _ => Self::Other,
@@ -73,7 +77,9 @@ pub(super) fn covers(policy: Option<&Policy<'_>>, zone: ScId, kind: Kind) -> boo
         let has = |protocol| is_by_rule(policy.protocol_socket(zone, own, protocol));
         match kind {
             Kind::Protocol(number) => has(number),
-            Kind::Announcer => has(VRRP) && policy.system(zone, own, SystemPermission::NetAdmin).permit,
+            Kind::Announcer => {
+                has(VRRP) && policy.system(zone, own, SystemPermission::NetAdmin).permit
+            }
             Kind::UsersTun => policy.is_short_form_zone(zone, own),
             Kind::Other => false,
         }
@@ -106,23 +112,40 @@ impl<'a> Endpoint<'a> {
         };
         // A clone whose owner could not be kept is in no zone that a rule names.
         let zone = sockets::owner(sock, held).unwrap_or(ScId::OUTSIDE);
-        (zone.0 > ScId::DEFAULT.0 && !is_open(state::generation())).then(|| Self { policy: policy::get(held), zone, protocol })
+        (zone.0 > ScId::DEFAULT.0 && !is_open(state::generation())).then(|| Self {
+            policy: policy::get(held),
+            zone,
+            protocol,
+        })
     }
 
     /// Whether it needs rules for its protocol.
     fn is_restricted(&self) -> bool {
         let (zone, any) = (self.zone, SocketPermission::CreateUnmediated);
-        self.zone == ScId::OUTSIDE || self.policy.is_none_or(|policy| policy.socket(zone, nodes::own(), zone, any).is_refusal())
+        self.zone == ScId::OUTSIDE
+            || self
+                .policy
+                .is_none_or(|policy| policy.socket(zone, nodes::own(), zone, any).is_refusal())
     }
 
     /// `None` if it is not restricted, and no rule for its protocol allows the packet.
     fn judge(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Judged> {
-        let address = if leaves { packet.daddr() } else { packet.saddr() };
+        let address = if leaves {
+            packet.daddr()
+        } else {
+            packet.saddr()
+        };
         // Not by its route: a process that writes the header chooses the two independently.
         let to_group = packet.has_group_address();
         let (far, other) = match nodes::get(address, held) {
             _ if leaves && to_group => (Far::Group, Peer::OUTSIDE),
-            Some(node) => (Far::Node, Peer { scid: ScId::DEFAULT, snid: node.snid() }),
+            Some(node) => (
+                Far::Node,
+                Peer {
+                    scid: ScId::DEFAULT,
+                    snid: node.snid(),
+                },
+            ),
             None => (Far::Outside(Address::of(address)), Peer::OUTSIDE),
         };
         let opens = self.protocol == SCTP && packet.is_sctp_init();
@@ -134,11 +157,17 @@ impl<'a> Endpoint<'a> {
         let policy = self.policy.as_ref();
         let decision = match self.fault(packet, leaves) {
             Some(reason) => refuse(policy, reason),
-            None => decide(policy, self.zone, |policy| policy.protocol_packet(self.zone, nodes::own(), self.protocol, far, opener)),
+            None => decide(policy, self.zone, |policy| {
+                policy.protocol_packet(self.zone, nodes::own(), self.protocol, far, opener)
+            }),
         };
         (is_by_rule(decision) || self.is_restricted()).then(|| Judged {
             decision,
-            ends: if leaves { [nodes::local(self.zone), other] } else { [other, nodes::local(self.zone)] },
+            ends: if leaves {
+                [nodes::local(self.zone), other]
+            } else {
+                [other, nodes::local(self.zone)]
+            },
             permission: match (opens, to_group) {
                 (true, _) => "connect",
                 (_, true) => "multicast",
@@ -153,8 +182,12 @@ impl<'a> Endpoint<'a> {
         match packet {
             _ if self.zone == ScId::OUTSIDE => Some(Reason::NoMemory),
             _ if !leaves => None,
-            _ if packet.protocol() != self.protocol || packet.is_fragment() => Some(Reason::NoLabel),
-            _ if packet.is_source_routed() || has_extensions && is_deceiving(packet) => Some(Reason::SourceRoute),
+            _ if packet.protocol() != self.protocol || packet.is_fragment() => {
+                Some(Reason::NoLabel)
+            }
+            _ if packet.is_source_routed() || has_extensions && is_deceiving(packet) => {
+                Some(Reason::SourceRoute)
+            }
             _ => None,
         }
     }
@@ -163,16 +196,38 @@ impl<'a> Endpoint<'a> {
 impl Judged {
     fn carry_out(&self, packet: &Packet<'_>, hook: &'static str, held: &Held<'_>) -> Verdict {
         let ([source, target], flow) = (self.ends, packet.flow());
-        flows::record_attempt(&Packets::on_their_way(self.ends, self.decision, &flow, self.permission == "multicast"), self.decision, held);
-        let question = Question { class: Class::Network, permission: self.permission, hook, source, target, object: Object::Flow(&flow) };
+        flows::record_attempt(
+            &Packets::on_their_way(
+                self.ends,
+                self.decision,
+                &flow,
+                self.permission == "multicast",
+            ),
+            self.decision,
+            held,
+        );
+        let question = Question {
+            class: Class::Network,
+            permission: self.permission,
+            hook,
+            source,
+            target,
+            object: Object::Flow(&flow),
+        };
         carry_out(self.decision, &question)
     }
 }
 
 /// What becomes of a socket's packet; `None` if no rule for a protocol applies.
 #[inline(never)]
-pub(super) fn departure(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Departure> {
-    let verdict = Endpoint::of(sock, held)?.judge(packet, true, held)?.carry_out(packet, "local_out", held);
+pub(super) fn departure(
+    sock: SockRef<'_>,
+    packet: &Packet<'_>,
+    held: &Held<'_>,
+) -> Option<Departure> {
+    let verdict = Endpoint::of(sock, held)?
+        .judge(packet, true, held)?
+        .carry_out(packet, "local_out", held);
     if verdict.is_err() {
         counters::add(Event::OutRefused);
     }
@@ -188,10 +243,19 @@ pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 /// May a socket receive a packet? `None` if no rule for a protocol applies.
 #[inline(never)]
 pub(crate) fn arrival(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Verdict> {
-    Some(Endpoint::of(sock, held)?.judge(packet, false, held)?.carry_out(packet, "socket_sock_rcv_skb", held))
+    Some(
+        Endpoint::of(sock, held)?
+            .judge(packet, false, held)?
+            .carry_out(packet, "socket_sock_rcv_skb", held),
+    )
 }
 
 /// The same for a packet in its queue. Nothing is logged.
 pub(super) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<bool> {
-    Some(Endpoint::of(sock, held)?.judge(packet, false, held)?.decision.permit)
+    Some(
+        Endpoint::of(sock, held)?
+            .judge(packet, false, held)?
+            .decision
+            .permit,
+    )
 }

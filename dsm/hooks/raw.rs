@@ -27,7 +27,10 @@ fn sees_all(owner: Option<ScId>) -> bool {
 #[inline(never)]
 pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>) -> Verdict {
     let (packet, owner) = (&incoming.packet(), sockets::owner(sock, held));
-    if let Some(verdict) = sees_all(owner).then_some(Ok(())).or_else(|| protocols::arrival(sock, packet, held)) {
+    if let Some(verdict) = sees_all(owner)
+        .then_some(Ok(()))
+        .or_else(|| protocols::arrival(sock, packet, held))
+    {
         incoming.hide_label();
         return verdict;
     }
@@ -35,31 +38,69 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>
         return Ok(());
     }
     let (policy, mut sender) = (policy::get(held), Sender::of(packet, None, held, || None));
-    let needs_tunnel = policy.as_ref().zip(owner).is_some_and(|(policy, owner)| plaintext::needs_tunnel(policy, sender.peer, owner));
+    let needs_tunnel = policy
+        .as_ref()
+        .zip(owner)
+        .is_some_and(|(policy, owner)| plaintext::needs_tunnel(policy, sender.peer, owner));
     if needs_tunnel && sender.fault.is_none() && incoming.is_plaintext() {
         sender.fault = Some(Reason::Plaintext);
     }
-    let (decision, flow, scid) = (judge(policy.as_ref(), packet, &sender, owner, held), &packet.flow(), owner.unwrap_or(ScId::DEFAULT));
+    let (decision, flow, scid) = (
+        judge(policy.as_ref(), packet, &sender, owner, held),
+        &packet.flow(),
+        owner.unwrap_or(ScId::DEFAULT),
+    );
     // A copy of a TCP or UDP packet is counted at its own socket.
     if !matches!(flow.protocol, TCP | UDP) {
-        let (source, target, reply, multicast) = (sender.verified(), nodes::local(scid), packet.is_icmp_reply(), packet.to_group());
-        flows::record_attempt(&Packets { source, target, flow, remote: flow.saddr, reply, multicast }, decision, held);
+        let (source, target, reply, multicast) = (
+            sender.verified(),
+            nodes::local(scid),
+            packet.is_icmp_reply(),
+            packet.to_group(),
+        );
+        flows::record_attempt(
+            &Packets {
+                source,
+                target,
+                flow,
+                remote: flow.saddr,
+                reply,
+                multicast,
+            },
+            decision,
+            held,
+        );
     }
     incoming::report(decision, &sender, scid, (packet, flow), &incoming, held)
 }
 
 /// The decision on a packet. `owner`: `None` if that could not be kept.
-fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owner: Option<ScId>, held: &Held<'_>) -> Decision {
+fn judge(
+    policy: Option<&Policy<'_>>,
+    packet: &Packet<'_>,
+    sender: &Sender,
+    owner: Option<ScId>,
+    held: &Held<'_>,
+) -> Decision {
     let (source, remote) = (sender.peer, Remote::sender_of(&packet.flow()));
-    let hosting = policy.filter(|_| source != Peer::OUTSIDE).map(|policy| policy.hosting(source.snid, source.scid));
+    let hosting = policy
+        .filter(|_| source != Peer::OUTSIDE)
+        .map(|policy| policy.hosting(source.snid, source.scid));
     match (owner, sender.fault, hosting.filter(Decision::is_refusal)) {
         (None, ..) => refuse(policy, Reason::NoMemory),
         (_, Some(reason), _) => refuse(policy, reason),
         _ if source.scid == ScId::KERNEL && packet.is_icmp_reply() => Decision::PERMIT,
         (.., Some(refusal)) => refusal,
         (Some(owner), ..) => decide(policy, owner, |policy| {
-            let host = Host { zone: owner, address: remote.address, remembered: HostId::NONE };
-            host.decide(policy, held, &|policy| rules::datagram(policy, packet, source, nodes::local(owner), &remote)).0
+            let host = Host {
+                zone: owner,
+                address: remote.address,
+                remembered: HostId::NONE,
+            };
+            host.decide(policy, held, &|policy| {
+                rules::datagram(policy, packet, source, nodes::local(owner), &remote)
+            })
+            .0
         }),
     }
 }
@@ -67,8 +108,19 @@ fn judge(policy: Option<&Policy<'_>>, packet: &Packet<'_>, sender: &Sender, owne
 /// As [`incoming::may_stay`].
 pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let owner = sockets::owner(sock, held);
-    let by_label = || judge(policy::get(held).as_ref(), packet, &Sender::of(packet, None, held, || None), owner, held).permit;
-    is_open(state::generation()) || sees_all(owner) || protocols::may_stay(sock, packet, held).unwrap_or_else(by_label)
+    let by_label = || {
+        judge(
+            policy::get(held).as_ref(),
+            packet,
+            &Sender::of(packet, None, held, || None),
+            owner,
+            held,
+        )
+        .permit
+    };
+    is_open(state::generation())
+        || sees_all(owner)
+        || protocols::may_stay(sock, packet, held).unwrap_or_else(by_label)
 }
 
 /// What the socket sends is labelled as its zone's, whatever its header says. Its destination is only known here: the header
@@ -79,7 +131,14 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
     // They are never cloned, so one without an entry is the default zone's.
     let (owner, speaker) = match sockets::other(sock.key(), held) {
         Some(other) => (other.owner, other.speaker(running)),
-        None => (ScId::DEFAULT, Some(if running == ScId::KERNEL { ScId::DEFAULT } else { running })),
+        None => (
+            ScId::DEFAULT,
+            Some(if running == ScId::KERNEL {
+                ScId::DEFAULT
+            } else {
+                running
+            }),
+        ),
     };
     let scid = speaker.unwrap_or(owner);
     let is_checked = scid.0 > ScId::DEFAULT.0 && !is_open(generation);
@@ -93,9 +152,24 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
     if fault.is_some_and(|reason| departure::is_refused(reason, scid, packet, generation)) {
         return Departure::Drop;
     }
-    let way = if packet.leaves_to_group() { Way::Group } else { Way::Datagram };
+    let way = if packet.leaves_to_group() {
+        Way::Group
+    } else {
+        Way::Datagram
+    };
     let is_outside = way == Way::Group || nodes::get(packet.daddr(), held).is_none();
-    if is_checked && is_outside && egress::check(scid, way, &packet.flow(), HostId::NONE, departure::HOOK, held).is_err() {
+    if is_checked
+        && is_outside
+        && egress::check(
+            scid,
+            way,
+            &packet.flow(),
+            HostId::NONE,
+            departure::HOOK,
+            held,
+        )
+        .is_err()
+    {
         counters::add(Event::OutRefused);
         return Departure::Drop;
     }

@@ -27,5 +27,7 @@ pub(super) fn is_query(sock: SockRef<'_>, owner: ScId, packet: &Packet<'_>) -> b
 /// Whether a packet comes from the resolver, as its client knows it.
 #[inline(always)]
 pub(super) fn is_answer(sender: ScId, packet: &Packet<'_>) -> bool {
-    packet.saddr() == ADDRESS && sender == ScId::DEFAULT && packet.ports() >> 16 == u32::from(DNS_PORT)
+    packet.saddr() == ADDRESS
+        && sender == ScId::DEFAULT
+        && packet.ports() >> 16 == u32::from(DNS_PORT)
 }

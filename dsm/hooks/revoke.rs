@@ -90,9 +90,12 @@ fn end(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
         };
         let state = tcp.connection.state();
         // Of a connection that is older than the module, nothing is known until its peer shows a label.
-        let is_known = user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
+        let is_known =
+            user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
         let is_forbidden = |at| !may_go_on((tcp, state), &at, user, held);
-        let ended = is_known && revoke::established(&sock).is_some_and(is_forbidden) && tcp.connection.end(state);
+        let ended = is_known
+            && revoke::established(&sock).is_some_and(is_forbidden)
+            && tcp.connection.end(state);
         if ended {
             // Whoever asks now whether it may receive sees that, or what it caches goes here.
             fence(Ordering::SeqCst);
@@ -119,17 +122,29 @@ fn settle(sweep: Sweep, any_ended: bool) {
 }
 
 /// Whether a connection may go on.
-fn may_go_on((tcp, state): (&Tcp, State), at: &Established, user: Option<ScId>, held: &Held<'_>) -> bool {
+fn may_go_on(
+    (tcp, state): (&Tcp, State),
+    at: &Established,
+    user: Option<ScId>,
+    held: &Held<'_>,
+) -> bool {
     let (owner, own_port, policy) = (tcp.owner(), tcp.ruled_port(at.port), policy::get(held));
     let policy = policy.as_ref();
     let scid = policy::socket_scid(policy, owner, TCP, own_port);
     // A process may be waiting in a call that was allowed.
-    let may = |user: ScId, permission| decide(policy, user, |policy| policy.socket(user, nodes::own(), scid, permission)).permit;
+    let may = |user: ScId, permission| {
+        decide(policy, user, |policy| {
+            policy.socket(user, nodes::own(), scid, permission)
+        })
+        .permit
+    };
     let [sender, receiver] = user.map_or(tcp.users(), |user| [user; 2]);
     if owner.is_exempt() {
         return true;
     }
-    if !(tcp.is_kernel() || may(sender, SocketPermission::Send) && may(receiver, SocketPermission::Receive)) {
+    if !(tcp.is_kernel()
+        || may(sender, SocketPermission::Send) && may(receiver, SocketPermission::Receive))
+    {
         return false;
     }
     let source = match (tcp.connection.peer(), nodes::get(at.remote, held)) {
@@ -142,15 +157,31 @@ fn may_go_on((tcp, state): (&Tcp, State), at: &Established, user: Option<ScId>, 
         (None, Some(_)) => return true,
         (None, None) => Peer::OUTSIDE,
     };
-    let port = if state.peer_port() == 0 { at.remote_port } else { state.peer_port() };
-    let remote = Remote { address: Address::of(at.remote), port, own_port };
-    let ask = |policy: Option<&Policy<'_>>| {
-        rules::reach(policy, source, [scid, owner], |policy, target| rules::connection(policy, state.role(), source, target, &remote))
+    let port = if state.peer_port() == 0 {
+        at.remote_port
+    } else {
+        state.peer_port()
     };
-    let Some(policy) = policy.filter(|policy| source == Peer::OUTSIDE && policy.meta().has_host_names()) else {
+    let remote = Remote {
+        address: Address::of(at.remote),
+        port,
+        own_port,
+    };
+    let ask = |policy: Option<&Policy<'_>>| {
+        rules::reach(policy, source, [scid, owner], |policy, target| {
+            rules::connection(policy, state.role(), source, target, &remote)
+        })
+    };
+    let Some(policy) =
+        policy.filter(|policy| source == Peer::OUTSIDE && policy.meta().has_host_names())
+    else {
         return ask(policy).permit;
     };
-    let host = Host { zone: owner, address: remote.address, remembered: tcp.connection.host() };
+    let host = Host {
+        zone: owner,
+        address: remote.address,
+        remembered: tcp.connection.host(),
+    };
     let (decision, pattern) = host.decide(policy, held, &|policy| ask(Some(policy)));
     if pattern != HostId::NONE {
         // An earlier rule may have allowed it by its address.

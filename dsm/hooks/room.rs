@@ -31,10 +31,19 @@ fn change(view: &SockView<'_>) {
     let Destination::Ip(address) = view.destination() else {
         return;
     };
-    let (sock, family, labels_each) = (view.sock(), Family::of(address), view.is_stream() && !policy::handshake());
-    let state = ptrmap::read(|held| sockets::tcp(sock, held).map(|tcp| tcp.connection.state())).unwrap_or_default();
+    let (sock, family, labels_each) = (
+        view.sock(),
+        Family::of(address),
+        view.is_stream() && !policy::handshake(),
+    );
+    let state = ptrmap::read(|held| sockets::tcp(sock, held).map(|tcp| tcp.connection.state()))
+        .unwrap_or_default();
     let enter_if = |is_due: &dyn Fn(&Socket, &Held<'_>) -> bool| {
-        ptrmap::read(|held| sockets::get(sock, held).filter(|socket| !state::is_closing() && is_due(socket, held)).map(|_| Sleeper::enter()))
+        ptrmap::read(|held| {
+            sockets::get(sock, held)
+                .filter(|socket| !state::is_closing() && is_due(socket, held))
+                .map(|_| Sleeper::enter())
+        })
     };
     if view.is_strict() || view.is_stream() && !labels_each && state.is_bare() {
         if let Some(sleeper) = enter_if(&|socket, _| socket.to_unreserve()) {
@@ -42,7 +51,9 @@ fn change(view: &SockView<'_>) {
         }
     } else if (labels_each || view.is_large()) && !view.reserved(family) {
         let is_labelled = |held: &Held<'_>| is_labelling(address, held) || state.is_translated();
-        let sleeper = enter_if(&|socket, held| is_labelled(held) && !socket.owner().is_exempt() && socket.to_reserve(family));
+        let sleeper = enter_if(&|socket, held| {
+            is_labelled(held) && !socket.owner().is_exempt() && socket.to_reserve(family)
+        });
         if sleeper.is_some_and(|sleeper| sock.reserve(family, sleeper).is_err()) {
             kernel::pr_warn_once!("out of memory reserving room for labels; inserting them into each packet instead\n");
         }

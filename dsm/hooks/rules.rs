@@ -32,7 +32,15 @@ pub(super) fn service(
     let port = match kind {
         _ if resolver::is_involved(packet) => return None,
         Kind::ToListener | Kind::Request => own_port,
-        _ if policy::socket_scid(policy::get(held).as_ref(), owner, packet.protocol(), own_port) != owner => return None,
+        _ if policy::socket_scid(
+            policy::get(held).as_ref(),
+            owner,
+            packet.protocol(),
+            own_port,
+        ) != owner =>
+        {
+            return None
+        }
         _ if port == 0 => packet.source().1,
         _ => port,
     };
@@ -79,27 +87,41 @@ impl Arrival<'_> {
     /// The socket's own ScID, and its owner's. Rules must allow the packet for both.
     pub(super) fn targets(&self) -> [ScId; 2] {
         let owner = sockets::owner_of(self.socket);
-        [policy::socket_scid(self.policy, owner, self.packet.protocol(), self.own_port()), owner]
+        [
+            policy::socket_scid(self.policy, owner, self.packet.protocol(), self.own_port()),
+            owner,
+        ]
     }
 
     fn own_port(&self) -> u16 {
-        self.socket.map_or(self.packet.dport(), |socket| socket.ruled_port(self.packet.dport()))
+        self.socket.map_or(self.packet.dport(), |socket| {
+            socket.ruled_port(self.packet.dport())
+        })
     }
 
     /// Whether it is a datagram that answers one of its socket.
     pub(super) fn is_answer(&self) -> bool {
-        matches!(self.standing, Standing::Client | Standing::GroupsClient) && !self.packet.to_group()
+        matches!(self.standing, Standing::Client | Standing::GroupsClient)
+            && !self.packet.to_group()
     }
 
     /// The same, under a policy that tells replies from requests.
     pub(super) fn is_reply(&self) -> bool {
-        self.is_answer() && self.policy.is_some_and(|policy| policy.meta().has_requests())
+        self.is_answer()
+            && self
+                .policy
+                .is_some_and(|policy| policy.meta().has_requests())
     }
 
     /// What the rules say. For Docker's resolver, those for port 53 decide, and where there is none, those for its real port.
     pub(super) fn rule(&self, sender: &Sender) -> Ruling {
         let (packet, own_port) = (self.packet, self.own_port());
-        let ruling = |decision| Ruling { decision, own_port, is_reply: false, service: None };
+        let ruling = |decision| Ruling {
+            decision,
+            own_port,
+            is_reply: false,
+            service: None,
+        };
         if let Some(reason) = sender.fault {
             return ruling(refuse(self.policy, reason));
         }
@@ -107,18 +129,39 @@ impl Arrival<'_> {
             return ruling(Decision::PERMIT);
         }
         let (address, shown_port) = packet.source();
-        let remote = Remote { address, port: if sender.port == 0 { shown_port } else { sender.port }, own_port };
+        let remote = Remote {
+            address,
+            port: if sender.port == 0 {
+                shown_port
+            } else {
+                sender.port
+            },
+            own_port,
+        };
         let resolved = if resolver::is_query(self.sock, sockets::owner_of(self.socket), packet) {
-            Some(Remote { own_port: DNS_PORT, ..remote })
+            Some(Remote {
+                own_port: DNS_PORT,
+                ..remote
+            })
         } else {
-            (sender.port != 0 && resolver::is_answer(sender.peer.scid, packet)).then_some(Remote { port: shown_port, ..remote })
+            (sender.port != 0 && resolver::is_answer(sender.peer.scid, packet)).then_some(Remote {
+                port: shown_port,
+                ..remote
+            })
         };
         let Some(resolved) = resolved.map(|remote| self.ask(sender, &remote).0) else {
-            let by_name = self.policy.filter(|policy| policy.meta().has_host_names() && sender.peer == Peer::OUTSIDE);
-            return by_name.and_then(|policy| self.ask_by_name(policy, sender, &remote)).unwrap_or_else(|| self.ask_once(sender, &remote));
+            let by_name = self
+                .policy
+                .filter(|policy| policy.meta().has_host_names() && sender.peer == Peer::OUTSIDE);
+            return by_name
+                .and_then(|policy| self.ask_by_name(policy, sender, &remote))
+                .unwrap_or_else(|| self.ask_once(sender, &remote));
         };
         match resolved.decision.reason {
-            Reason::NoPermission => Ruling { own_port: resolved.own_port, ..self.ask(sender, &remote).0 },
+            Reason::NoPermission => Ruling {
+                own_port: resolved.own_port,
+                ..self.ask(sender, &remote).0
+            },
             _ => resolved,
         }
     }
@@ -128,11 +171,28 @@ impl Arrival<'_> {
     fn ask_by_name(&self, policy: &Policy<'_>, sender: &Sender, remote: &Remote) -> Option<Ruling> {
         let remembered = match self.standing {
             Standing::Stream(Role::Passive) | Standing::Server => return None,
-            _ if self.packet.protocol() == TCP => sockets::tcp(self.sock, self.held).map(|tcp| tcp.connection.host()),
-            _ => sockets::udp(self.sock, self.held).map(|udp| udp.host((remote.address, remote.port))),
+            _ if self.packet.protocol() == TCP => {
+                sockets::tcp(self.sock, self.held).map(|tcp| tcp.connection.host())
+            }
+            _ => sockets::udp(self.sock, self.held)
+                .map(|udp| udp.host((remote.address, remote.port))),
         };
-        let host = Host { zone: sockets::owner_of(self.socket), address: remote.address, remembered: remembered.unwrap_or(HostId::NONE) };
-        let ask = |policy: &Policy<'_>| Some(Arrival { policy: Some(policy), ..*self }.ask(sender, remote).0).filter(|it| !it.decision.is_refusal());
+        let host = Host {
+            zone: sockets::owner_of(self.socket),
+            address: remote.address,
+            remembered: remembered.unwrap_or(HostId::NONE),
+        };
+        let ask = |policy: &Policy<'_>| {
+            Some(
+                Arrival {
+                    policy: Some(policy),
+                    ..*self
+                }
+                .ask(sender, remote)
+                .0,
+            )
+            .filter(|it| !it.decision.is_refusal())
+        };
         Some(host.find(policy, self.held, ask)?.0)
     }
 
@@ -146,14 +206,32 @@ impl Arrival<'_> {
             Standing::Server => Some(Kind::Request),
             Standing::Stream(Role::Unknown) | Standing::GroupsClient => None,
         };
-        let line = |(kind, socket)| service(self.generation, kind, (sender.peer, sender.port), socket, self.packet, self.held);
+        let line = |(kind, socket)| {
+            service(
+                self.generation,
+                kind,
+                (sender.peer, sender.port),
+                socket,
+                self.packet,
+                self.held,
+            )
+        };
         let service = kind.zip(self.socket).and_then(line);
         if let Some(permit) = service.and_then(|service| service.permit()) {
-            return Ruling { decision: permit.decision(), own_port: remote.own_port, is_reply: false, service };
+            return Ruling {
+                decision: permit.decision(),
+                own_port: remote.own_port,
+                is_reply: false,
+                service,
+            };
         }
         let (ruling, is_for_all) = self.ask(sender, remote);
-        if let Some((service, policy)) = service.zip(self.policy).filter(|_| is_for_all && ruling.decision.permit) {
-            let needs_tunnel = plaintext::needs_tunnel(policy, sender.peer, sockets::owner_of(self.socket));
+        if let Some((service, policy)) = service
+            .zip(self.policy)
+            .filter(|_| is_for_all && ruling.decision.permit)
+        {
+            let needs_tunnel =
+                plaintext::needs_tunnel(policy, sender.peer, sockets::owner_of(self.socket));
             service.set_permit(Permit::new(ruling.decision, needs_tunnel));
         }
         Ruling { service, ..ruling }
@@ -162,11 +240,18 @@ impl Arrival<'_> {
     /// Asks the policy. Also returns whether the answer is the same at every port of the client.
     fn ask(&self, sender: &Sender, remote: &Remote) -> (Ruling, bool) {
         let (source, targets, packet) = (sender.peer, self.targets(), self.packet);
-        let ruling = |decision, is_reply| Ruling { decision, own_port: remote.own_port, is_reply, service: None };
+        let ruling = |decision, is_reply| Ruling {
+            decision,
+            own_port: remote.own_port,
+            is_reply,
+            service: None,
+        };
         let alone = |source| {
-            reach(self.policy, source, targets, |policy, target| match self.standing {
-                Standing::Stream(role) => connection(policy, role, source, target, remote),
-                _ => datagram(policy, packet, source, target, remote),
+            reach(self.policy, source, targets, |policy, target| {
+                match self.standing {
+                    Standing::Stream(role) => connection(policy, role, source, target, remote),
+                    _ => datagram(policy, packet, source, target, remote),
+                }
             })
         };
         let claimed = sender.unmapped.filter(|_| !self.is_reply()).map(alone);
@@ -177,7 +262,9 @@ impl Arrival<'_> {
             return (ruling(alone(source), false), false);
         };
         if self.standing == Standing::Client && self.is_reply() && source != Peer::OUTSIDE {
-            let decision = reach(self.policy, source, targets, |policy, client| policy.network_replies(source, client, remote.port));
+            let decision = reach(self.policy, source, targets, |policy, client| {
+                policy.network_replies(source, client, remote.port)
+            });
             if decision.is_by_right() {
                 return (ruling(decision, true), true);
             }
@@ -185,14 +272,22 @@ impl Arrival<'_> {
         let mut decision = alone(source);
         let is_reply = !decision.is_by_right() && self.is_reply();
         if is_reply {
-            decision = reach(self.policy, source, targets, |policy, target| policy.network_reply(source, target, remote));
+            decision = reach(self.policy, source, targets, |policy, target| {
+                policy.network_reply(source, target, remote)
+            });
         }
         // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
-        let is_servers = self.standing == Standing::Stream(Role::Active) && source != Peer::OUTSIDE && meta.has_requests();
-        decision.audit &= !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
+        let is_servers = self.standing == Standing::Stream(Role::Active)
+            && source != Peer::OUTSIDE
+            && meta.has_requests();
+        decision.audit &=
+            !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
         let is_for_all = match self.standing {
             // Permissive mode lets the replies to a request that it has logged pass silently.
-            Standing::Client => !meta.has_port_rules() || !meta.names_client_ports() && decision.is_refusal() && !decision.audit,
+            Standing::Client => {
+                !meta.has_port_rules()
+                    || !meta.names_client_ports() && decision.is_refusal() && !decision.audit
+            }
             Standing::Server => !meta.names_client_ports(),
             _ => true,
         };
@@ -208,12 +303,19 @@ pub(super) fn reach(
     ask: impl Fn(&Policy<'_>, Peer) -> Decision,
 ) -> Decision {
     // A label proves the node, not that the node runs the zone.
-    let hosting = policy.filter(|_| source != Peer::OUTSIDE).map(|policy| policy.hosting(source.snid, source.scid));
+    let hosting = policy
+        .filter(|_| source != Peer::OUTSIDE)
+        .map(|policy| policy.hosting(source.snid, source.scid));
     if let Some(refusal) = hosting.filter(Decision::is_refusal) {
         return refusal;
     }
     let one = |scid| match decide(policy, scid, |policy| ask(policy, nodes::local(scid))) {
-        decision if decision.reason == Reason::NoPermission && source == Peer::OUTSIDE => Decision { reason: Reason::NoLabel, ..decision },
+        decision if decision.reason == Reason::NoPermission && source == Peer::OUTSIDE => {
+            Decision {
+                reason: Reason::NoLabel,
+                ..decision
+            }
+        }
         decision => decision,
     };
     match owner == scid {
@@ -223,7 +325,13 @@ pub(super) fn reach(
 }
 
 /// The decision on a datagram, or on what a raw socket receives.
-pub(super) fn datagram(policy: &Policy<'_>, packet: &Packet<'_>, source: Peer, target: Peer, remote: &Remote) -> Decision {
+pub(super) fn datagram(
+    policy: &Policy<'_>,
+    packet: &Packet<'_>,
+    source: Peer,
+    target: Peer,
+    remote: &Remote,
+) -> Decision {
     if packet.to_group() && source == Peer::OUTSIDE {
         policy.network_multicast(source, target, remote)
     } else if packet.is_raw() && packet.is_icmp_reply() {
@@ -235,7 +343,13 @@ pub(super) fn datagram(policy: &Policy<'_>, packet: &Packet<'_>, source: Peer, t
 }
 
 /// The decision on the connection of a segment from `source`, whose receiver has this role.
-pub(super) fn connection(policy: &Policy<'_>, role: Role, source: Peer, target: Peer, remote: &Remote) -> Decision {
+pub(super) fn connection(
+    policy: &Policy<'_>,
+    role: Role,
+    source: Peer,
+    target: Peer,
+    remote: &Remote,
+) -> Decision {
     let forth = || policy.network_connect(source, target, remote);
     let back = || policy.network_connect(target, source, &remote.back(source, target));
     match role {

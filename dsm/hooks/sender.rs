@@ -33,33 +33,83 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    const OUTSIDE: Self = Self { peer: Peer::OUTSIDE, fault: None, label: None, unmapped: None, port: 0 };
+    const OUTSIDE: Self = Self {
+        peer: Peer::OUTSIDE,
+        fault: None,
+        label: None,
+        unmapped: None,
+        port: 0,
+    };
 
     /// That of a packet. `handshake` finds the initial sequence numbers for a listener's segment that does not show them.
-    pub(super) fn of(packet: &Packet<'_>, stream: Option<Stream<'_>>, held: &Held<'_>, handshake: impl FnOnce() -> Option<Start>) -> Self {
+    pub(super) fn of(
+        packet: &Packet<'_>,
+        stream: Option<Stream<'_>>,
+        held: &Held<'_>,
+        handshake: impl FnOnce() -> Option<Start>,
+    ) -> Self {
         let seal = match seal::find(packet) {
             Ok(Some(seal)) => seal,
-            Ok(None) => return stream.and_then(|stream| Self::of_bare(packet, stream, held)).unwrap_or(Self::OUTSIDE),
-            Err(_) => return Self { fault: Some(Reason::BadLabel), ..Self::OUTSIDE },
+            Ok(None) => {
+                return stream
+                    .and_then(|stream| Self::of_bare(packet, stream, held))
+                    .unwrap_or(Self::OUTSIDE)
+            }
+            Err(_) => {
+                return Self {
+                    fault: Some(Reason::BadLabel),
+                    ..Self::OUTSIDE
+                }
+            }
         };
-        let is_valid = |label: Verified| if seal.label.stream && packet.is_raw() { Err(Reason::BadLabel) } else { Ok(label) };
-        let verified = verify(&seal, packet, packet.is_listening(), stream, held).or_else(|reason| {
-            let is_later = seal.label.stream && packet.is_listening() && !packet.is_syn();
-            let start = is_later.then(handshake).flatten().ok_or(reason)?;
-            verify_with(&seal, packet, Some(start), held)
-        });
+        let is_valid = |label: Verified| {
+            if seal.label.stream && packet.is_raw() {
+                Err(Reason::BadLabel)
+            } else {
+                Ok(label)
+            }
+        };
+        let verified =
+            verify(&seal, packet, packet.is_listening(), stream, held).or_else(|reason| {
+                let is_later = seal.label.stream && packet.is_listening() && !packet.is_syn();
+                let start = is_later.then(handshake).flatten().ok_or(reason)?;
+                verify_with(&seal, packet, Some(start), held)
+            });
         let peer = seal.label.sender();
         match verified.and_then(is_valid) {
-            Ok(label) => Self { peer, label: Some(label), port: seal.port, ..Self::OUTSIDE },
-            Err(_) if unmapped::has_unmapped_end(packet, held) => Self { unmapped: Some(peer), ..Self::OUTSIDE },
-            Err(reason) => Self { peer, fault: Some(reason), ..Self::OUTSIDE },
+            Ok(label) => Self {
+                peer,
+                label: Some(label),
+                port: seal.port,
+                ..Self::OUTSIDE
+            },
+            Err(_) if unmapped::has_unmapped_end(packet, held) => Self {
+                unmapped: Some(peer),
+                ..Self::OUTSIDE
+            },
+            Err(reason) => Self {
+                peer,
+                fault: Some(reason),
+                ..Self::OUTSIDE
+            },
         }
     }
 
     /// The peer that a connection is bound to, if that may send bare segments.
-    fn of_bare(packet: &Packet<'_>, (connection, state): Stream<'_>, held: &Held<'_>) -> Option<Self> {
-        let peer = connection.bare_peer(state, policy::handshake()).filter(|_| !packet.is_listening())?;
-        Some(Self { peer, fault: moved(state, packet.saddr(), peer, held), port: state.peer_port(), ..Self::OUTSIDE })
+    fn of_bare(
+        packet: &Packet<'_>,
+        (connection, state): Stream<'_>,
+        held: &Held<'_>,
+    ) -> Option<Self> {
+        let peer = connection
+            .bare_peer(state, policy::handshake())
+            .filter(|_| !packet.is_listening())?;
+        Some(Self {
+            peer,
+            fault: moved(state, packet.saddr(), peer, held),
+            port: state.peer_port(),
+            ..Self::OUTSIDE
+        })
     }
 
     /// Who it has proved to be; otherwise outside.
@@ -83,19 +133,35 @@ pub(super) fn moved(state: State, address: IpAddr, peer: Peer, held: &Held<'_>) 
 
 /// Verifies a packet's label.
 #[inline(always)]
-pub(super) fn verify(seal: &Seal, packet: &Headers<'_>, is_listening: bool, stream: Option<Stream<'_>>, held: &Held<'_>) -> Result<Verified, Reason> {
+pub(super) fn verify(
+    seal: &Seal,
+    packet: &Headers<'_>,
+    is_listening: bool,
+    stream: Option<Stream<'_>>,
+    held: &Held<'_>,
+) -> Result<Verified, Reason> {
     let start = match stream {
         _ if !seal.label.stream => None,
         _ if packet.protocol() != TCP => return Err(Reason::BadLabel),
         _ if packet.is_first() || is_listening => Some(opening_start(packet)),
-        stream => Some(stream.and_then(|(connection, state)| connection.expected_start(state, packet)).ok_or(Reason::NotBound)?),
+        stream => Some(
+            stream
+                .and_then(|(connection, state)| connection.expected_start(state, packet))
+                .ok_or(Reason::NotBound)?,
+        ),
     };
     verify_with(seal, packet, start, held)
 }
 
 #[inline(always)]
-fn verify_with(seal: &Seal, packet: &Headers<'_>, start: Option<Start>, held: &Held<'_>) -> Result<Verified, Reason> {
-    let (key, mismatch) = seal::receive_key((seal.label.snid, seal.label.epoch), packet.saddr(), held)?;
+fn verify_with(
+    seal: &Seal,
+    packet: &Headers<'_>,
+    start: Option<Start>,
+    held: &Held<'_>,
+) -> Result<Verified, Reason> {
+    let (key, mismatch) =
+        seal::receive_key((seal.label.snid, seal.label.epoch), packet.saddr(), held)?;
     match seal.verify::<KernelPrf>(packet.flow_words(), start, key) {
         true => Ok(Verified::new(*seal, mismatch != Reason::BadMac)),
         false => Err(mismatch),

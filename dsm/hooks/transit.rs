@@ -57,7 +57,11 @@ pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_
 
 #[inline(never)]
 fn wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
-    let Some(packet) = skb.packet().ok().filter(|packet| packet.has_label(label_option()) && !packet.is_fragment()) else {
+    let Some(packet) = skb
+        .packet()
+        .ok()
+        .filter(|packet| packet.has_label(label_option()) && !packet.is_fragment())
+    else {
         return Wait::No;
     };
     match passage.of(&packet) {

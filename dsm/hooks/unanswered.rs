@@ -17,7 +17,10 @@ const EPHEMERAL: u16 = 32768;
 /// See above.
 pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
     // Acknowledgements and resets belong to a connection that has ended.
-    if !matches!(packet.protocol(), TCP | UDP) || !packet.has_transport() || packet.is_ack_or_reset() {
+    if !matches!(packet.protocol(), TCP | UDP)
+        || !packet.has_transport()
+        || packet.is_ack_or_reset()
+    {
         return;
     }
     let flow = &packet.flow();
@@ -25,10 +28,32 @@ pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
     if flow.protocol == UDP && flow.dport >= EPHEMERAL || !is_own() {
         return;
     }
-    let (source, target) = (Sender::of(packet, None, held, || None).verified(), nodes::local(ScId::KERNEL));
-    let is_new = || flows::attempt([source.scid, target.scid], packet.source().0, packet.ports(), packet.seq());
+    let (source, target) = (
+        Sender::of(packet, None, held, || None).verified(),
+        nodes::local(ScId::KERNEL),
+    );
+    let is_new = || {
+        flows::attempt(
+            [source.scid, target.scid],
+            packet.source().0,
+            packet.ports(),
+            packet.seq(),
+        )
+    };
     if let Some(is_new) = (!source.scid.is_exempt()).then(is_new).flatten() {
-        let verdict = if is_filtered { Verdict::Filtered } else { Verdict::Closed };
-        Packets { source, target, flow, remote: flow.saddr, reply: false, multicast: false }.record_as(verdict, Decision::PERMIT, is_new, held);
+        let verdict = if is_filtered {
+            Verdict::Filtered
+        } else {
+            Verdict::Closed
+        };
+        Packets {
+            source,
+            target,
+            flow,
+            remote: flow.saddr,
+            reply: false,
+            multicast: false,
+        }
+        .record_as(verdict, Decision::PERMIT, is_new, held);
     }
 }

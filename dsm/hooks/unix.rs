@@ -7,7 +7,9 @@
 //! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
 //! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
 
-use super::{carry_out, identity, is_open, process, recorded, workload, Object, Question, Refused, Verdict};
+use super::{
+    carry_out, identity, is_open, process, recorded, workload, Object, Question, Refused, Verdict,
+};
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::state::{self, files, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
@@ -32,8 +34,14 @@ fn ask(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) 
 /// The name by which rules know a socket. A relative name stands for the path of its file, as PID 1 sees it.
 fn name_of(sock: SockRef<'_>) -> UnixName {
     let mut name = sock.unix_name();
-    if name.as_bytes().first().is_some_and(|first| !matches!(first, b'/' | b'@')) {
-        ptrmap::read(|held| files::with_path(sock.unix_file(held)?, held, |path| name.replace(path)));
+    if name
+        .as_bytes()
+        .first()
+        .is_some_and(|first| !matches!(first, b'/' | b'@'))
+    {
+        ptrmap::read(|held| {
+            files::with_path(sock.unix_file(held)?, held, |path| name.replace(path))
+        });
     }
     name
 }
@@ -59,7 +67,10 @@ impl Access {
         let path = name.as_bytes();
         let decision = policy::with(|policy, _| {
             policy.map(|policy| match target == ScId::DEFAULT && is_activated() {
-                true => recorded(policy, policy.unix_activated(subject, own, permission, path)),
+                true => recorded(
+                    policy,
+                    policy.unix_activated(subject, own, permission, path),
+                ),
                 false => recorded(policy, policy.unix(subject, own, target, permission, path)),
             })
         });
@@ -101,7 +112,11 @@ fn ask_by_name(
 /// is then whose that one is.
 pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(listener, held));
-    ask_by_name((listener, owner), ProcessPermission::UnixConnect, "unix_stream_connect")?;
+    ask_by_name(
+        (listener, owner),
+        ProcessPermission::UnixConnect,
+        "unix_stream_connect",
+    )?;
     if owner == Some(ScId::MANAGEMENT) && identity::is_workload_socket(listener) {
         identity::check_client(client)?;
     }
@@ -113,7 +128,10 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
 #[inline(always)]
 pub(crate) fn may_go_on(own: SockRef<'_>, peer: usize, task: TaskRef<'_>, held: &Held<'_>) -> bool {
     match sockets::other(own.key(), held) {
-        Some(own) => own.allowed.load(Ordering::Relaxed) == state::generation() || tasks::scid(task, held) != own.owner,
+        Some(own) => {
+            own.allowed.load(Ordering::Relaxed) == state::generation()
+                || tasks::scid(task, held) != own.owner
+        }
         None => sockets::other(peer, held).is_none() || tasks::scid(task, held) != ScId::DEFAULT,
     }
 }
@@ -138,7 +156,10 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
             either([(own, ours), (peer, theirs)], hook)?;
         }
         // A connection keeps its peer, and both ends keep their zones.
-        ptrmap::read(|held| sockets::other(own.key(), held).map(|own| own.allowed.store(generation, Ordering::Relaxed)));
+        ptrmap::read(|held| {
+            sockets::other(own.key(), held)
+                .map(|own| own.allowed.store(generation, Ordering::Relaxed))
+        });
     }
     Ok(())
 }
@@ -148,7 +169,9 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
 fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
         let permission = ProcessPermission::UnixConnect;
-        Access::check((subject, target), permission, server, || client.init_listens())
+        Access::check((subject, target), permission, server, || {
+            client.init_listens()
+        })
     };
     let forth = check(own, peer);
     if forth.decision.is_by_right() {
@@ -157,8 +180,16 @@ fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict 
     let back = check(peer, own);
     // Where the decisions are alike, the end that has a name is the server.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
-    let (first, second) = if is_server { (back, forth) } else { (forth, back) };
-    let access = if first.decision.or(|| second.decision) == first.decision { first } else { second };
+    let (first, second) = if is_server {
+        (back, forth)
+    } else {
+        (forth, back)
+    };
+    let access = if first.decision.or(|| second.decision) == first.decision {
+        first
+    } else {
+        second
+    };
     access.conclude(hook)
 }
 
@@ -174,7 +205,8 @@ pub(crate) fn send(from: SockRef<'_>, to: SockRef<'_>) -> Verdict {
 /// Whether the running process owns a server's socket, to whose name a rule lets the client's zone send.
 #[inline(never)] // The name takes room on the stack.
 fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
-    let (subject, owner) = ptrmap::read(|held| (tasks::current(held), sockets::owner(server, held)));
+    let (subject, owner) =
+        ptrmap::read(|held| (tasks::current(held), sockets::owner(server, held)));
     let (name, own) = (name_of(server), nodes::own());
     owner == Some(subject)
         && policy::with(|policy, _| {

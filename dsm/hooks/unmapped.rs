@@ -26,7 +26,8 @@ static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 fn note(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
     let period = audit::seconds() / PERIOD;
-    if LOGGED.load(Ordering::Relaxed) != period && LOGGED.swap(period, Ordering::Relaxed) != period {
+    if LOGGED.load(Ordering::Relaxed) != period && LOGGED.swap(period, Ordering::Relaxed) != period
+    {
         pr_notice!(
             "{} is not in the node map, so its traffic with {} is treated as outside: see dsictl status\n",
             Text::<45>::of(&address).as_str(),
@@ -94,7 +95,10 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     match nodes::get(source, held) {
         Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
         Some(_) => !nodes::is_listed(destination, held),
-        None => networks::owner(Kind::Unlisted, source, held).is_some() && !nodes::is_listed(destination, held),
+        None => {
+            networks::owner(Kind::Unlisted, source, held).is_some()
+                && !nodes::is_listed(destination, held)
+        }
     }
 }
 
@@ -111,9 +115,16 @@ pub(super) fn forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<
         Some(node) => is_translated || node.snid() == own && !transit.is_delivered(),
         None => false,
     };
-    if !is_ours || !matches!(flow.protocol, TCP | UDP) || !hides_zone(flow.saddr, flow.daddr, held) {
+    if !is_ours || !matches!(flow.protocol, TCP | UDP) || !hides_zone(flow.saddr, flow.daddr, held)
+    {
         return Fate::Keep;
     }
     note(flow.daddr, flow.saddr);
-    in_transit(policy.refuse(Reason::UnknownNode), Peer::OUTSIDE, own, (&flow, false), held)
+    in_transit(
+        policy.refuse(Reason::UnknownNode),
+        Peer::OUTSIDE,
+        own,
+        (&flow, false),
+        held,
+    )
 }

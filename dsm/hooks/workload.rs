@@ -54,7 +54,9 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
             if core::mem::replace(&mut epoch, now) != now {
                 below = u32::MAX;
             }
-            let selected = policy?.on(nodes::own()).workload_below(&who, &names, below)?;
+            let selected = policy?
+                .on(nodes::own())
+                .workload_below(&who, &names, below)?;
             below = selected.rank;
             for (to, from) in path.iter_mut().zip(selected.path) {
                 *to = *from;
@@ -86,7 +88,14 @@ pub(super) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
         cgroup: task.cgroup(&mut path),
         user: ANY_USER,
     };
-    policy::with(|policy, _| Some(policy?.on(nodes::own()).workload_below(&unit, &[], u32::MAX)?.zone)) == Some(zone)
+    policy::with(|policy, _| {
+        Some(
+            policy?
+                .on(nodes::own())
+                .workload_below(&unit, &[], u32::MAX)?
+                .zone,
+        )
+    }) == Some(zone)
 }
 
 /// Whether a process holds a socket that could not follow it into a zone, and that it could not use there.
@@ -101,7 +110,8 @@ fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScI
     let (mut any, mut result) = (false, Ok(()));
     revoke::for_each_socket(task, Holders::Any, |sock| {
         let sock = sock.sock();
-        let owner = sockets::owner_now(sock).filter(|owner| sock.is_movable() && !owner.is_exempt());
+        let owner =
+            sockets::owner_now(sock).filter(|owner| sock.is_movable() && !owner.is_exempt());
         let zone = owner.and_then(|owner| zone_of(sock, owner).filter(|zone| *zone != owner));
         if let Some(zone) = zone {
             any = true;
@@ -121,7 +131,10 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result 
     if port != 0 {
         revoke::for_each_socket(task, Holders::Any, |sock| {
             let sock = Some(sock.sock()).filter(|sock| sock.is_server());
-            ptrmap::read(|held| sock.and_then(|sock| sockets::get(sock, held)).map(|socket| socket.set_proxied_port(port)));
+            ptrmap::read(|held| {
+                sock.and_then(|sock| sockets::get(sock, held))
+                    .map(|socket| socket.set_proxied_port(port))
+            });
         });
         state::changed();
     }
@@ -142,13 +155,22 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
                 // The service has not entered the zone that was expected.
                 Some(Some(expected)) if expected == unit && expected != zone => ScId::DEFAULT,
                 // A file label has put it into a zone that could not use the socket otherwise.
-                Some(None) if unit == ScId::DEFAULT && port_label(sock).is_none() && !may_receive(zone, unit) => zone,
+                Some(None)
+                    if unit == ScId::DEFAULT
+                        && port_label(sock).is_none()
+                        && !may_receive(zone, unit) =>
+                {
+                    zone
+                }
                 _ => unit,
             })
         }),
     };
     if passed.is_err() {
-        pr_warn!("out of memory assigning a service's sockets to ScID {}; restart the service\n", zone.0);
+        pr_warn!(
+            "out of memory assigning a service's sockets to ScID {}; restart the service\n",
+            zone.0
+        );
     }
 }
 
@@ -161,12 +183,20 @@ fn port_label(sock: SockRef<'_>) -> Option<ScId> {
 /// That label, if it is the zone of a labelled program and the default zone cannot serve the port. The policy then expects
 /// that program to.
 fn labelled_service(sock: SockRef<'_>) -> Option<ScId> {
-    let is_entered = |zone| policy::with(|policy, _| policy.is_some_and(|policy| policy.transition(ScId::DEFAULT, zone).scid == zone));
+    let is_entered = |zone| {
+        policy::with(|policy, _| {
+            policy.is_some_and(|policy| policy.transition(ScId::DEFAULT, zone).scid == zone)
+        })
+    };
     port_label(sock).filter(|zone| is_entered(*zone) && !may_receive(ScId::DEFAULT, *zone))
 }
 
 fn may_receive(zone: ScId, socket: ScId) -> bool {
-    let may = |policy: &Policy<'_>| !policy.socket(zone, nodes::own(), socket, SocketPermission::Receive).is_refusal();
+    let may = |policy: &Policy<'_>| {
+        !policy
+            .socket(zone, nodes::own(), socket, SocketPermission::Receive)
+            .is_refusal()
+    };
     policy::with(|policy, _| policy.is_none_or(may))
 }
 
@@ -180,20 +210,29 @@ fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     if !sock.is_mediated() {
         return (is_of_unit || cgroup == b"/init.scope").then_some(ScId::DEFAULT);
     }
-    let zone = || policy::with(|policy, _| policy?.on(nodes::own()).socket_unit_zone(cgroup)).or_else(|| labelled_service(sock));
+    let zone = || {
+        policy::with(|policy, _| policy?.on(nodes::own()).socket_unit_zone(cgroup))
+            .or_else(|| labelled_service(sock))
+    };
     is_of_unit.then(|| zone().unwrap_or(ScId::DEFAULT))
 }
 
 /// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
 /// the service is checked as one to that zone. Returns whether it is such a socket. Does not sleep.
 pub(super) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
-    let Some(zone) = (sock.is_mediated() && sock.is_movable()).then(|| unit_socket_zone(sock)).flatten() else {
+    let Some(zone) = (sock.is_mediated() && sock.is_movable())
+        .then(|| unit_socket_zone(sock))
+        .flatten()
+    else {
         return false;
     };
     if sockets::owner_now(sock) != Some(zone) {
         match sockets::give(sock, zone) {
             Ok(()) => state::changed(),
-            Err(_) => pr_warn!("out of memory assigning a socket unit's socket to ScID {}; retrying\n", zone.0),
+            Err(_) => pr_warn!(
+                "out of memory assigning a socket unit's socket to ScID {}; retrying\n",
+                zone.0
+            ),
         }
     }
     true

@@ -37,11 +37,20 @@ pub(crate) fn sockets() -> Result<KVVec<u64>> {
             (None, Some(snid)) => unknown(snid),
             (None, None) => Peer::OUTSIDE,
         };
-        let kinds = u64::from(peer.snid.get()) << 16 | u64::from(info.protocol) << 8 | u64::from(info.state);
+        let kinds = u64::from(peer.snid.get()) << 16
+            | u64::from(info.protocol) << 8
+            | u64::from(info.state);
         let ports = u64::from(info.port) << 16 | u64::from(info.peer_port);
         let [a, b] = info.local;
         let zones = u64::from(scid.0) << 32 | u64::from(peer.scid.0);
-        records::push(&mut reply, kind::SOCKET, [&[zones, kinds << 32 | ports, info.inode], &[a, b, high, low]])?;
+        records::push(
+            &mut reply,
+            kind::SOCKET,
+            [
+                &[zones, kinds << 32 | ports, info.inode],
+                &[a, b, high, low],
+            ],
+        )?;
     }
     Ok(reply)
 }

@@ -28,11 +28,23 @@ static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 /// Probes never do, because their result ends the wait. Nor do the kernel's resets and errors: they answer a contact or a
 /// management connection, which would make a server's node a contact of all others.
 #[inline(always)]
-pub(crate) fn provisional<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
-    if transit::is_fetching() { provisional_if_awaited(node, zone, held) } else { None }
+pub(crate) fn provisional<'a>(
+    node: &Node,
+    zone: ScId,
+    held: &'a Held<'_>,
+) -> Option<(u8, &'a [u8; 16])> {
+    if transit::is_fetching() {
+        provisional_if_awaited(node, zone, held)
+    } else {
+        None
+    }
 }
 
-fn provisional_if_awaited<'a>(node: &Node, zone: ScId, held: &'a Held<'_>) -> Option<(u8, &'a [u8; 16])> {
+fn provisional_if_awaited<'a>(
+    node: &Node,
+    zone: ScId,
+    held: &'a Held<'_>,
+) -> Option<(u8, &'a [u8; 16])> {
     if zone.is_exempt() || node.tx().is_some() && !AWAITED.contains(node.snid()) {
         return None;
     }
@@ -52,7 +64,10 @@ pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&
 /// Notes a packet to a node. Returns whether it has to be held, which only one with a genuine label does.
 pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool {
     let snid = node.snid();
-    let is_new = transit::is_fetching() && node.tx().is_none() && snid != nodes::own() && !WANTED.contains(snid);
+    let is_new = transit::is_fetching()
+        && node.tx().is_none()
+        && snid != nodes::own()
+        && !WANTED.contains(snid);
     if !(is_new || AWAITED.contains(snid)) || !is_genuine() {
         return false;
     }
@@ -67,7 +82,10 @@ pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool 
 
 /// Call before a node gets a key. If it is the first, packets wait for the path, also if the other node has asked for the contact.
 pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
-    if transit::is_fetching() && snid != nodes::own() && nodes::by_id(snid, held).is_none_or(|node| node.tx().is_none()) {
+    if transit::is_fetching()
+        && snid != nodes::own()
+        && nodes::by_id(snid, held).is_none_or(|node| node.tx().is_none())
+    {
         AWAITED.set(snid, true);
     }
 }
@@ -95,9 +113,13 @@ pub(crate) fn take_news() -> bool {
 /// Fills `list` with the nodes that still lack a key, and forgets the others. Returns how many it has written.
 pub(crate) fn wanted(list: &mut [u16], held: &Held<'_>) -> usize {
     let lacking = WANTED.iter().filter(|snid| {
-        let lacks = transit::is_fetching() && nodes::by_id(*snid, held).is_some_and(|node| node.tx().is_none());
+        let lacks = transit::is_fetching()
+            && nodes::by_id(*snid, held).is_some_and(|node| node.tx().is_none());
         WANTED.set(*snid, lacks);
         lacks
     });
-    list.iter_mut().zip(lacking).map(|(slot, snid)| *slot = snid.get() as u16).count()
+    list.iter_mut()
+        .zip(lacking)
+        .map(|(slot, snid)| *slot = snid.get() as u16)
+        .count()
 }

@@ -8,7 +8,9 @@
 
 pub(crate) mod lookup;
 
-use crate::engine::files::{records, Memory, Note, PathBuf, Places, Position, Record, Resolver, Tree, ACCOUNTS};
+use crate::engine::files::{
+    records, Memory, Note, PathBuf, Places, Position, Record, Resolver, Tree, ACCOUNTS,
+};
 use crate::engine::Policy;
 use crate::sys::audit;
 use crate::sys::files::{Dentry, Heap, Room};
@@ -66,8 +68,15 @@ struct State {
     retired: KVec<Retired<View>>,
 }
 
-static STATE: Guarded<lock::FILES, State> =
-    Guarded::new(&lock::FILES, State { source: None, links: KVVec::new(), moves: (KVVec::new(), 0), retired: KVec::new() });
+static STATE: Guarded<lock::FILES, State> = Guarded::new(
+    &lock::FILES,
+    State {
+        source: None,
+        links: KVVec::new(),
+        moves: (KVVec::new(), 0),
+        retired: KVec::new(),
+    },
+);
 static TARGETS: Guarded<lock::LINKS, Targets> = Guarded::new(&lock::LINKS, Targets::new());
 static VIEW: RcuCell<View> = RcuCell::empty();
 static MOUNT_CHANGES: AtomicU64 = AtomicU64::new(0);
@@ -86,16 +95,26 @@ impl View {
     }
 
     /// Where a file is; `None` if the kernel does not know its directory.
-    pub(crate) fn locate<'r>(&'r self, file: Dentry<'_>, room: &'r mut Room, held: &Held<'_>) -> Option<Position<'r, Heap>> {
+    pub(crate) fn locate<'r>(
+        &'r self,
+        file: Dentry<'_>,
+        room: &'r mut Room,
+        held: &Held<'_>,
+    ) -> Option<Position<'r, Heap>> {
         let (device, words) = file.position(room, held)?;
-        Some(self.places.at(&self.rules.tree, self.places.device(device), words))
+        Some(
+            self.places
+                .at(&self.rules.tree, self.places.device(device), words),
+        )
     }
 
     /// Whether a listed path may lead through a link that this view does not know: one that is being replaced, or one on a
     /// server.
     #[inline(always)]
     pub(crate) fn may_lack(&self, link: Dentry<'_>) -> bool {
-        !self.rules.paths.is_empty() && (LINKS_SETTLED.load(Ordering::Relaxed) != LINK_CHANGES.load(Ordering::Relaxed) || !link.is_local())
+        !self.rules.paths.is_empty()
+            && (LINKS_SETTLED.load(Ordering::Relaxed) != LINK_CHANGES.load(Ordering::Relaxed)
+                || !link.is_local())
     }
 }
 
@@ -107,14 +126,19 @@ pub(crate) fn view<'a>(held: &'a Held<'_>) -> Option<&'a View> {
 
 /// Calls `f` with the path of a file, if PID 1 can reach it in the latest view. Does not sleep.
 #[inline(never)] // The path takes room on the stack.
-pub(crate) fn with_path<R>(file: Dentry<'_>, held: &Held<'_>, f: impl FnOnce(&[u8]) -> R) -> Option<R> {
+pub(crate) fn with_path<R>(
+    file: Dentry<'_>,
+    held: &Held<'_>,
+    f: impl FnOnce(&[u8]) -> R,
+) -> Option<R> {
     let mut path = PathBuf::ROOT;
     write_path(view(held)?, file, &mut path, held).then(|| f(path.as_bytes()))
 }
 
 #[inline(never)] // So does the position.
 fn write_path(view: &View, file: Dentry<'_>, path: &mut PathBuf, held: &Held<'_>) -> bool {
-    view.locate(file, &mut Room::new(), held).is_some_and(|at| at.write_path(path))
+    view.locate(file, &mut Room::new(), held)
+        .is_some_and(|at| at.write_path(path))
 }
 
 /// Makes the file rules of a policy the active ones, or changes nothing. Sleeps.
@@ -125,13 +149,22 @@ pub(crate) fn activate(policy: &Policy<'_>) -> Result {
         paths.push(0, GFP_KERNEL)?;
     }
     let (tree, version) = (Tree::new(policy).ok_or(ENOMEM)?, policy.meta().version());
-    let rules = Arc::new(Rules { tree, version, paths }, GFP_KERNEL)?;
+    let rules = Arc::new(
+        Rules {
+            tree,
+            version,
+            paths,
+        },
+        GFP_KERNEL,
+    )?;
     resolve(rules, &TARGETS.lock())
 }
 
 fn append(to: &mut KVVec<u8>, record: Record<'_>) -> Result {
     let len = to.len();
-    record.write(|bytes| to.extend_from_slice(bytes, GFP_KERNEL)).inspect_err(|_| to.truncate(len))?;
+    record
+        .write(|bytes| to.extend_from_slice(bytes, GFP_KERNEL))
+        .inspect_err(|_| to.truncate(len))?;
     Ok(())
 }
 
@@ -143,10 +176,17 @@ fn resolve(rules: Arc<Rules>, targets: &Targets) -> Result {
     let links = read_links(&rules, targets, &earlier)?;
     let mut state = STATE.lock();
     let (view, watch) = read_mounts(&rules, &links, &state.moves.0)?;
-    if !view.lapses.is_empty() && VIEW.with(|old| old.is_none_or(|old| *old.lapses != *view.lapses)) {
+    if !view.lapses.is_empty() && VIEW.with(|old| old.is_none_or(|old| *old.lapses != *view.lapses))
+    {
         pr_warn!("a file rule cannot be followed to its files; run dsictl doctor\n");
     }
-    (state.source, state.links) = (Some(Source { rules, _watch: watch }), links);
+    (state.source, state.links) = (
+        Some(Source {
+            rules,
+            _watch: watch,
+        }),
+        links,
+    );
     state.publish(Some(view));
     targets.publish();
     LINKS_RESOLVED.store(changes, Ordering::Release);
@@ -167,19 +207,35 @@ pub(crate) fn scratch(count: usize) -> Result<KVVec<PathBuf>> {
 #[inline(never)]
 fn read_links(rules: &Rules, targets: &Targets, earlier: &[u8]) -> Result<KVVec<u8>> {
     let (mut links, is_key) = (KVVec::new(), |it: &Record<'_>| it.note() == Note::Keys);
-    let accounts = match rules.tree.confines().then(|| task::with_init(|init| Table::of_file(init, ACCOUNTS))?.read()) {
+    let accounts = match rules
+        .tree
+        .confines()
+        .then(|| task::with_init(|init| Table::of_file(init, ACCOUNTS))?.read())
+    {
         Some(Err(error)) if error == ENOENT => Some(KVVec::new()),
         // A zone's root can make the open fail, with a lease.
         Some(Err(_)) if records(earlier).any(|it| is_key(&it)) => {
-            records(earlier).filter(is_key).try_for_each(|it| append(&mut links, it))?;
+            records(earlier)
+                .filter(is_key)
+                .try_for_each(|it| append(&mut links, it))?;
             Some(KVVec::new())
         }
         accounts => accounts.transpose()?,
     };
     with_scratch(|scratch| {
-        let inspect = |path: &PathBuf, buffer: &mut [u8]| task::with_init(|init| inspect(init, path, buffer, Some(targets)));
-        let mut resolver = Resolver::new(&rules.tree, scratch, inspect, |record| append(&mut links, record));
-        resolver.listed(rules.paths.split(|byte| *byte == 0).filter(|path| !path.is_empty()), earlier)?;
+        let inspect = |path: &PathBuf, buffer: &mut [u8]| {
+            task::with_init(|init| inspect(init, path, buffer, Some(targets)))
+        };
+        let mut resolver = Resolver::new(&rules.tree, scratch, inspect, |record| {
+            append(&mut links, record)
+        });
+        resolver.listed(
+            rules
+                .paths
+                .split(|byte| *byte == 0)
+                .filter(|path| !path.is_empty()),
+            earlier,
+        )?;
         accounts.map_or(Ok(()), |accounts| resolver.homes(&accounts))
     })?;
     Ok(links)
@@ -189,8 +245,12 @@ fn read_links(rules: &Rules, targets: &Targets, earlier: &[u8]) -> Result<KVVec<
 fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
     let mut layers = KVVec::new();
     with_scratch(|scratch| {
-        let inspect = |path: &PathBuf, buffer: &mut [u8]| task::with_init(|init| inspect(init, path, buffer, None));
-        let mut resolver = Resolver::new(&rules.tree, scratch, inspect, |record| append(&mut layers, record));
+        let inspect = |path: &PathBuf, buffer: &mut [u8]| {
+            task::with_init(|init| inspect(init, path, buffer, None))
+        };
+        let mut resolver = Resolver::new(&rules.tree, scratch, inspect, |record| {
+            append(&mut layers, record)
+        });
         with_scratch(|more| resolver.layers(table, links, more))
     })?;
     Ok(layers)
@@ -203,18 +263,39 @@ fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<V
     let table = watch.read()?;
     let (layers, mut lapses) = (read_layers(rules, &table, links)?, KVVec::new());
     let found = records(links).chain(records(&layers)).chain(records(moves));
-    found.clone().filter(|it| it.note().is_lapse()).try_for_each(|it| append(&mut lapses, it))?;
+    found
+        .clone()
+        .filter(|it| it.note().is_lapse())
+        .try_for_each(|it| append(&mut lapses, it))?;
     let places = Places::of(&rules.tree, &table, found).ok_or(ENOMEM)?;
-    Ok((KBox::new(View { rules: rules.clone(), places, lapses, changes }, GFP_KERNEL)?, watch))
+    Ok((
+        KBox::new(
+            View {
+                rules: rules.clone(),
+                places,
+                lapses,
+                changes,
+            },
+            GFP_KERNEL,
+        )?,
+        watch,
+    ))
 }
 
 /// Copies as many records of the rules that have lost their files as fit, and returns their length. Any context.
 pub(crate) fn lapses(buffer: &mut [u8]) -> usize {
     VIEW.with(|view| {
         let lapses = view.map_or(&[][..], |view| &view.lapses);
-        let ends = lapses.iter().take(buffer.len()).enumerate().filter(|(_, byte)| **byte == 0);
+        let ends = lapses
+            .iter()
+            .take(buffer.len())
+            .enumerate()
+            .filter(|(_, byte)| **byte == 0);
         let len = ends.skip(2).step_by(3).last().map_or(0, |(at, _)| at + 1);
-        buffer.iter_mut().zip(lapses).for_each(|(to, from)| *to = *from);
+        buffer
+            .iter_mut()
+            .zip(lapses)
+            .for_each(|(to, from)| *to = *from);
         len
     })
 }
@@ -233,8 +314,14 @@ impl State {
 #[cold]
 pub(crate) fn renew(_inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
-    let State { source, links, moves, .. } = &mut *state;
-    let (Some(source), false) = (source, VIEW.with(|view| view.is_some_and(View::is_current))) else {
+    let State {
+        source,
+        links,
+        moves,
+        ..
+    } = &mut *state;
+    let (Some(source), false) = (source, VIEW.with(|view| view.is_some_and(View::is_current)))
+    else {
         return Ok(());
     };
     let (view, watch) = read_mounts(&source.rules, links, &moves.0)?;
@@ -284,9 +371,16 @@ pub(crate) fn settle_links(_inside: &Sleeper) {
 }
 
 fn resolve_again(targets: &Targets) {
-    let rules = STATE.lock().source.as_ref().map(|source| source.rules.clone());
+    let rules = STATE
+        .lock()
+        .source
+        .as_ref()
+        .map(|source| source.rules.clone());
     if let Some(Err(error)) = rules.map(|rules| resolve(rules, targets)) {
-        pr_warn!("cannot read the mounts for the file rules (error {}); retrying\n", -error.to_errno());
+        pr_warn!(
+            "cannot read the mounts for the file rules (error {}); retrying\n",
+            -error.to_errno()
+        );
     }
 }
 

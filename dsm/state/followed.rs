@@ -30,7 +30,14 @@ fn bits(name: &[u8]) -> u64 {
 
 fn names() -> u64 {
     let of_task = |task: TaskRef<'_>| {
-        ptrmap::read(|held| Some(TASKS.get(task.key(), held)?.each_ref().map(|it| it.load(Ordering::Relaxed))))
+        ptrmap::read(|held| {
+            Some(
+                TASKS
+                    .get(task.key(), held)?
+                    .each_ref()
+                    .map(|it| it.load(Ordering::Relaxed)),
+            )
+        })
     };
     match task::current().and_then(of_task) {
         Some([call, names]) if call == call_signature() => names,
@@ -40,8 +47,13 @@ fn names() -> u64 {
 
 /// The running task follows a link with this target. Sleeps.
 pub(crate) fn add(target: &[u8]) -> Result {
-    let entry = [call_signature(), components(target).fold(names(), |all, name| all | bits(name))];
-    task::current().map_or(Ok(()), |task| TASKS.replace(task.key(), Context::Process, || entry.map(AtomicU64::new)))
+    let entry = [
+        call_signature(),
+        components(target).fold(names(), |all, name| all | bits(name)),
+    ];
+    task::current().map_or(Ok(()), |task| {
+        TASKS.replace(task.key(), Context::Process, || entry.map(AtomicU64::new))
+    })
 }
 
 /// Whether such a link may have led the running task to this name.

@@ -26,8 +26,22 @@ pub(crate) struct Handshake {
 impl Handshake {
     #[inline(always)]
     fn key(&self) -> [u64; 6] {
-        let (Tuple { saddr: [a, b], daddr: [c, d], ports }, [ours, theirs]) = (self.tuple, self.starts);
-        [a, b, c, d, u64::from(ports), u64::from(ours) << 32 | u64::from(theirs)]
+        let (
+            Tuple {
+                saddr: [a, b],
+                daddr: [c, d],
+                ports,
+            },
+            [ours, theirs],
+        ) = (self.tuple, self.starts);
+        [
+            a,
+            b,
+            c,
+            d,
+            u64::from(ports),
+            u64::from(ours) << 32 | u64::from(theirs),
+        ]
     }
 
     #[inline(always)]
@@ -39,9 +53,23 @@ impl Handshake {
     /// A segment with this label may end it. `generation` is that of its verdict, or 0 if that must not be cached.
     #[inline(always)]
     pub(crate) fn set_label(&self, verified: &Verified, generation: u64) {
-        let Label { stream, epoch, snid, scid, mac } = verified.seal.label;
-        let flags = u64::from(verified.is_translated) << 9 | u64::from(stream) << 8 | u64::from(epoch);
-        Self::line().set_both(self.key(), [flags << 48 | u64::from(snid.get()) << 32 | u64::from(scid.0), mac, generation]);
+        let Label {
+            stream,
+            epoch,
+            snid,
+            scid,
+            mac,
+        } = verified.seal.label;
+        let flags =
+            u64::from(verified.is_translated) << 9 | u64::from(stream) << 8 | u64::from(epoch);
+        Self::line().set_both(
+            self.key(),
+            [
+                flags << 48 | u64::from(snid.get()) << 32 | u64::from(scid.0),
+                mac,
+                generation,
+            ],
+        );
     }
 
     /// That label and generation. Rules do not name a client's port, so it has none.
@@ -49,7 +77,16 @@ impl Handshake {
     pub(crate) fn label(&self) -> Option<(Verified, u64)> {
         let [word, mac, generation] = Self::line().behind(&self.key())?;
         let (scid, snid) = (ScId(word as u32), SnId::from_u16((word >> 32) as u16));
-        let label = Label { stream: word >> 56 & 1 != 0, epoch: (word >> 48) as u8, snid, scid, mac };
-        Some((Verified::new(Seal { label, port: 0 }, word >> 57 != 0), generation))
+        let label = Label {
+            stream: word >> 56 & 1 != 0,
+            epoch: (word >> 48) as u8,
+            snid,
+            scid,
+            mac,
+        };
+        Some((
+            Verified::new(Seal { label, port: 0 }, word >> 57 != 0),
+            generation,
+        ))
     }
 }

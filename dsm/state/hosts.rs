@@ -31,22 +31,45 @@ type Patterns = [HostId; MAX_PATTERNS];
 
 static KNOWN: RcuMap<Key, Patterns> = RcuMap::empty();
 /// `None` until the first address.
-static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> = Guarded::new(&lock::HOSTS, None);
+static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> =
+    Guarded::new(&lock::HOSTS, None);
 
 /// The zone's patterns that an address has matched. Any context.
 #[inline(always)]
-pub(crate) fn patterns<'a>(zone: ScId, address: Address, held: &'a Held<'_>) -> impl Iterator<Item = HostId> + 'a {
-    KNOWN.get(Key(address, zone.0), held).map_or(&[][..], |all| all).iter().copied().take_while(|it| *it != HostId::NONE)
+pub(crate) fn patterns<'a>(
+    zone: ScId,
+    address: Address,
+    held: &'a Held<'_>,
+) -> impl Iterator<Item = HostId> + 'a {
+    KNOWN
+        .get(Key(address, zone.0), held)
+        .map_or(&[][..], |all| all)
+        .iter()
+        .copied()
+        .take_while(|it| *it != HostId::NONE)
 }
 
 /// `hosts-set`.
 pub(crate) fn set(bytes: &[u8]) -> Result<(), Refusal> {
     const LEN: usize = 8 * KnownHost::WORDS;
     if bytes.len() % LEN != 0 {
-        return Err(Refusal::HostsLength { found: bytes.len(), each: LEN });
+        return Err(Refusal::HostsLength {
+            found: bytes.len(),
+            each: LEN,
+        });
     }
-    let word = |entry: &[u8], n: usize| entry.get(8 * n..).and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_ne_bytes);
-    apply(bytes.chunks(LEN).map(|entry| KnownHost::decode(core::array::from_fn(|n| word(entry, n)))))
+    let word = |entry: &[u8], n: usize| {
+        entry
+            .get(8 * n..)
+            .and_then(<[u8]>::first_chunk)
+            .copied()
+            .map_or(0, u64::from_ne_bytes)
+    };
+    apply(
+        bytes
+            .chunks(LEN)
+            .map(|entry| KnownHost::decode(core::array::from_fn(|n| word(entry, n)))),
+    )
 }
 
 /// Adds, replaces or removes all entries in their order, or none.
@@ -60,10 +83,20 @@ fn apply(entries: impl Iterator<Item = KnownHost>) -> Result<(), Refusal> {
     for it in entries {
         let (key, is_kept) = (Key(it.address, it.zone), it.patterns[0] != HostId::NONE);
         count += usize::from(is_kept && writer.get(key).is_none());
-        changes.push((key, is_kept.then(|| Prepared::new(key, it.patterns)).transpose()?), GFP_KERNEL)?;
+        changes.push(
+            (
+                key,
+                is_kept
+                    .then(|| Prepared::new(key, it.patterns))
+                    .transpose()?,
+            ),
+            GFP_KERNEL,
+        )?;
     }
     if count > MAX_ADDRESSES {
-        return Err(Refusal::Hosts { most: MAX_ADDRESSES });
+        return Err(Refusal::Hosts {
+            most: MAX_ADDRESSES,
+        });
     }
     for (key, entry) in changes {
         match entry {
@@ -75,8 +108,13 @@ fn apply(entries: impl Iterator<Item = KnownHost>) -> Result<(), Refusal> {
 }
 
 fn for_each(mut f: impl FnMut(&[u64]) -> Result) -> Result {
-    let each = |Key(address, zone), patterns: &Patterns| f(&KnownHost::new(zone, address, *patterns).encode());
-    WRITER.lock().as_ref().map_or(Ok(()), |writer| writer.try_for_each(each))
+    let each = |Key(address, zone), patterns: &Patterns| {
+        f(&KnownHost::new(zone, address, *patterns).encode())
+    };
+    WRITER
+        .lock()
+        .as_ref()
+        .map_or(Ok(()), |writer| writer.try_for_each(each))
 }
 
 /// `hosts-get`.

@@ -41,7 +41,9 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     let is_valid = is_level(level)
         && zones.len() % 8 == 0
         && pairs.len() <= MAX_ZONE_LEVELS
-        && pairs.clone().all(|(scid, level)| scid != 0 && is_level(level));
+        && pairs
+            .clone()
+            .all(|(scid, level)| scid != 0 && is_level(level));
     if !is_valid {
         return Err(EINVAL);
     }
@@ -58,10 +60,11 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
 
 /// Passes them on: the node's level, and then the zones'.
 pub(crate) fn export(sink: &mut Sink) {
-    let words: [u64; MAX_ZONE_LEVELS + 1] = core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {
-        Some(zone) => zone.load(Ordering::Relaxed),
-        None => DEFAULT.load(Ordering::Relaxed).into(),
-    });
+    let words: [u64; MAX_ZONE_LEVELS + 1] =
+        core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {
+            Some(zone) => zone.load(Ordering::Relaxed),
+            None => DEFAULT.load(Ordering::Relaxed).into(),
+        });
     sink.put(kind::LEVELS, &words, &[]);
 }
 

@@ -6,8 +6,8 @@ use super::snid_map::SnIdMap;
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
 use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
 use crate::engine::SnId;
-use crate::sys::handover::{kind, Sink};
 use crate::refusal::Refusal;
+use crate::sys::handover::{kind, Sink};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{Prepared, RcuMap, Writer};
 use core::net::IpAddr;
@@ -46,7 +46,9 @@ fn key(kind: Kind, address: Address, bits: u8) -> Key {
 /// The owner of the longest prefix of this kind that contains an address. Any context.
 pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId> {
     let address = Address::of(address);
-    let [low, high] = lengths(kind, address)?.each_ref().map(|word| word.load(Ordering::Relaxed));
+    let [low, high] = lengths(kind, address)?
+        .each_ref()
+        .map(|word| word.load(Ordering::Relaxed));
     let mut left = u128::from(high) << 64 | u128::from(low);
     while left != 0 {
         let bits = MAX_PREFIX - left.leading_zeros() as u8;
@@ -95,7 +97,9 @@ impl List {
     }
 
     fn keys(&self) -> impl Iterator<Item = Key> + '_ {
-        self.0.iter().map(|&(kind, address, bits)| key(kind, address, bits))
+        self.0
+            .iter()
+            .map(|&(kind, address, bits)| key(kind, address, bits))
     }
 }
 
@@ -142,8 +146,16 @@ impl Networks {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
             for &(kind, address, bits) in list.0.iter() {
                 // Another node may have taken it.
-                if self.owners.get(key(kind, address, bits)).is_some_and(|owner| *owner == snid) {
-                    for part in [&address.0.to_be_bytes()[..], &address.1.to_be_bytes(), &[bits]] {
+                if self
+                    .owners
+                    .get(key(kind, address, bits))
+                    .is_some_and(|owner| *owner == snid)
+                {
+                    for part in [
+                        &address.0.to_be_bytes()[..],
+                        &address.1.to_be_bytes(),
+                        &[bits],
+                    ] {
                         bytes.extend_from_slice(part, GFP_KERNEL)?;
                     }
                     if kind != Kind::Unlisted {

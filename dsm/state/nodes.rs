@@ -12,8 +12,16 @@ use crate::refusal::Refusal;
 use crate::state::keys::{Key, Keys, Ring};
 use crate::state::networks::{self, Kind, List, Networks};
 use crate::sys::sync::lock::{self, Guarded};
-use crate::sys::sync::{ptrmap::Held, rcu::{Prepared, RcuMap, Writer}};
-use crate::sys::{audit, genl::{self, attribute}, prf::KernelPrf, secret::Secret};
+use crate::sys::sync::{
+    ptrmap::Held,
+    rcu::{Prepared, RcuMap, Writer},
+};
+use crate::sys::{
+    audit,
+    genl::{self, attribute},
+    prf::KernelPrf,
+    secret::Secret,
+};
 use crate::text::Text;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -194,7 +202,10 @@ pub(crate) fn own() -> SnId {
 
 /// This node's cluster, if it has been set. Sleeps.
 pub(crate) fn cluster() -> Result<[u8; 16], Refusal> {
-    MAP.lock().as_ref().and_then(|map| map.cluster).ok_or(Refusal::NoCluster)
+    MAP.lock()
+        .as_ref()
+        .and_then(|map| map.cluster)
+        .ok_or(Refusal::NoCluster)
 }
 
 /// A zone on this node.
@@ -268,7 +279,10 @@ fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
 fn prepare(addresses: &[IpAddr], node: Node, into: &mut KVVec<Entry>) -> Result<(), Refusal> {
     let node = Arc::new(node, GFP_KERNEL)?;
     if !node.snid.is_none() {
-        into.push(Entry::Id(Prepared::new(node.snid.get(), node.clone())?), GFP_KERNEL)?;
+        into.push(
+            Entry::Id(Prepared::new(node.snid.get(), node.clone())?),
+            GFP_KERNEL,
+        )?;
     }
     for address in addresses {
         into.push(Entry::new(*address, node.clone())?, GFP_KERNEL)?;
@@ -464,7 +478,8 @@ impl Map {
             &mut entries,
         )?;
         let gone = self.gone(snid, &addresses, &mut entries)?;
-        let lost = before.is_some_and(|record| record.addresses.iter().any(|a| !addresses.contains(a)));
+        let lost =
+            before.is_some_and(|record| record.addresses.iter().any(|a| !addresses.contains(a)));
         let record = Record { addresses, keys };
         self.nodes.insert(snid, record)?;
         for address in gone {
@@ -533,8 +548,15 @@ impl Map {
 
     /// The node after `after` in the order of ids.
     pub(crate) fn next(&mut self, after: u32) -> Option<genl::Node> {
-        let (snid, record) = self.nodes.iter_from(SnId::node(after.checked_add(1)?)?).next()?;
-        let keys = if snid == self.snid { &self.ring.secrets } else { &record.keys };
+        let (snid, record) = self
+            .nodes
+            .iter_from(SnId::node(after.checked_add(1)?)?)
+            .next()?;
+        let keys = if snid == self.snid {
+            &self.ring.secrets
+        } else {
+            &record.keys
+        };
         let key = keys.best(self.ring.active);
         let mut shown = genl::Node {
             snid: snid.get(),

@@ -44,14 +44,19 @@ fn change(id: u64, change: impl FnOnce(&Object)) {
         }
         match OBJECTS.get(id as usize, held) {
             Some(object) => change(object),
-            None => kernel::pr_warn_once!("out of memory recording the zone of a file; it counts as older than the policy\n"),
+            None => kernel::pr_warn_once!(
+                "out of memory recording the zone of a file; it counts as older than the policy\n"
+            ),
         }
     });
 }
 
 /// Who has created an object. Any context.
 pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
-    match OBJECTS.get(id as usize, held).map(|it| ScId(it.creator.load(Ordering::Relaxed))) {
+    match OBJECTS
+        .get(id as usize, held)
+        .map(|it| ScId(it.creator.load(Ordering::Relaxed)))
+    {
         None | Some(ScId::KERNEL) => Creator::Unknown,
         Some(zone) => Creator::Zone(zone),
     }
@@ -61,7 +66,10 @@ pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
 pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     let mut is_set = false;
     change(id, |object| {
-        let before = object.creator.compare_exchange(0, zone.0, Ordering::Relaxed, Ordering::Relaxed);
+        let before =
+            object
+                .creator
+                .compare_exchange(0, zone.0, Ordering::Relaxed, Ordering::Relaxed);
         is_set = before.is_ok() || before == Err(zone.0);
         if before.is_ok() {
             object.user.store(user, Ordering::Relaxed);
@@ -76,7 +84,12 @@ pub(crate) fn release_defaults(user: u32) {
     for bucket in 0..BUCKETS {
         OBJECTS.with_bucket(bucket, |_, object| {
             if object.user.load(Ordering::Relaxed) == user {
-                let _ = object.creator.compare_exchange(ScId::DEFAULT.0, 0, Ordering::Relaxed, Ordering::Relaxed);
+                let _ = object.creator.compare_exchange(
+                    ScId::DEFAULT.0,
+                    0,
+                    Ordering::Relaxed,
+                    Ordering::Relaxed,
+                );
             }
         });
     }
@@ -85,8 +98,15 @@ pub(crate) fn release_defaults(user: u32) {
 /// The zones into whose containers an engine has mounted a file, or the kernel in place of none. Any context.
 pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
     // A FUSE server chooses its inodes' numbers. Records of handover version 3 have no device.
-    let object = OBJECTS.get(inode.id as usize, held).filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
-    object.map_or([ScId::KERNEL; 4], |object| object.given.each_ref().map(|it| ScId(it.load(Ordering::Relaxed))))
+    let object = OBJECTS
+        .get(inode.id as usize, held)
+        .filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
+    object.map_or([ScId::KERNEL; 4], |object| {
+        object
+            .given
+            .each_ref()
+            .map(|it| ScId(it.load(Ordering::Relaxed)))
+    })
 }
 
 /// Adds a zone to those. Any context.
@@ -106,7 +126,9 @@ pub(crate) fn give(inode: &Inode, zone: ScId) {
 /// A file system is gone, and the next one may get its device and its inodes' numbers. Sleeps.
 pub(crate) fn forget_device(device: u32) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
-    let choose = |key: &ptrmap::Object<'_>, object: &Object| (object.device.load(Ordering::Relaxed) == device).then(|| key.key());
+    let choose = |key: &ptrmap::Object<'_>, object: &Object| {
+        (object.device.load(Ordering::Relaxed) == device).then(|| key.key())
+    };
     OBJECTS.pick(0..BUCKETS, choose, |key| forget(key as u64));
 }
 
@@ -120,15 +142,29 @@ pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) 
 
 /// That is now on the file's disk. Any context.
 pub(crate) fn marked(id: u64) {
-    let is_unused = |object: &Object| [&object.creator, &object.given[0]].iter().all(|it| it.load(Ordering::Relaxed) == 0);
+    let is_unused = |object: &Object| {
+        [&object.creator, &object.given[0]]
+            .iter()
+            .all(|it| it.load(Ordering::Relaxed) == 0)
+    };
     OBJECTS.remove_if(id as usize, is_unused);
 }
 
 /// The confined zone that has made a file; the kernel if none has, and `None` if its file system cannot tell. Sleeps.
 pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
     // In this order, because the record is dropped after the mark is written.
-    let recorded = ptrmap::read(|held| Some(OBJECTS.get(file.dentry().inode(held)?.id as usize, held)?.maker.load(Ordering::Relaxed)));
-    recorded.filter(|zone| *zone != 0).or_else(|| file.mark(inside)).map(ScId)
+    let recorded = ptrmap::read(|held| {
+        Some(
+            OBJECTS
+                .get(file.dentry().inode(held)?.id as usize, held)?
+                .maker
+                .load(Ordering::Relaxed),
+        )
+    });
+    recorded
+        .filter(|zone| *zone != 0)
+        .or_else(|| file.mark(inside))
+        .map(ScId)
 }
 
 /// An object is gone. Any context.
@@ -144,11 +180,32 @@ impl Entry for Object {
     fn export(&self, kind: u32, id: u64, sink: &mut Sink) {
         let load = |field: &AtomicU32| u64::from(field.load(Ordering::Relaxed));
         let [a, b, c, d] = self.given.each_ref().map(load);
-        sink.put(kind, &[id, load(&self.creator), load(&self.user), a, b, c, d, load(&self.device), load(&self.maker)], &[]);
+        sink.put(
+            kind,
+            &[
+                id,
+                load(&self.creator),
+                load(&self.user),
+                a,
+                b,
+                c,
+                d,
+                load(&self.device),
+                load(&self.maker),
+            ],
+            &[],
+        );
     }
 
     fn import(record: &Record<'_>) -> Self {
-        let [_, creator, user, given @ .., device, maker] = record.first::<9>().map(|word| AtomicU32::new(word as u32));
-        Self { creator, user, given, device, maker }
+        let [_, creator, user, given @ .., device, maker] =
+            record.first::<9>().map(|word| AtomicU32::new(word as u32));
+        Self {
+            creator,
+            user,
+            given,
+            device,
+            maker,
+        }
     }
 }

@@ -36,7 +36,11 @@ pub(crate) fn exit() {
 
 impl<const BUCKETS: usize> Owners<BUCKETS> {
     const fn new(name: &'static str) -> Self {
-        Self { zones: PtrMap::new(Size::Others), lost: AtomicUsize::new(NONE), name }
+        Self {
+            zones: PtrMap::new(Size::Others),
+            lost: AtomicUsize::new(NONE),
+            name,
+        }
     }
 
     fn is_lost(&self, object: usize) -> bool {
@@ -56,7 +60,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         if known {
             return Ok(());
         }
-        self.zones.insert(object, context, || AtomicU32::new(scid.0))
+        self.zones
+            .insert(object, context, || AtomicU32::new(scid.0))
     }
 
     /// It is this zone's. Any context.
@@ -64,7 +69,11 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         if self.try_set(object, scid, Context::Atomic).is_ok() || self.is_lost(object) {
             return;
         }
-        let scope = if self.lost.compare_exchange(NONE, object, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        let scope = if self
+            .lost
+            .compare_exchange(NONE, object, Ordering::Relaxed, Ordering::Relaxed)
+            .is_ok()
+        {
             "the running program"
         } else {
             self.lost.store(MANY, Ordering::Relaxed);
@@ -88,7 +97,9 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         self.zones.remove(object);
         if self.lost.load(Ordering::Relaxed) == object {
             // It fails if another entry has been lost meanwhile.
-            let _ = self.lost.compare_exchange(object, NONE, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self
+                .lost
+                .compare_exchange(object, NONE, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 }
@@ -111,7 +122,11 @@ impl Entry for AtomicU32 {
 
 /// Passes on which entries the tables have lost.
 pub(crate) fn export(sink: &mut Sink) {
-    sink.put(kind::LOST_OWNERS, &[&FILES.lost, &CREDS.lost].map(|it| it.load(Ordering::Relaxed) as u64), &[]);
+    sink.put(
+        kind::LOST_OWNERS,
+        &[&FILES.lost, &CREDS.lost].map(|it| it.load(Ordering::Relaxed) as u64),
+        &[],
+    );
 }
 
 /// Takes that.

@@ -5,8 +5,8 @@
 
 use super::{files, nodes, signers};
 use crate::engine::{release::Release, Image, Mode, Moment, Phase, Policy, PolicyMeta, ScId, SnId};
-use crate::sys::handover::{kind, Record, Sink};
 use crate::refusal::Refusal;
+use crate::sys::handover::{kind, Record, Sink};
 use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::sync::{ptrmap::Held, rcu::RcuCell};
 use crate::sys::{clock, hosts, params, revoke::Stay, transit};
@@ -89,9 +89,17 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
 
 /// The ScID of an owner's socket on a local port: the port's label, or else the owner's.
 #[inline(always)]
-pub(crate) fn socket_scid(policy: Option<&Policy<'_>>, owner: ScId, protocol: u8, port: u16) -> ScId {
-    let policy = policy.filter(|policy| policy.meta().has_socket_labels() && port != 0 && !owner.is_exempt());
-    policy.and_then(|policy| policy.socket_label(protocol, port)).map_or(owner, |(scid, _rule)| scid)
+pub(crate) fn socket_scid(
+    policy: Option<&Policy<'_>>,
+    owner: ScId,
+    protocol: u8,
+    port: u16,
+) -> ScId {
+    let policy = policy
+        .filter(|policy| policy.meta().has_socket_labels() && port != 0 && !owner.is_exempt());
+    policy
+        .and_then(|policy| policy.socket_label(protocol, port))
+        .map_or(owner, |(scid, _rule)| scid)
 }
 
 /// What the conditions of rules are held against.
@@ -168,7 +176,9 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     // From the comparison with what is in force to the swap nobody else may install.
     let mut stay = INSTALL.lock();
     if *meta.cluster() != nodes::cluster()? {
-        return Err(Refusal::OtherCluster { found: *meta.cluster() });
+        return Err(Refusal::OtherCluster {
+            found: *meta.cluster(),
+        });
     }
     let in_force = version();
     // A boot policy has version 0, and can only be the first.
@@ -216,7 +226,9 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         return Err(Refusal::NoSnid);
     }
     // A boot policy has version 0, under which every old release would be valid.
-    release.check(&cluster, snid, version().max(params::min_version())).map_err(|error| Refusal::Release { error })?;
+    release
+        .check(&cluster, snid, version().max(params::min_version()))
+        .map_err(|error| Refusal::Release { error })?;
     trusted.verify_release(bytes, signature)?;
     *stay = None;
     pr_notice!("the signers have released node {snid}: the module may be unloaded\n");
@@ -240,8 +252,21 @@ pub(crate) fn export(sink: &mut Sink) {
     if image.resize(len, 0, GFP_KERNEL).is_err() {
         return sink.fail(ENOMEM);
     }
-    IN_FORCE.with(|active| image.iter_mut().zip(active.map_or(&[][..], |it| &it.image)).for_each(|(to, from)| *to = *from));
-    sink.put(kind::POLICY, &[phase().number().into(), epoch(), PINNED_SNID.load(Ordering::Relaxed).into()], &image);
+    IN_FORCE.with(|active| {
+        image
+            .iter_mut()
+            .zip(active.map_or(&[][..], |it| &it.image))
+            .for_each(|(to, from)| *to = *from)
+    });
+    sink.put(
+        kind::POLICY,
+        &[
+            phase().number().into(),
+            epoch(),
+            PINNED_SNID.load(Ordering::Relaxed).into(),
+        ],
+        &image,
+    );
 }
 
 /// Takes them. The predecessor has verified the signatures.
@@ -270,7 +295,12 @@ pub(crate) fn allow_unloading() {
 }
 
 /// Makes a validated image the active policy, and returns its version.
-fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<Stay>) -> Result<u64, Refusal> {
+fn activate(
+    image: KVVec<u8>,
+    meta: PolicyMeta,
+    epoch: u64,
+    stay: &mut Option<Stay>,
+) -> Result<u64, Refusal> {
     // With `hooks_only`, nothing would unregister these hooks at unload.
     if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
@@ -283,7 +313,8 @@ fn activate(image: KVVec<u8>, meta: PolicyMeta, epoch: u64, stay: &mut Option<St
     // INVARIANT: `meta` is of this very image, which nobody can change any more.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
     // The last step that can fail.
-    files::activate(&Policy::from_validated(&next.image, &next.meta)).map_err(|_| Refusal::NoMemory)?;
+    files::activate(&Policy::from_validated(&next.image, &next.meta))
+        .map_err(|_| Refusal::NoMemory)?;
     TIME.store(clock::now(), Ordering::Relaxed);
     // First, because the next statement waits for a grace period in which the new policy applies.
     HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);

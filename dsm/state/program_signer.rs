@@ -9,7 +9,8 @@ use crate::sys::{cms, errors};
 use kernel::prelude::*;
 
 /// The key, and its certificate for a successor.
-static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> = Guarded::new(&lock::PROGRAMS, None);
+static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> =
+    Guarded::new(&lock::PROGRAMS, None);
 
 /// Sets the key from an X.509 certificate in DER.
 pub(crate) fn set(certificate: &[u8]) -> Result {
@@ -25,7 +26,12 @@ pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
     if brings_certificates(signature) != Some(false) {
         return Err(errors::bad_message());
     }
-    SIGNER.lock().as_ref().ok_or(EINVAL)?.0.verify(data, signature)
+    SIGNER
+        .lock()
+        .as_ref()
+        .ok_or(EINVAL)?
+        .0
+        .verify(data, signature)
 }
 
 /// Drops the key, when no hook and no command runs any more.

@@ -9,9 +9,9 @@ use crate::engine::counting::{self, BusyCounts, Counts, Lane, LANES};
 use crate::engine::outside::Address;
 use crate::engine::records::{header, kind, process, FlowKey, Verdict};
 use crate::engine::Peer;
-use crate::sys::{count, prf};
 use crate::sys::sync::lock;
 use crate::sys::sync::ptrmap::{self, Held};
+use crate::sys::{count, prf};
 use core::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
@@ -59,7 +59,10 @@ pub(crate) fn period() -> u16 {
 /// The hash of a key.
 #[inline(always)]
 pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
-    counting::hash(SEED.each_ref().map(|word| word.load(Ordering::Relaxed)), key)
+    counting::hash(
+        SEED.each_ref().map(|word| word.load(Ordering::Relaxed)),
+        key,
+    )
 }
 
 #[inline(always)]
@@ -113,10 +116,16 @@ pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
         }
         Some(Ticket(switches << 18 | (table << 16 | slot) as u64))
     };
-    let plain = FlowKey { address: Address(0, 0), client_port: 0, ..*key };
+    let plain = FlowKey {
+        address: Address(0, 0),
+        client_port: 0,
+        ..*key
+    };
     let ticket = match key.verdict {
         // Without room for the address, the count of the zones is still right.
-        Verdict::Allowed if key.address != plain.address => add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain)),
+        Verdict::Allowed if key.address != plain.address => {
+            add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain))
+        }
         Verdict::Allowed => add(ALLOWED, &plain),
         _ if key.source == Peer::OUTSIDE => add(REFUSED_FROM_OUTSIDE, key),
         _ => add(REFUSED_FROM_ZONES, key),
@@ -207,7 +216,12 @@ impl Tables {
     }
 
     fn lost(&self) -> [u64; 2] {
-        [0, 1].map(|kind| self.lost.iter().map(|lane| lane.0[kind].load(Ordering::Relaxed)).sum())
+        [0, 1].map(|kind| {
+            self.lost
+                .iter()
+                .map(|lane| lane.0[kind].load(Ordering::Relaxed))
+                .sum()
+        })
     }
 
     fn is_empty(&self) -> bool {
@@ -223,9 +237,12 @@ impl Tables {
         for table in &self.flows {
             table.drain(|key, count| push(reply, kind::FLOW, [key, &[count]]))?;
         }
-        self.rules.drain(|key, _| push(reply, kind::RULE, [key, &[]]))?;
-        self.processes.drain(|key, _| push(reply, kind::PROCESS, [key, &[]]))?;
-        self.ports.drain(|key, _| push(reply, kind::PORT, [key, &[]]))?;
+        self.rules
+            .drain(|key, _| push(reply, kind::RULE, [key, &[]]))?;
+        self.processes
+            .drain(|key, _| push(reply, kind::PROCESS, [key, &[]]))?;
+        self.ports
+            .drain(|key, _| push(reply, kind::PORT, [key, &[]]))?;
         if self.lost() != [0; 2] {
             push(reply, kind::LOST, [&self.lost(), &[]])?;
             for lost in self.lost.iter().flat_map(|lane| &lane.0) {

@@ -6,12 +6,15 @@
 
 use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
-use crate::sys::handover::{kind, Sink};
 use crate::refusal::{errno, Refusal};
 use crate::sys::cms;
+use crate::sys::handover::{kind, Sink};
 use crate::sys::sync::lock::{self, Guarded};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use kernel::{alloc::{KVVec, KVec}, prelude::*};
+use kernel::{
+    alloc::{KVVec, KVec},
+    prelude::*,
+};
 
 /// Who signs policies; none without an anchor.
 pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
@@ -142,11 +145,20 @@ pub(crate) fn export(sink: &mut Sink) {
 /// Takes a set that the predecessor has verified.
 pub(crate) fn import(set: &[u8]) -> Result<(), Refusal> {
     let next = parse(set)?;
-    SIGNERS.lock().as_mut().ok_or(Refusal::NoAnchor)?.adopt(set, &next, keys_of(&next)?)
+    SIGNERS
+        .lock()
+        .as_mut()
+        .ok_or(Refusal::NoAnchor)?
+        .adopt(set, &next, keys_of(&next)?)
 }
 
 impl Signers {
-    fn adopt(&mut self, set: &[u8], next: &SignerSet<'_>, keys: KVec<cms::Signer>) -> Result<(), Refusal> {
+    fn adopt(
+        &mut self,
+        set: &[u8],
+        next: &SignerSet<'_>,
+        keys: KVec<cms::Signer>,
+    ) -> Result<(), Refusal> {
         let mut copy = KVVec::new();
         copy.extend_from_slice(set, GFP_KERNEL)?;
         self.set = copy;

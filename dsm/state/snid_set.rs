@@ -15,12 +15,16 @@ impl SnIdSet {
 
     #[inline]
     fn bit(&self, snid: SnId) -> Option<(&AtomicU64, u64)> {
-        Some((self.0.get(snid.get() as usize / 64)?, 1 << (snid.get() % 64)))
+        Some((
+            self.0.get(snid.get() as usize / 64)?,
+            1 << (snid.get() % 64),
+        ))
     }
 
     #[inline]
     pub(crate) fn contains(&self, snid: SnId) -> bool {
-        self.bit(snid).is_some_and(|(word, bit)| word.load(Ordering::Acquire) & bit != 0)
+        self.bit(snid)
+            .is_some_and(|(word, bit)| word.load(Ordering::Acquire) & bit != 0)
     }
 
     /// Adds or removes a node.
@@ -34,8 +38,12 @@ impl SnIdSet {
 
     /// The members, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = SnId> + '_ {
-        let words = (0..).zip(&self.0).filter(|(_, word)| word.load(Ordering::Relaxed) != 0);
+        let words = (0..)
+            .zip(&self.0)
+            .filter(|(_, word)| word.load(Ordering::Relaxed) != 0);
         let candidates = words.flat_map(|(index, _)| (0..64).map(move |bit| index * 64 + bit));
-        candidates.filter_map(SnId::node).filter(|snid| self.contains(*snid))
+        candidates
+            .filter_map(SnId::node)
+            .filter(|snid| self.contains(*snid))
     }
 }

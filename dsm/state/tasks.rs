@@ -115,7 +115,8 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     let Some(parent) = task::current() else {
         return Ok(());
     };
-    let (scid, is_container) = ptrmap::read(|held| (scid(parent, held), is_container(parent, held)));
+    let (scid, is_container) =
+        ptrmap::read(|held| (scid(parent, held), is_container(parent, held)));
     set(child, scid, Context::Process)?;
     if is_container {
         set_container(child, true);
@@ -125,7 +126,9 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
 
 /// Whether a task, or an ancestor, entered its zone while that had a container selector.
 pub(crate) fn is_container(task: TaskRef<'_>, held: &Held<'_>) -> bool {
-    TASKS.get(task.key(), held).is_some_and(|entry| entry.is_container.load(Ordering::Relaxed))
+    TASKS
+        .get(task.key(), held)
+        .is_some_and(|entry| entry.is_container.load(Ordering::Relaxed))
 }
 
 /// Records that for a task that has just entered a zone.
@@ -183,8 +186,20 @@ pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for Task {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        let (scid, pending) = (self.scid.load(Ordering::Relaxed), self.pending.load(Ordering::Relaxed));
-        sink.put(kind, &[object, scid.into(), pending, self.is_container.load(Ordering::Relaxed).into()], &[]);
+        let (scid, pending) = (
+            self.scid.load(Ordering::Relaxed),
+            self.pending.load(Ordering::Relaxed),
+        );
+        sink.put(
+            kind,
+            &[
+                object,
+                scid.into(),
+                pending,
+                self.is_container.load(Ordering::Relaxed).into(),
+            ],
+            &[],
+        );
     }
 
     fn import(record: &Record<'_>) -> Self {

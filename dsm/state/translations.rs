@@ -18,7 +18,8 @@ impl Translation {
     fn line(&self) -> &'static SeqCell<17> {
         // The old label's MAC differs between flows. The index is below the table's length.
         let [a, b, c, ..] = self.0;
-        &RESEALED[((a ^ b ^ c).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - LINES.ilog2())) as usize]
+        &RESEALED[((a ^ b ^ c).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - LINES.ilog2()))
+            as usize]
     }
 
     /// The new label, if it is cached.

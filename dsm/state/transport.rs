@@ -41,7 +41,11 @@ pub(crate) fn is_settled(snid: SnId) -> bool {
 
 /// Passes on the settings of `transport-set`, and the verified paths.
 pub(crate) fn export(sink: &mut Sink) {
-    let settings = [packet::label_option().into(), PROBING.load(Ordering::Relaxed).into(), transit::is_fetching().into()];
+    let settings = [
+        packet::label_option().into(),
+        PROBING.load(Ordering::Relaxed).into(),
+        transit::is_fetching().into(),
+    ];
     sink.put(kind::TRANSPORT, &settings, &[]);
     for (index, word) in (0..).zip(&VERIFIED.0) {
         sink.put(kind::VERIFIED, &[index, word.load(Ordering::Relaxed)], &[]);

@@ -12,10 +12,10 @@ use crate::engine::flow::udp::{Aging, Endpoint, Event, Fate, Side, UdpFlow, LIFE
 use crate::engine::outside::Address;
 use crate::engine::Prf;
 use crate::sys::handover::{kind, Record, Sink, Table};
-use crate::sys::{count, params};
 use crate::sys::prf::{self, KernelPrf};
 use crate::sys::sync::ptrmap::{self, Held, Object, PtrMap};
 use crate::sys::sync::size::Size;
+use crate::sys::{count, params};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::prelude::*;
 
@@ -36,7 +36,8 @@ static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 /// Draws the seed of the keys; before any hook runs.
 pub(crate) fn init() {
     const { assert!(ptrmap::entry_bytes::<Further>() <= params::FLOW_BYTES) };
-    SEED.iter().for_each(|word| word.store(prf::random(), Relaxed));
+    SEED.iter()
+        .for_each(|word| word.store(prf::random(), Relaxed));
 }
 
 /// Frees the table; no hook runs any more.
@@ -72,7 +73,11 @@ pub(crate) fn further<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Opti
 /// A socket's flow with a peer.
 #[inline(always)]
 pub(crate) fn find<'a>(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
-    if udp.first.state.is_with(peer) { Some(&udp.first) } else { further(udp, peer, held) }
+    if udp.first.state.is_with(peer) {
+        Some(&udp.first)
+    } else {
+        further(udp, peer, held)
+    }
 }
 
 /// What is known about a socket and a peer.
@@ -96,7 +101,12 @@ impl<'a> Pair<'a> {
 
     /// The same, if the caller has looked for a [`candidate`].
     #[inline(always)]
-    pub(crate) fn with(udp: &'a Udp, (address, port): Endpoint, candidate: Option<&'a Flow>, held: &'a Held<'_>) -> Self {
+    pub(crate) fn with(
+        udp: &'a Udp,
+        (address, port): Endpoint,
+        candidate: Option<&'a Flow>,
+        held: &'a Held<'_>,
+    ) -> Self {
         let flow = match candidate {
             _ if udp.first.state.is_with((address, port)) => Some(&udp.first),
             Some(flow) if flow.state.is_with((address, port)) => Some(flow),
@@ -104,10 +114,18 @@ impl<'a> Pair<'a> {
         };
         let side = match flow {
             Some(flow) => flow.state.side(clock::now()),
-            None if clock::now() < INHERITED_UNTIL.load(Relaxed) => inherited_side(udp, address, port, held),
+            None if clock::now() < INHERITED_UNTIL.load(Relaxed) => {
+                inherited_side(udp, address, port, held)
+            }
             None => None,
         };
-        Self { udp, address, port, flow, side }
+        Self {
+            udp,
+            address,
+            port,
+            flow,
+            side,
+        }
     }
 
     /// Whether the socket has sent to a group on the peer's port, whose members may all answer.
@@ -147,15 +165,30 @@ pub(crate) fn sends_to_group(udp: &Udp, port: u16, held: &Held<'_>) {
 }
 
 #[inline(never)]
-fn insert<'a>(udp: &Udp, address: Address, port: u16, event: Event, held: &'a Held<'_>) -> Option<&'a Flow> {
+fn insert<'a>(
+    udp: &Udp,
+    address: Address,
+    port: u16,
+    event: Event,
+    held: &'a Held<'_>,
+) -> Option<&'a Flow> {
     let (peer, key) = ((address, port), key(udp, (address, port)));
     if !udp.has_further.load(Relaxed) {
         udp.has_further.store(true, Relaxed);
     }
     let has_room = Size::Flows.estimate() < params::flows() || evict_near(key, event);
-    let entry = || Further { flow: Flow::new(UdpFlow::of(peer, clock::now())), socket: udp.key };
-    let entry = if has_room { FURTHER.get_or_insert(key, entry, held) } else { None };
-    let flow = entry.map(|entry| &entry.flow).filter(|flow| flow.state.is_with(peer));
+    let entry = || Further {
+        flow: Flow::new(UdpFlow::of(peer, clock::now())),
+        socket: udp.key,
+    };
+    let entry = if has_room {
+        FURTHER.get_or_insert(key, entry, held)
+    } else {
+        None
+    };
+    let flow = entry
+        .map(|entry| &entry.flow)
+        .filter(|flow| flow.state.is_with(peer));
     if flow.is_none() {
         counters::add(Counted::FlowsEvicted);
     }
@@ -169,7 +202,11 @@ fn evict_near(key: usize, event: Event) -> bool {
     // A table with a low limit has few flows in each bucket.
     for index in first..first + 16 {
         FURTHER.with_bucket(index % BUCKETS, |object, Further { flow, .. }| {
-            oldest = oldest.max(event.displaces(flow.state.side(now)).then(|| (flow.state.idle(now), object.key())));
+            oldest = oldest.max(
+                event
+                    .displaces(flow.state.side(now))
+                    .then(|| (flow.state.idle(now), object.key())),
+            );
         });
         if let Some((_, key)) = oldest {
             counters::add(Counted::FlowsEvicted);
@@ -190,15 +227,22 @@ pub(crate) fn age(now: u32) {
     let fate = |key_of_flow, Further { flow, socket }: &Further| {
         let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
         match aging.fate(&flow.state) {
-            _ if *socket != 0 && !ptrmap::read(|held| sockets::udp_at(*socket, held).is_some_and(is_owner)) => Fate::Expired,
-            Fate::Evicted if flow.state.side(now) == Some(Side::Client) => of_clients.fate(&flow.state),
+            _ if *socket != 0
+                && !ptrmap::read(|held| sockets::udp_at(*socket, held).is_some_and(is_owner)) =>
+            {
+                Fate::Expired
+            }
+            Fate::Evicted if flow.state.side(now) == Some(Side::Client) => {
+                of_clients.fate(&flow.state)
+            }
             fate => fate,
         }
     };
     let mut clients = 0;
     let choose = |object: &Object<'_>, entry: &Further| {
         let fate = fate(object.key(), entry);
-        clients += usize::from(fate == Fate::Kept && entry.flow.state.side(now) == Some(Side::Client));
+        clients +=
+            usize::from(fate == Fate::Kept && entry.flow.state.side(now) == Some(Side::Client));
         (fate != Fate::Kept).then(|| (object.key(), fate))
     };
     FURTHER.pick(aging.buckets(BUCKETS), choose, |(key, chosen)| {
@@ -206,7 +250,10 @@ pub(crate) fn age(now: u32) {
             counters::add(Counted::FlowsEvicted);
         }
     });
-    CLIENTS.store((clients * BUCKETS / aging.buckets(BUCKETS).len().max(1)) as u64, Relaxed);
+    CLIENTS.store(
+        (clients * BUCKETS / aging.buckets(BUCKETS).len().max(1)) as u64,
+        Relaxed,
+    );
 }
 
 /// Version 2 of the handover has only a keyed hash of each flow. Those stay in the table under that hash until they expire.
@@ -217,9 +264,18 @@ const INHERITED: u64 = 1 << 63;
 
 #[cold]
 fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>) -> Option<Side> {
-    let [low, high] = INHERITED_KEY.each_ref().map(|word| u128::from(word.load(Relaxed)));
-    let hash = KernelPrf::siphash_u64x4(&(high << 64 | low).to_le_bytes(), [udp.id, a, b, port.into()]);
-    FURTHER.get(((hash | INHERITED) & !0xFF) as usize, held)?.flow.state.side(clock::now())
+    let [low, high] = INHERITED_KEY
+        .each_ref()
+        .map(|word| u128::from(word.load(Relaxed)));
+    let hash = KernelPrf::siphash_u64x4(
+        &(high << 64 | low).to_le_bytes(),
+        [udp.id, a, b, port.into()],
+    );
+    FURTHER
+        .get(((hash | INHERITED) & !0xFF) as usize, held)?
+        .flow
+        .state
+        .side(clock::now())
 }
 
 /// The table, for a successor. The function `key` is thus part of the format. Traffic sets its size, so what does not fit is
@@ -237,7 +293,11 @@ impl Table for Passed {
             if count < 1 << 18 {
                 FURTHER.with_bucket(index, |object, Further { flow, socket }| {
                     let [state, idle, high, low] = flow.state.to_words(clock::now());
-                    sink.put(kind, &[object.key() as u64, *socket as u64, state, idle, high, low], &[]);
+                    sink.put(
+                        kind,
+                        &[object.key() as u64, *socket as u64, state, idle, high, low],
+                        &[],
+                    );
                     count += 1;
                 });
             }
@@ -246,16 +306,32 @@ impl Table for Passed {
 
     fn import(&self, record: &Record<'_>) -> Result {
         let [key, socket, state @ ..] = record.first::<6>();
-        let entry = Further { flow: Flow::new(UdpFlow::from_words(state, clock::now())), socket: socket as usize };
+        let entry = Further {
+            flow: Flow::new(UdpFlow::from_words(state, clock::now())),
+            socket: socket as usize,
+        };
         FURTHER.adopt(key as usize, entry).or(Ok(()))
     }
 }
 
 /// Passes on the keys of both hashes, the limit, and how many flows there were.
 pub(crate) fn export(sink: &mut Sink) {
-    let [a, b, low, high] = [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
+    let [a, b, low, high] =
+        [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
     let left = INHERITED_UNTIL.load(Relaxed).saturating_sub(clock::now());
-    sink.put(kind::FLOW_KEYS, &[low, high, left.into(), a, b, params::flows(), Size::Flows.exact()], &[]);
+    sink.put(
+        kind::FLOW_KEYS,
+        &[
+            low,
+            high,
+            left.into(),
+            a,
+            b,
+            params::flows(),
+            Size::Flows.exact(),
+        ],
+        &[],
+    );
 }
 
 /// Takes them, or a record of version 2.
@@ -264,18 +340,45 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
     if record.kind == kind::REPLY {
         let [is_server, _, hash] = record.first();
         let flow = UdpFlow::of((ANYWHERE, 0), 0);
-        flow.apply(if is_server != 0 { Event::Receive } else { Event::Send }, None, 0);
+        flow.apply(
+            if is_server != 0 {
+                Event::Receive
+            } else {
+                Event::Send
+            },
+            None,
+            0,
+        );
         let ([state, ..], key) = (flow.to_words(0), hash & !0xFF);
-        let is_new = hash & INHERITED != 0 && ptrmap::read(|held| FURTHER.get(key as usize, held).is_none());
-        return if is_new { Passed.import(&Record { words: &[key, 0, state], ..*record }) } else { Ok(()) };
+        let is_new =
+            hash & INHERITED != 0 && ptrmap::read(|held| FURTHER.get(key as usize, held).is_none());
+        return if is_new {
+            Passed.import(&Record {
+                words: &[key, 0, state],
+                ..*record
+            })
+        } else {
+            Ok(())
+        };
     }
     let is_current = record.kind == kind::FLOW_KEYS;
-    INHERITED_KEY.iter().zip([low, high]).for_each(|(to, from)| to.store(from, Relaxed));
-    INHERITED_UNTIL.store(clock::now() + if is_current { left as u32 } else { LIFETIME }, Relaxed);
+    INHERITED_KEY
+        .iter()
+        .zip([low, high])
+        .for_each(|(to, from)| to.store(from, Relaxed));
+    INHERITED_UNTIL.store(
+        clock::now() + if is_current { left as u32 } else { LIFETIME },
+        Relaxed,
+    );
     if is_current {
-        SEED.iter().zip([a, b]).for_each(|(to, from)| to.store(from, Relaxed));
+        SEED.iter()
+            .zip([a, b])
+            .for_each(|(to, from)| to.store(from, Relaxed));
         params::set_flows(limit);
-        count::add_many(Counted::FlowsEvicted as u32, flows.saturating_sub(Size::Flows.exact()));
+        count::add_many(
+            Counted::FlowsEvicted as u32,
+            flows.saturating_sub(Size::Flows.exact()),
+        );
     }
     Ok(())
 }

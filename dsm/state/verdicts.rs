@@ -33,15 +33,29 @@ pub(crate) struct Service([u64; 3]);
 impl Service {
     /// Packets from a zone on a node to the sockets of an owner. `port` is the server's.
     #[inline(always)]
-    pub(crate) fn of_packets(generation: u64, kind: Kind, source: Peer, owner: ScId, port: u16) -> Self {
+    pub(crate) fn of_packets(
+        generation: u64,
+        kind: Kind,
+        source: Peer,
+        owner: ScId,
+        port: u16,
+    ) -> Self {
         let what = u64::from(source.snid.get()) << 32 | (kind as u64) << 16 | u64::from(port);
-        Self([generation, u64::from(source.scid.0) << 32 | u64::from(owner.0), what])
+        Self([
+            generation,
+            u64::from(source.scid.0) << 32 | u64::from(owner.0),
+            what,
+        ])
     }
 
     /// A zone's calls on the sockets of a ScID.
     #[inline(always)]
     pub(crate) fn of_calls(generation: u64, subject: ScId, target: ScId) -> Self {
-        Self([generation, u64::from(subject.0) << 32 | u64::from(target.0), 0])
+        Self([
+            generation,
+            u64::from(subject.0) << 32 | u64::from(target.0),
+            0,
+        ])
     }
 
     #[inline(always)]
@@ -65,7 +79,9 @@ impl Service {
     fn set(self, value: [u64; 2]) {
         let ([first, second], [generation, ..]) = (self.lines(), self.0);
         let is_taken = first.0.is(&[generation]) && !first.0.is(&self.0);
-        if is_taken { second } else { first }.0.set_both(self.0, value);
+        if is_taken { second } else { first }
+            .0
+            .set_both(self.0, value);
     }
 
     /// The bits of the socket permissions that have been granted, and need not be logged.
@@ -82,7 +98,10 @@ impl Service {
     /// The verdict on its packets, if that is cached.
     #[inline(always)]
     pub(crate) fn permit(&self) -> Option<Permit> {
-        self.get().map(|[word, ticket]| Permit { word, ticket: Ticket(ticket) })
+        self.get().map(|[word, ticket]| Permit {
+            word,
+            ticket: Ticket(ticket),
+        })
     }
 
     /// Caches it.
@@ -112,14 +131,23 @@ impl Permit {
 
     /// `needs_tunnel`: only if they come through the tunnel.
     pub(crate) fn new(decision: Decision, needs_tunnel: bool) -> Self {
-        let flags = if decision.audit { Self::LOGGED } else { 0 } | if needs_tunnel { Self::NEEDS_TUNNEL } else { 0 };
-        Self { word: u64::from(decision.rule) << 32 | flags | u64::from(decision.reason.number()), ticket: Ticket::NONE }
+        let flags = if decision.audit { Self::LOGGED } else { 0 }
+            | if needs_tunnel { Self::NEEDS_TUNNEL } else { 0 };
+        Self {
+            word: u64::from(decision.rule) << 32 | flags | u64::from(decision.reason.number()),
+            ticket: Ticket::NONE,
+        }
     }
 
     /// The decision.
     pub(crate) fn decision(self) -> Decision {
         let reason = Reason::from_number(self.reason()).unwrap_or(Reason::None);
-        Decision { permit: true, audit: self.is_logged(), rule: (self.word >> 32) as u32, reason }
+        Decision {
+            permit: true,
+            audit: self.is_logged(),
+            rule: (self.word >> 32) as u32,
+            reason,
+        }
     }
 
     /// The number of its reason.

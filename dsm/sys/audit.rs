@@ -108,7 +108,8 @@ pub(crate) fn admit(origin: Origin, kind: u32, may_send: bool) -> (bool, Option<
     // SAFETY: any context but NMI.
     let outcome = unsafe { bindings::dsm_audit_admit(origin, scid, kind, may_send) };
     let has = |flag: u32| outcome & flag != 0;
-    let is_sent = (!has(bindings::DSM_AUDIT_NO_LISTENER)).then_some(has(bindings::DSM_AUDIT_IS_SENT));
+    let is_sent =
+        (!has(bindings::DSM_AUDIT_NO_LISTENER)).then_some(has(bindings::DSM_AUDIT_IS_SENT));
     (has(bindings::DSM_AUDIT_IS_LOGGED), is_sent)
 }
 
@@ -169,7 +170,13 @@ pub(crate) fn address(address: IpAddr) -> dsm_nl_address {
 }
 
 /// Sends a denial to those who listen; false if it did not get out.
-pub(crate) fn send_denial(id: u64, denial: &Denial<'_>, path: &str, by: By, suppressed: u64) -> bool {
+pub(crate) fn send_denial(
+    id: u64,
+    denial: &Denial<'_>,
+    path: &str,
+    by: By,
+    suppressed: u64,
+) -> bool {
     let event = dsm_nl_event {
         id,
         time_ns: now(),

@@ -54,20 +54,36 @@ impl Drop for Signer {
 pub(crate) fn read<R>(path: &CStr, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
     let mut data = ptr::null_mut();
     // SAFETY: a terminated string, and room for a pointer; what the shim returns is passed on unchanged.
-    unsafe { show(bindings::dsm_cms_read(path.as_char_ptr(), &mut data), data, f) }
+    unsafe {
+        show(
+            bindings::dsm_cms_read(path.as_char_ptr(), &mut data),
+            data,
+            f,
+        )
+    }
 }
 
 /// The same for a path in PID 1's root directory. Process context.
 pub(crate) fn read_in_init<R>(path: &CStr, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
     let mut data = ptr::null_mut();
     // SAFETY: as in `read`.
-    unsafe { show(bindings::dsm_read_in_init(path.as_char_ptr(), &mut data), data, f) }
+    unsafe {
+        show(
+            bindings::dsm_read_in_init(path.as_char_ptr(), &mut data),
+            data,
+            f,
+        )
+    }
 }
 
 /// # Safety
 ///
 /// `len` is an errno, or the length of `data`, which the shim has allocated and the caller gives away.
-unsafe fn show<R>(len: isize, data: *mut kernel::ffi::c_void, f: impl FnOnce(&[u8]) -> R) -> Result<R> {
+unsafe fn show<R>(
+    len: isize,
+    data: *mut kernel::ffi::c_void,
+    f: impl FnOnce(&[u8]) -> R,
+) -> Result<R> {
     let len = usize::try_from(len).map_err(|_| Error::from_errno(len as i32))?;
     if data.is_null() {
         return Err(EINVAL);

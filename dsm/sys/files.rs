@@ -56,7 +56,10 @@ pub(crate) unsafe fn position<'a>(at: *mut bindings::dsm_position) -> (u32, &'a 
     unsafe {
         let first = (*at).first as usize;
         let words = (&raw mut (*at).words).cast::<u64>().add(first);
-        ((*at).device, core::slice::from_raw_parts_mut(words, bindings::DSM_POSITION_WORDS as usize - first))
+        (
+            (*at).device,
+            core::slice::from_raw_parts_mut(words, bindings::DSM_POSITION_WORDS as usize - first),
+        )
     }
 }
 
@@ -83,7 +86,11 @@ impl<'a> Dentry<'a> {
     }
 
     /// Its device and words; `None` if the kernel does not know its directory.
-    pub(crate) fn position<'r>(self, room: &'r mut Room, _held: &Held<'_>) -> Option<(u32, &'r mut [u64])> {
+    pub(crate) fn position<'r>(
+        self,
+        room: &'r mut Room,
+        _held: &Held<'_>,
+    ) -> Option<(u32, &'r mut [u64])> {
         let at = room.0.as_mut_ptr();
         // SAFETY: the RCU read lock keeps its ancestors and their names. On success the shim has traced the position.
         unsafe { bindings::dsm_position(self.0, at).then(|| position(at)) }
@@ -213,7 +220,8 @@ impl Inode {
 
     /// Whether it is a device node. An overlay marks a removed file with character device 0, which is none.
     pub(crate) fn is_device(&self) -> bool {
-        self.mode & Self::TYPE == 0o06_0000 || (self.major, self.minor) != (0, 0) && self.mode & Self::TYPE == 0o02_0000
+        self.mode & Self::TYPE == 0o06_0000
+            || (self.major, self.minor) != (0, 0) && self.mode & Self::TYPE == 0o02_0000
     }
 
     /// A number that differs for a link that has replaced this one, even if it has the same id.

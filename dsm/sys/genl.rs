@@ -65,7 +65,8 @@ impl<'a> Request<'a> {
 
     fn payload(blob: &'a bindings::dsm_nl_blob) -> Option<&'a [u8]> {
         // SAFETY: by the promise of `from_raw`, each blob of the request is null or an attribute's payload.
-        (!blob.data.is_null()).then(|| unsafe { core::slice::from_raw_parts(blob.data, blob.len as usize) })
+        (!blob.data.is_null())
+            .then(|| unsafe { core::slice::from_raw_parts(blob.data, blob.len as usize) })
     }
 
     /// Who has sent it.
@@ -90,7 +91,10 @@ impl<'a> Request<'a> {
 
     /// How many addresses a `node-set` has, and the first [`MOST_ADDRESSES`] of them.
     pub(crate) fn addresses(&self) -> (u32, impl Iterator<Item = &'a [u8]>) {
-        (self.0.n_addresses, self.0.address.iter().filter_map(Self::payload))
+        (
+            self.0.n_addresses,
+            self.0.address.iter().filter_map(Self::payload),
+        )
     }
 }
 

@@ -20,7 +20,11 @@ impl Predecessor {
     }
 
     /// Copies its state, and handles the hooks from then on. On failure, the predecessor keeps handling them.
-    pub(crate) fn take_over(&self, _slots: &super::lsm::Found, _out: &super::output::Out) -> Result {
+    pub(crate) fn take_over(
+        &self,
+        _slots: &super::lsm::Found,
+        _out: &super::output::Out,
+    ) -> Result {
         // SAFETY: the arguments show that the slots are found and the netfilter hooks registered.
         to_result(unsafe { bindings::dsm_predecessor_take_over() })
     }
@@ -115,8 +119,17 @@ impl<'a> Record<'a> {
     /// Its pointers and lengths are those of slices that live as long as it does.
     pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_record) -> Self {
         // SAFETY: by the caller's promise.
-        let (words, bytes) = unsafe { (from_raw_parts(raw.words, raw.count as usize), from_raw_parts(raw.bytes, raw.len)) };
-        Self { kind: raw.kind, words, bytes }
+        let (words, bytes) = unsafe {
+            (
+                from_raw_parts(raw.words, raw.count as usize),
+                from_raw_parts(raw.bytes, raw.len),
+            )
+        };
+        Self {
+            kind: raw.kind,
+            words,
+            bytes,
+        }
     }
 
     /// The first words. Those that an earlier release did not send are zero.
@@ -136,7 +149,10 @@ impl Sink {
     ///
     /// `put` may be called with a valid record for as long as the value lives.
     pub(crate) unsafe fn new(put: bindings::dsm_put_t) -> Self {
-        Self { put, result: Ok(()) }
+        Self {
+            put,
+            result: Ok(()),
+        }
     }
 
     /// Passes one.

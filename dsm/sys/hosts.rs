@@ -18,7 +18,14 @@ impl Reply {
     /// One from a sender at an address, to a zone's socket. `stream` tells that from all others.
     pub(crate) fn new(sender: Peer, address: Address, zone: ScId, stream: u64) -> Self {
         let (sscid, ssnid, outside) = (sender.scid.0, sender.snid.get(), sender == Peer::OUTSIDE);
-        Self(bindings::dsm_reply { stream, address: octets(address), scid: zone.0, sscid, ssnid, outside })
+        Self(bindings::dsm_reply {
+            stream,
+            address: octets(address),
+            scid: zone.0,
+            sscid,
+            ssnid,
+            outside,
+        })
     }
 }
 

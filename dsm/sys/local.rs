@@ -24,7 +24,10 @@ impl UnixName {
     /// Replaces it by a path, if that is not too long for a name.
     pub(crate) fn replace(&mut self, path: &[u8]) {
         if path.len() <= self.bytes.len() {
-            self.bytes.iter_mut().zip(path).for_each(|(to, from)| *to = *from);
+            self.bytes
+                .iter_mut()
+                .zip(path)
+                .for_each(|(to, from)| *to = *from);
             self.len = path.len();
         }
     }

@@ -33,7 +33,9 @@ pub(crate) fn find() -> Result<Found> {
         pr_err!("cannot find the LSM hook table; the kernel needs CONFIG_KPROBES and CONFIG_KALLSYMS_ALL\n");
     } else {
         // SAFETY: on -EBUSY the shim stores the name of the hook, a string constant.
-        let name = unsafe { CStr::from_char_ptr(missing) }.to_str().unwrap_or("?");
+        let name = unsafe { CStr::from_char_ptr(missing) }
+            .to_str()
+            .unwrap_or("?");
         pr_err!("no vacant slot for the LSM hook '{name}'; boot with fewer LSMs (parameter lsm=) and load again\n");
     }
     Err(Error::from_errno(ret))

@@ -36,15 +36,20 @@ impl Table {
         let mut error = 0;
         // SAFETY: the task is not freed meanwhile, by its type's promise. Hooks and policies exist only while `Mounts` does.
         let table = unsafe { bindings::dsm_mounts_open(task.as_raw(), watch, &mut error) };
-        NonNull::new(table).map(Self).ok_or_else(|| Error::from_errno(error))
+        NonNull::new(table)
+            .map(Self)
+            .ok_or_else(|| Error::from_errno(error))
     }
 
     /// Opens a file in a process's root directory instead. The caller holds no lock of a file.
     pub(crate) fn of_file(task: TaskRef<'_>, path: &core::ffi::CStr) -> Result<Self> {
         let mut error = 0;
         // SAFETY: the task is not freed meanwhile, by its type's promise; the path is a C string.
-        let table = unsafe { bindings::dsm_text_open(task.as_raw(), path.as_ptr().cast(), &mut error) };
-        NonNull::new(table).map(Self).ok_or_else(|| Error::from_errno(error))
+        let table =
+            unsafe { bindings::dsm_text_open(task.as_raw(), path.as_ptr().cast(), &mut error) };
+        NonNull::new(table)
+            .map(Self)
+            .ok_or_else(|| Error::from_errno(error))
     }
 
     /// Its text.
@@ -56,7 +61,9 @@ impl Table {
             }
             let room = text.get_mut(len..).ok_or(EINVAL)?;
             // SAFETY: the table is open, and the buffer has as much room as is said.
-            let read = unsafe { bindings::dsm_mounts_read(self.0.as_ptr(), room.as_mut_ptr(), room.len()) };
+            let read = unsafe {
+                bindings::dsm_mounts_read(self.0.as_ptr(), room.as_mut_ptr(), room.len())
+            };
             if read == 0 {
                 text.truncate(len);
                 return Ok(text);
@@ -92,7 +99,14 @@ impl Found {
     pub(crate) fn at(task: TaskRef<'_>, path: &core::ffi::CStr, lookup: Lookup) -> Result<Self> {
         let mut found = bindings::dsm_path::default();
         // SAFETY: the task is not freed meanwhile, by its type's promise; the path is a C string.
-        let error = unsafe { bindings::dsm_path_get(task.as_raw(), path.as_ptr().cast(), lookup == Lookup::Cached, &mut found) };
+        let error = unsafe {
+            bindings::dsm_path_get(
+                task.as_raw(),
+                path.as_ptr().cast(),
+                lookup == Lookup::Cached,
+                &mut found,
+            )
+        };
         kernel::error::to_result(error).map(|()| Self(found))
     }
 
@@ -125,5 +139,7 @@ pub(crate) fn has_other_root(task: TaskRef<'_>) -> bool {
 /// Whether a process is in another mount namespace than PID 1.
 pub(crate) fn has_other_mounts(task: TaskRef<'_>) -> bool {
     // SAFETY: neither task is freed meanwhile, by their type's promise.
-    super::task::with_init(|init| unsafe { bindings::dsm_has_other_mounts(task.as_raw(), init.as_raw()) })
+    super::task::with_init(|init| unsafe {
+        bindings::dsm_has_other_mounts(task.as_raw(), init.as_raw())
+    })
 }

@@ -48,7 +48,9 @@ impl<'a> Outgoing<'a> {
     #[inline(always)]
     pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_outgoing) -> (Self, Skb<'a>) {
         // SAFETY: by the caller's promise.
-        (Self(raw), unsafe { Skb::from_raw(raw.skb, raw.data, raw.ipv4) })
+        (Self(raw), unsafe {
+            Skb::from_raw(raw.skb, raw.data, raw.ipv4)
+        })
     }
 
     /// The kind of its socket.
@@ -78,7 +80,14 @@ impl<'a> Outgoing<'a> {
 
     /// The listener that has sent an IPv4 SYN-ACK without a socket.
     #[cold]
-    pub(crate) fn find_listener(&self, Tuple { saddr, daddr, ports }: Tuple) -> Option<SockRef<'a>> {
+    pub(crate) fn find_listener(
+        &self,
+        Tuple {
+            saddr,
+            daddr,
+            ports,
+        }: Tuple,
+    ) -> Option<SockRef<'a>> {
         let [saddr, daddr] = [saddr, daddr].map(|[_, address]| address as u32);
         // SAFETY: by the promise of `from_raw`.
         let sk = unsafe { bindings::dsm_find_listener(self.0.state, saddr, daddr, ports) };
@@ -90,7 +99,9 @@ impl<'a> Outgoing<'a> {
     pub(crate) fn peer_start(&self) -> Option<u32> {
         let mut start = 0;
         // SAFETY: it is a TCP socket, which is locked while it sends.
-        (self.sender() == Sender::Connected && unsafe { bindings::dsm_peer_start(self.0.sk, &mut start) }).then_some(start)
+        (self.sender() == Sender::Connected
+            && unsafe { bindings::dsm_peer_start(self.0.sk, &mut start) })
+        .then_some(start)
     }
 
     /// The same for a SYN-ACK. Without a request it is a cookie, and acknowledges only the SYN.
@@ -109,7 +120,12 @@ impl<'a> Outgoing<'a> {
     #[cold]
     pub(crate) fn fits_with_label(&self) -> bool {
         // SAFETY: by the promise of `from_raw`; the packet has a route.
-        let (is_segmented, mtu) = unsafe { (bindings::dsm_skb_is_segmented(self.0.skb), bindings::dsm_skb_mtu(self.0.skb)) };
+        let (is_segmented, mtu) = unsafe {
+            (
+                bindings::dsm_skb_is_segmented(self.0.skb),
+                bindings::dsm_skb_mtu(self.0.skb),
+            )
+        };
         !is_segmented && self.0.data.len.saturating_add(HEADER_LEN as u32) <= mtu
     }
 
@@ -138,7 +154,12 @@ impl<'a> Outgoing<'a> {
 
     /// Inserts a label. False without memory, or without room in the headers.
     #[inline(always)]
-    pub(crate) fn insert(&self, skb: &mut Skb<'a>, (ip_len, protocol): (usize, u8), label: LabelWords) -> bool {
+    pub(crate) fn insert(
+        &self,
+        skb: &mut Skb<'a>,
+        (ip_len, protocol): (usize, u8),
+        label: LabelWords,
+    ) -> bool {
         // SAFETY: by the promise of `from_raw`, which has made `skb`.
         unsafe {
             let is_inserted = skb.insert_label(ip_len, label);

@@ -26,8 +26,18 @@ pub(crate) fn set_label_option(number: u8) {
 
 impl From<bindings::dsm_tuple> for Tuple {
     #[inline(always)]
-    fn from(bindings::dsm_tuple { saddr, daddr, ports }: bindings::dsm_tuple) -> Self {
-        Self { saddr, daddr, ports }
+    fn from(
+        bindings::dsm_tuple {
+            saddr,
+            daddr,
+            ports,
+        }: bindings::dsm_tuple,
+    ) -> Self {
+        Self {
+            saddr,
+            daddr,
+            ports,
+        }
     }
 }
 
@@ -90,7 +100,14 @@ impl<'a> Packet<'a> {
     /// `skb` lives as long as the value.
     #[inline(always)]
     pub(crate) unsafe fn new(headers: Headers<'a>, skb: *const bindings::sk_buff) -> Self {
-        Self { headers, skb, raw: false, listening: false, group_route: false, len: u32::MAX }
+        Self {
+            headers,
+            skb,
+            raw: false,
+            listening: false,
+            group_route: false,
+            len: u32::MAX,
+        }
     }
 
     /// One that has reached a socket.
@@ -99,10 +116,16 @@ impl<'a> Packet<'a> {
     ///
     /// The shim has filled `raw` in for `skb`, which does not change while the value lives.
     #[inline(always)]
-    pub(crate) unsafe fn incoming(raw: &'a bindings::dsm_incoming, skb: *const bindings::sk_buff) -> Self {
+    pub(crate) unsafe fn incoming(
+        raw: &'a bindings::dsm_incoming,
+        skb: *const bindings::sk_buff,
+    ) -> Self {
         // SAFETY: by the caller's promise, both are linear parts of the packet, or in `raw`.
         let (ip, transport) = unsafe {
-            (slice::from_raw_parts(raw.ip, raw.ip_len as usize), slice::from_raw_parts(raw.transport, raw.transport_len as usize))
+            (
+                slice::from_raw_parts(raw.ip, raw.ip_len as usize),
+                slice::from_raw_parts(raw.transport, raw.transport_len as usize),
+            )
         };
         Self {
             headers: Headers::new(raw.ipv4, ip, raw.protocol, transport),
@@ -151,7 +174,8 @@ impl<'a> Packet<'a> {
     #[inline]
     pub(crate) fn leaves_to_group(&self) -> bool {
         // SAFETY: the packet lives by the constructors' promise.
-        self.has_group_address() || self.is_ipv4() && unsafe { bindings::dsm_skb_has_group_route(self.skb) }
+        self.has_group_address()
+            || self.is_ipv4() && unsafe { bindings::dsm_skb_has_group_route(self.skb) }
     }
 
     /// Whether its first chunk opens an association, if it is an SCTP packet.
@@ -159,7 +183,10 @@ impl<'a> Packet<'a> {
         const COMMON_HEADER: u32 = 12;
         const INIT: i32 = 1;
         // SAFETY: the packet lives by the constructors' promise.
-        unsafe { bindings::dsm_skb_byte(self.skb, (self.ip_len() as u32).wrapping_add(COMMON_HEADER)) == INIT }
+        unsafe {
+            bindings::dsm_skb_byte(self.skb, (self.ip_len() as u32).wrapping_add(COMMON_HEADER))
+                == INIT
+        }
     }
 
     /// Its flow as its sender addressed it, before this node translated the destination.
@@ -168,7 +195,8 @@ impl<'a> Packet<'a> {
         let (mut tuple, mut before) = (self.tuple(), bindings::dsm_tuple::default());
         // SAFETY: the packet lives by the constructors' promise.
         if unsafe { bindings::dsm_skb_before_nat(self.skb, &mut before) } {
-            (tuple.daddr, tuple.ports) = (before.daddr, tuple.ports & !0xFFFF | before.ports & 0xFFFF);
+            (tuple.daddr, tuple.ports) =
+                (before.daddr, tuple.ports & !0xFFFF | before.ports & 0xFFFF);
         }
         tuple.flow(self.is_ipv4(), self.protocol())
     }
@@ -187,7 +215,11 @@ impl<'a> Incoming<'a> {
     /// The arguments are those of the receive hook, which runs under the RCU read lock while the value lives, and what
     /// the shim has read of them.
     #[inline(always)]
-    pub(crate) unsafe fn from_raw(sk: *const bindings::sock, skb: *mut bindings::sk_buff, raw: &'a bindings::dsm_incoming) -> Self {
+    pub(crate) unsafe fn from_raw(
+        sk: *const bindings::sock,
+        skb: *mut bindings::sk_buff,
+        raw: &'a bindings::dsm_incoming,
+    ) -> Self {
         Self { sk, skb, raw }
     }
 

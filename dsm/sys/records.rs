@@ -36,8 +36,14 @@ pub(crate) fn describe_process(words: &mut [u64; process::WORDS]) {
     const TEXT: usize = bindings::DSM_PROCESS_TEXT as usize / 8;
     const {
         assert!(process::COMM.end - process::COMM.start == bindings::DSM_NL_COMM as usize / 8);
-        assert!(process::PROGRAM.start == process::COMM.end && process::PROGRAM.end == process::CGROUP.start);
-        assert!(process::CGROUP.start - process::PROGRAM.start == TEXT && process::WORDS - process::CGROUP.start == TEXT);
+        assert!(
+            process::PROGRAM.start == process::COMM.end
+                && process::PROGRAM.end == process::CGROUP.start
+        );
+        assert!(
+            process::CGROUP.start - process::PROGRAM.start == TEXT
+                && process::WORDS - process::CGROUP.start == TEXT
+        );
     }
     // SAFETY: from `COMM.start` on, the record has the layout and the size of the C struct, as asserted above.
     unsafe { bindings::dsm_describe_process(words.as_mut_ptr().add(process::COMM.start).cast()) };

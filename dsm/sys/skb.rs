@@ -64,8 +64,17 @@ impl Skb<'_> {
     ///
     /// The type's invariants hold, and nothing else uses the packet while the value lives.
     #[inline(always)]
-    pub(crate) unsafe fn from_raw(raw: *mut bindings::sk_buff, data: bindings::dsm_data, ipv4: bool) -> Self {
-        Self { raw, data, ipv4, hook: PhantomData }
+    pub(crate) unsafe fn from_raw(
+        raw: *mut bindings::sk_buff,
+        data: bindings::dsm_data,
+        ipv4: bool,
+    ) -> Self {
+        Self {
+            raw,
+            data,
+            ipv4,
+            hook: PhantomData,
+        }
     }
 
     /// For the shim.
@@ -98,7 +107,8 @@ impl Skb<'_> {
     pub(crate) fn packet(&mut self) -> Result<Packet<'_>, Unreadable> {
         loop {
             // SAFETY: by the invariant. The slice is not used after the data has moved: the result borrows `self`.
-            let bytes = unsafe { core::slice::from_raw_parts(self.data.bytes, self.data.linear as usize) };
+            let bytes =
+                unsafe { core::slice::from_raw_parts(self.data.bytes, self.data.linear as usize) };
             match Headers::parse(self.ipv4, bytes, self.len()) {
                 // SAFETY: as above.
                 Ok(headers) => return Ok(unsafe { Packet::new(headers, self.raw) }),
@@ -111,7 +121,11 @@ impl Skb<'_> {
     /// Makes the first bytes linear. Beyond any ordinary headers it takes twice as many, which bounds the rounds.
     #[cold]
     fn pull(&mut self, len: usize) -> bool {
-        let wanted = if len <= ORDINARY { len } else { len.saturating_mul(2).min(self.len()) };
+        let wanted = if len <= ORDINARY {
+            len
+        } else {
+            len.saturating_mul(2).min(self.len())
+        };
         // SAFETY: by the invariant.
         self.data = unsafe { bindings::dsm_skb_pull(self.raw, wanted as u32) };
         self.data.linear as usize >= wanted
@@ -124,7 +138,11 @@ impl Skb<'_> {
     /// The shim has made them writable.
     #[inline(always)]
     unsafe fn first(&mut self, len: usize) -> &mut [u8] {
-        let len = if len <= self.data.linear as usize { len } else { 0 };
+        let len = if len <= self.data.linear as usize {
+            len
+        } else {
+            0
+        };
         // SAFETY: they are linear, and by the caller's promise no clone shares them.
         unsafe { core::slice::from_raw_parts_mut(self.data.bytes, len) }
     }

@@ -70,7 +70,9 @@ impl Opened {
 
     /// Whether it is a device that not every zone may read and command.
     pub(crate) fn is_closed_device(&self) -> bool {
-        self.is_block_device || self.is_terminal() || self.is_char_device && !machine::is_harmless_device(self.major, self.minor)
+        self.is_block_device
+            || self.is_terminal()
+            || self.is_char_device && !machine::is_harmless_device(self.major, self.minor)
     }
 }
 
@@ -109,9 +111,17 @@ unsafe fn of_kernel_file(dentry: *const bindings::dentry) -> Part {
             machine::of_proc(names, || bindings::dsm_is_users_own_sysctl(dentry))
         }
     };
-    match if magic == machine::PROC { ptrmap::read(of_proc) } else { machine::of_file_system(magic) } {
+    match if magic == machine::PROC {
+        ptrmap::read(of_proc)
+    } else {
+        machine::of_file_system(magic)
+    } {
         // SAFETY: as above.
-        Part::Machine(_) if !unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) } => Part::None,
+        Part::Machine(_)
+            if !unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) } =>
+        {
+            Part::None
+        }
         part => part,
     }
 }

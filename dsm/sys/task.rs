@@ -267,7 +267,10 @@ impl Replacement<'_> {
     /// # Safety
     ///
     /// Source and target are the arguments of `inode_rename`, which runs as long as the value lives.
-    pub(crate) unsafe fn of(new: *mut bindings::dentry, old: *mut bindings::dentry) -> Option<Self> {
+    pub(crate) unsafe fn of(
+        new: *mut bindings::dentry,
+        old: *mut bindings::dentry,
+    ) -> Option<Self> {
         // SAFETY: by the caller's promise.
         unsafe { bindings::dsm_replaces_program(new, old) }.then_some(Self {
             new,
@@ -390,7 +393,10 @@ impl Program<'_> {
     /// Its file, if that gives the process another user or group, or further capabilities.
     pub(crate) fn privileged_file(&self) -> Option<super::files::Pinned<'_>> {
         // SAFETY: the program's parameters do not change while the hook runs, and the file is open until then.
-        unsafe { bindings::dsm_bprm_gains(self.bprm).then(|| super::files::Pinned::new(super::files::Dentry::of_file(self.file))) }
+        unsafe {
+            bindings::dsm_bprm_gains(self.bprm)
+                .then(|| super::files::Pinned::new(super::files::Dentry::of_file(self.file)))
+        }
     }
 
     /// Tells the loader not to trust its caller's environment.

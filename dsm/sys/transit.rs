@@ -107,7 +107,9 @@ impl<'a> Passage<'a> {
     #[inline(always)]
     pub(crate) unsafe fn from_raw(raw: &'a bindings::dsm_passage) -> (Self, Skb<'a>) {
         // SAFETY: by the caller's promise.
-        (Self(raw), unsafe { Skb::from_raw(raw.skb, raw.data, raw.ipv4) })
+        (Self(raw), unsafe {
+            Skb::from_raw(raw.skb, raw.data, raw.ipv4)
+        })
     }
 
     /// The socket that has sent the packet here. Set only if the policy requires encryption.
@@ -130,19 +132,38 @@ impl<'a> Passage<'a> {
     pub(crate) fn of(&self, packet: &Packet<'_>) -> Transit<'a> {
         let (raw, now, origin) = (self.0, packet.tuple(), Tuple::from(self.0.origin));
         let tracked = || {
-            let ports = if matches!(packet.protocol(), TCP | UDP | UDP_LITE) { origin.ports } else { 0 };
+            let ports = if matches!(packet.protocol(), TCP | UDP | UDP_LITE) {
+                origin.ports
+            } else {
+                0
+            };
             match raw.forwarded {
                 true => Tuple { ports, ..origin },
                 // A packet that was sent here got its label after the translation of its destination.
-                false => Tuple { saddr: origin.saddr, daddr: now.daddr, ports: ports & !0xFFFF | now.ports & 0xFFFF },
+                false => Tuple {
+                    saddr: origin.saddr,
+                    daddr: now.daddr,
+                    ports: ports & !0xFFFF | now.ports & 0xFFFF,
+                },
             }
         };
         let (before, is_reply) = match u32::from(raw.origin_kind) {
-            kind @ (bindings::DSM_ORIGIN_REQUEST | bindings::DSM_ORIGIN_REPLY) => (tracked(), kind == bindings::DSM_ORIGIN_REPLY),
-            bindings::DSM_ORIGIN_IPVS => (origin, (origin.daddr, origin.ports as u16) == (now.daddr, now.ports as u16)),
+            kind @ (bindings::DSM_ORIGIN_REQUEST | bindings::DSM_ORIGIN_REPLY) => {
+                (tracked(), kind == bindings::DSM_ORIGIN_REPLY)
+            }
+            bindings::DSM_ORIGIN_IPVS => (
+                origin,
+                (origin.daddr, origin.ports as u16) == (now.daddr, now.ports as u16),
+            ),
             kind => (now, kind == bindings::DSM_ORIGIN_IPVS_UNKNOWN),
         };
-        Transit { raw, before, protocol: packet.protocol(), is_reply, is_translated: before != now }
+        Transit {
+            raw,
+            before,
+            protocol: packet.protocol(),
+            is_reply,
+            is_translated: before != now,
+        }
     }
 }
 

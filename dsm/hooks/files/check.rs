@@ -4,11 +4,15 @@
 
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
-use crate::engine::files::{Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH, NFS};
+use crate::engine::files::{
+    Access, FileDecision, FileMode, PathBuf, Position, Request, Tree, MAX_PATH, NFS,
+};
 use crate::engine::instance::Name;
 use crate::engine::machine::{self, Part};
 use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
-use crate::hooks::{self, carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict};
+use crate::hooks::{
+    self, carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict,
+};
 use crate::state::files::{self, View};
 use crate::state::{objects, policy, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
@@ -47,7 +51,10 @@ pub(super) fn in_zone<E: From<Refused>>(
 }
 
 #[inline(never)]
-fn ask_zones<E: From<Refused>>(hook: &'static str, ask: &dyn Fn(&Check<'_>) -> Result<(), E>) -> Result<(), E> {
+fn ask_zones<E: From<Refused>>(
+    hook: &'static str,
+    ask: &dyn Fn(&Check<'_>) -> Result<(), E>,
+) -> Result<(), E> {
     let stale = ptrmap::read(|held| {
         let is_stale = files::view(held).is_some_and(|view| !view.is_current());
         (is_stale && !matches!(acting(held), Acting::Kernel)).then(Sleeper::enter)
@@ -60,7 +67,13 @@ fn ask_zones<E: From<Refused>>(hook: &'static str, ask: &dyn Fn(&Check<'_>) -> R
             (Some(view), Acting::Itself) => (view, zone),
             (Some(view), Acting::Lent(cred)) => (view, cred::actor(cred, held)),
         };
-        let check = |zone, private_only| Check { view, held, zone, private_only, hook };
+        let check = |zone, private_only| Check {
+            view,
+            held,
+            zone,
+            private_only,
+            hook,
+        };
         if renewed.is_err() {
             let decision = policy::with(|policy, _| refuse(policy, Reason::NoMemory));
             check(zone, false).report(decision, ScId::KERNEL, "read", b"")?;
@@ -89,14 +102,24 @@ pub(super) fn record(view: &View, rule: u32) {
 
 /// For a device or a file of sysfs that only a sandbox has: the mount point by which rules know it.
 fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> {
-    let point = if inode.is_device() { b"/dev" } else { (inode.magic == machine::SYSFS).then_some(b"/sys")? };
+    let point = if inode.is_device() {
+        b"/dev"
+    } else {
+        (inode.magic == machine::SYSFS).then_some(b"/sys")?
+    };
     (!at.is_mounted()).then_some(point)
 }
 
 impl<'a> Check<'a> {
     /// The check of a zone that acts with its own credentials.
     pub(super) fn of(zone: ScId, view: &'a View, hook: &'static str, held: &'a Held<'a>) -> Self {
-        Self { view, held, zone, private_only: false, hook }
+        Self {
+            view,
+            held,
+            zone,
+            private_only: false,
+            hook,
+        }
     }
 
     pub(super) fn tree(&self) -> &'a Tree<Heap> {
@@ -113,16 +136,26 @@ impl<'a> Check<'a> {
 
     /// The same, but `mode` for an open zone.
     pub(super) fn mode_or(&self, mode: FileMode) -> FileMode {
-        Some(self.mode()).filter(|own| *own != FileMode::Open).unwrap_or(mode)
+        Some(self.mode())
+            .filter(|own| *own != FileMode::Open)
+            .unwrap_or(mode)
     }
 
     /// Where a file is; `None` if the kernel does not know its directory.
-    pub(super) fn locate<'r>(&self, file: Dentry<'_>, room: &'r mut Room) -> Option<Position<'r, Heap>>
+    pub(super) fn locate<'r>(
+        &self,
+        file: Dentry<'_>,
+        room: &'r mut Room,
+    ) -> Option<Position<'r, Heap>>
     where
         'a: 'r,
     {
         let (device, words) = file.position(room, self.held)?;
-        Some(self.view.places.at_replaced(self.tree(), self.view.places.device(device), words))
+        Some(
+            self.view
+                .places
+                .at_replaced(self.tree(), self.view.places.device(device), words),
+        )
     }
 
     /// The zone's request, now.
@@ -150,9 +183,17 @@ impl<'a> Check<'a> {
 
     #[cold]
     fn change_machine(&self, file: Dentry<'_>, permission: SystemPermission) -> Verdict {
-        let owned = Some(file).filter(|file| file.inode(self.held).is_some()).or_else(|| file.parent(self.held));
-        match self.mode() != FileMode::Open && owned.is_none_or(|it| it.is_used_as_root(self.held)) {
-            true => hooks::machine::change(self.zone, permission, self.hook, self.mode() == FileMode::Audit),
+        let owned = Some(file)
+            .filter(|file| file.inode(self.held).is_some())
+            .or_else(|| file.parent(self.held));
+        match self.mode() != FileMode::Open && owned.is_none_or(|it| it.is_used_as_root(self.held))
+        {
+            true => hooks::machine::change(
+                self.zone,
+                permission,
+                self.hook,
+                self.mode() == FileMode::Audit,
+            ),
             false => Ok(()),
         }
     }
@@ -163,29 +204,46 @@ impl<'a> Check<'a> {
         let at = self.locate(file, &mut room);
         let object = File::new(file, (access, usage), at.as_ref(), self.held);
         match &at {
-            _ if object.inode.magic == machine::MQUEUE => self.decide_by_path(&request, b"/dev/mqueue", &object),
+            _ if object.inode.magic == machine::MQUEUE => {
+                self.decide_by_path(&request, b"/dev/mqueue", &object)
+            }
             Some(at) => match usual_point(&object.inode, at).filter(|_| usage != Use::Attributes) {
                 Some(point) => self.decide_below(&request, (point, at), &object),
                 None => tree.decide(&request, at, &object),
             },
             // It may be any file of its file system.
-            None if self.has_closed_files(file, object.inode.device) => tree.refuse(FileMode::Confined),
+            None if self.has_closed_files(file, object.inode.device) => {
+                tree.refuse(FileMode::Confined)
+            }
             None => tree.refuse(self.mode()),
         }
     }
 
     fn has_closed_files(&self, file: Dentry<'_>, device: u32) -> bool {
-        let device = self.view.places.device(if file.magic() == machine::NFS { device | NFS } else { device });
-        self.view.places.at(self.tree(), device, &[]).has_closed_files()
+        let device = self.view.places.device(if file.magic() == machine::NFS {
+            device | NFS
+        } else {
+            device
+        });
+        self.view
+            .places
+            .at(self.tree(), device, &[])
+            .has_closed_files()
     }
 
     #[inline(never)] // The path takes room on the stack.
     fn decide_by_path(&self, request: &Request, path: &[u8], object: &File<'_>) -> FileDecision {
-        self.tree().decide(request, &self.tree().locate(path), object)
+        self.tree()
+            .decide(request, &self.tree().locate(path), object)
     }
 
     #[inline(never)] // So does this one.
-    fn decide_below(&self, request: &Request, (point, at): (&[u8], &Position<'_, Heap>), object: &File<'_>) -> FileDecision {
+    fn decide_below(
+        &self,
+        request: &Request,
+        (point, at): (&[u8], &Position<'_, Heap>),
+        object: &File<'_>,
+    ) -> FileDecision {
         let mut path = PathBuf::ROOT;
         at.write_below(point, &mut path);
         self.decide_by_path(request, path.as_bytes(), object)
@@ -195,9 +253,15 @@ impl<'a> Check<'a> {
     /// That gets a mark, and [has no effect](super::planted). A container may also install set-id programs in its own
     /// root, as a build step does, because only root reaches that from outside.
     pub(super) fn only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
-        let root = file.root(self.held).filter(|_| permission == "set_id" && file.magic() == machine::OVERLAY);
+        let root = file
+            .root(self.held)
+            .filter(|_| permission == "set_id" && file.magic() == machine::OVERLAY);
         let is_given = |root: Inode| objects::given(&root, self.held).contains(&self.zone);
-        if self.mode() == FileMode::Open || root.and_then(|it| it.inode(self.held)).is_some_and(is_given) {
+        if self.mode() == FileMode::Open
+            || root
+                .and_then(|it| it.inode(self.held))
+                .is_some_and(is_given)
+        {
             return Ok(());
         }
         if !self.is_own(file) {
@@ -209,12 +273,16 @@ impl<'a> Check<'a> {
 
     #[inline(never)] // The position takes room on the stack.
     fn is_own(&self, file: Dentry<'_>) -> bool {
-        self.locate(file, &mut Room::new()).is_some_and(|at| self.tree().is_own(&self.request(Access::Write), &at))
+        self.locate(file, &mut Room::new())
+            .is_some_and(|at| self.tree().is_own(&self.request(Access::Write), &at))
     }
 
     /// Records that the zone has made an existing file what it is, if the zone is confined.
     pub(super) fn mark(&self, file: Dentry<'_>) {
-        if let (Some(inode), true) = (file.inode(self.held), self.tree().mode(self.zone) != FileMode::Open) {
+        if let (Some(inode), true) = (
+            file.inode(self.held),
+            self.tree().mode(self.zone) != FileMode::Open,
+        ) {
             objects::set_maker(file, inode.id, self.zone, self.held);
         }
     }
@@ -225,7 +293,12 @@ impl<'a> Check<'a> {
     }
 
     /// Carries out a decision on a file.
-    pub(super) fn conclude(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
+    pub(super) fn conclude(
+        &self,
+        result: FileDecision,
+        file: Dentry<'_>,
+        permission: &'static str,
+    ) -> Verdict {
         record(self.view, result.decision.rule);
         match result.decision.audit {
             true => self.report_file(result, file, permission),
@@ -236,35 +309,72 @@ impl<'a> Check<'a> {
     /// A file that PID 1 cannot reach is named by `?` and its position.
     #[cold]
     #[inline(never)] // The path takes room on the stack.
-    fn report_file(&self, result: FileDecision, file: Dentry<'_>, permission: &'static str) -> Verdict {
+    fn report_file(
+        &self,
+        result: FileDecision,
+        file: Dentry<'_>,
+        permission: &'static str,
+    ) -> Verdict {
         let mut path = PathBuf::ROOT;
         let is_mounted = self.write_path(file, &mut path);
         // No policy names a longer path, so its directory serves as well.
-        while path.as_bytes().len() > MAX_PATH || audit::escaped_len(path.as_bytes()) >= ESCAPED_PATH {
+        while path.as_bytes().len() > MAX_PATH
+            || audit::escaped_len(path.as_bytes()) >= ESCAPED_PATH
+        {
             path.pop();
         }
         let mut text = [b'?'; MAX_PATH + 1];
-        text.iter_mut().skip(1).zip(path.as_bytes()).for_each(|(to, from)| *to = *from);
+        text.iter_mut()
+            .skip(1)
+            .zip(path.as_bytes())
+            .for_each(|(to, from)| *to = *from);
         let text = text.get(usize::from(is_mounted)..=path.as_bytes().len());
-        self.report(result.decision, result.owner, permission, text.unwrap_or_default())
+        self.report(
+            result.decision,
+            result.owner,
+            permission,
+            text.unwrap_or_default(),
+        )
     }
 
     #[inline(never)] // The position takes room on the stack.
     fn write_path(&self, file: Dentry<'_>, path: &mut PathBuf) -> bool {
         let inode = file.inode(self.held).unwrap_or_default();
         self.locate(file, &mut Room::new()).is_some_and(|at| {
-            usual_point(&inode, &at).map(|point| at.write_below(point, path)).is_some() || at.write_path(path)
+            usual_point(&inode, &at)
+                .map(|point| at.write_below(point, path))
+                .is_some()
+                || at.write_path(path)
         })
     }
 
     /// Logs a decision and carries it out. An access that goes ahead is logged once in a while, so that a busy file
     /// cannot use up the rate limit while `learn` is waiting for the others.
-    pub(super) fn report(&self, mut decision: Decision, owner: ScId, permission: &'static str, path: &[u8]) -> Verdict {
+    pub(super) fn report(
+        &self,
+        mut decision: Decision,
+        owner: ScId,
+        permission: &'static str,
+        path: &[u8],
+    ) -> Verdict {
         static LOGGED: Told<1024> = Told::new();
         if decision.permit {
             let what = Name::whole(path).hash() ^ Name::whole(permission.as_bytes()).hash();
-            decision = unless_told(decision, &LOGGED, (self.zone, (what >> 32) as u32 ^ what as u32));
+            decision = unless_told(
+                decision,
+                &LOGGED,
+                (self.zone, (what >> 32) as u32 ^ what as u32),
+            );
         }
-        carry_out(decision, &Question::local(Class::System, permission, self.hook, [self.zone, owner], Object::File(path)))
+        carry_out(
+            decision,
+            &Question::local(
+                Class::System,
+                permission,
+                self.hook,
+                [self.zone, owner],
+                Object::File(path),
+            ),
+        )
     }
 }

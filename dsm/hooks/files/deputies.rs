@@ -16,44 +16,81 @@ use crate::sys::task::{CredRef, TaskRef};
 /// Whether a server's socket sees its client as nobody. That is the owner of `peer`, or else the running process.
 pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
     ptrmap::read(|held| {
-        let zone = peer.map_or(Some(tasks::current(held)), |peer| owners::CREDS.get(peer.key(), held));
+        let zone = peer.map_or(Some(tasks::current(held)), |peer| {
+            owners::CREDS.get(peer.key(), held)
+        });
         let Some(view) = files::view(held).filter(|_| zone.is_none_or(is_checked)) else {
             return false;
         };
         // Credentials whose owner was lost have the mode of a zone that the policy does not name.
         let check = Check::of(zone.unwrap_or(ScId::OUTSIDE), view, "", held);
-        !check.tree().refuse(check.mode()).decision.permit && unix::demotes_root(server.unix_name().as_bytes(), || reads_shadow(&check))
+        !check.tree().refuse(check.mode()).decision.permit
+            && unix::demotes_root(server.unix_name().as_bytes(), || reads_shadow(&check))
     })
 }
 
 #[inline(never)] // The path takes room on the stack.
 fn reads_shadow(check: &Check<'_>) -> bool {
     let tree = check.tree();
-    tree.decide(&check.request(Access::Read), &tree.locate(b"/etc/shadow"), &NewFile).decision.permit
+    tree.decide(
+        &check.request(Access::Read),
+        &tree.locate(b"/etc/shadow"),
+        &NewFile,
+    )
+    .decision
+    .permit
 }
 
 /// PID 1 looks at a process while it reads a file. If a confined zone can have written that file, the process must not be
 /// another zone's. Without a process, the file is a pipe, which would block PID 1 or feed it anything.
 #[inline(never)] // The position takes room on the stack.
-pub(crate) fn main_process(task: Option<TaskRef<'_>>, source: Dentry<'_>, held: &Held<'_>) -> Verdict {
+pub(crate) fn main_process(
+    task: Option<TaskRef<'_>>,
+    source: Dentry<'_>,
+    held: &Held<'_>,
+) -> Verdict {
     let mut room = Room::new();
-    let Some((view, at)) = files::view(held).and_then(|view| Some((view, view.locate(source, &mut room, held)?))) else {
+    let Some((view, at)) =
+        files::view(held).and_then(|view| Some((view, view.locate(source, &mut room, held)?)))
+    else {
         return Ok(());
     };
-    let (tree, target) = (&view.rules.tree, Check::of(task.map_or(ScId::KERNEL, |task| tasks::scid(task, held)), view, "", held));
+    let (tree, target) = (
+        &view.rules.tree,
+        Check::of(
+            task.map_or(ScId::KERNEL, |task| tasks::scid(task, held)),
+            view,
+            "",
+            held,
+        ),
+    );
     let writers = tree.writers(&at);
     let is_plausible = match writers.only() {
         _ if writers.is_empty() => true,
         // A service that is not confined may share a listed directory with the zone, or be older than its zone.
         zone if target.mode() == FileMode::Open && !target.zone.is_exempt() => {
-            zone.is_none_or(|zone| !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone)))
+            zone.is_none_or(|zone| {
+                !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone))
+            })
         }
-        _ => is_checked(target.zone) && tree.decide(&target.request(Access::Write), &at, &NewFile).decision.permit,
+        _ => {
+            is_checked(target.zone)
+                && tree
+                    .decide(&target.request(Access::Write), &at, &NewFile)
+                    .decision
+                    .permit
+        }
     };
     if is_plausible {
         return Ok(());
     }
     let mut result = tree.refuse(tree.mode_of(writers));
     result.owner = target.zone;
-    Check::of(writers.only().unwrap_or(ScId::DEFAULT), view, "file_open", held).conclude(result, source, "main_pid")
+    Check::of(
+        writers.only().unwrap_or(ScId::DEFAULT),
+        view,
+        "file_open",
+        held,
+    )
+    .conclude(result, source, "main_pid")
 }

@@ -64,10 +64,25 @@ pub(super) struct File<'a> {
 
 impl<'a> File<'a> {
     #[inline(always)]
-    pub(super) fn new(dentry: Dentry<'a>, (access, usage): (Access, Use), at: Option<&'a Position<'a, Heap>>, held: &'a Held<'a>) -> Self {
+    pub(super) fn new(
+        dentry: Dentry<'a>,
+        (access, usage): (Access, Use),
+        at: Option<&'a Position<'a, Heap>>,
+        held: &'a Held<'a>,
+    ) -> Self {
         let own = dentry.inode(held);
-        let inode = own.or_else(|| dentry.parent(held)?.inode(held)).unwrap_or_default();
-        Self { dentry, inode, is_new: own.is_none(), access, usage, at: at.filter(|_| inode.magic != machine::MQUEUE), held }
+        let inode = own
+            .or_else(|| dentry.parent(held)?.inode(held))
+            .unwrap_or_default();
+        Self {
+            dentry,
+            inode,
+            is_new: own.is_none(),
+            access,
+            usage,
+            at: at.filter(|_| inode.magic != machine::MQUEUE),
+            held,
+        }
     }
 
     /// Whether it is a sandbox's own, as far as its file system tells.
@@ -88,14 +103,19 @@ impl<'a> File<'a> {
     }
 
     fn is_own_terminal(&self) -> bool {
-        let is_creator = || objects::creator(self.inode.id, self.held) == Creator::Zone(tasks::current(self.held));
-        (self.inode.magic == machine::DEVPTS && (self.is_sandboxed() || is_creator())) || self.dentry.is_standard_stream(self.held)
+        let is_creator = || {
+            objects::creator(self.inode.id, self.held) == Creator::Zone(tasks::current(self.held))
+        };
+        (self.inode.magic == machine::DEVPTS && (self.is_sandboxed() || is_creator()))
+            || self.dentry.is_standard_stream(self.held)
     }
 }
 
 impl Object for File<'_> {
     fn is_implied(&self) -> bool {
-        let Inode { magic, is_users, .. } = self.inode;
+        let Inode {
+            magic, is_users, ..
+        } = self.inode;
         if self.inode.is_device() && self.usage != Use::Attributes {
             return !self.uses_closed_device();
         }
@@ -109,17 +129,28 @@ impl Object for File<'_> {
     fn is_given_to(&self, zone: ScId) -> bool {
         let upward = core::iter::successors(Some(self.dentry), |dentry| dentry.parent(self.held));
         // Most files of a container are in its root.
-        let mut candidates = self.dentry.root(self.held).into_iter().chain(upward.take(MAX_DEPTH));
+        let mut candidates = self
+            .dentry
+            .root(self.held)
+            .into_iter()
+            .chain(upward.take(MAX_DEPTH));
         !self.uses_closed_device()
-            && candidates.any(|it| it.inode(self.held).is_some_and(|inode| objects::given(&inode, self.held).contains(&zone)))
+            && candidates.any(|it| {
+                it.inode(self.held)
+                    .is_some_and(|inode| objects::given(&inode, self.held).contains(&zone))
+            })
     }
 
     #[inline(always)]
     fn closure(&self) -> Closure {
-        let Inode { magic, is_kernels, .. } = self.inode;
+        let Inode {
+            magic, is_kernels, ..
+        } = self.inode;
         let is_closed = match self.at {
             _ if self.inode.is_swap => return Closure::File,
-            _ if self.inode.is_device() && self.usage != Use::Attributes => self.uses_closed_device(),
+            _ if self.inode.is_device() && self.usage != Use::Attributes => {
+                self.uses_closed_device()
+            }
             // No rule covers a file that PID 1 does not have, so none lets a zone write it.
             _ if !is_kernels && self.access == Access::Write => false,
             None => false,
@@ -129,32 +160,50 @@ impl Object for File<'_> {
             // It may have been private until PID 1 unmounted it.
             Some(at) => !at.is_placed(),
         };
-        if is_closed { Closure::Mount } else { Closure::None }
+        if is_closed {
+            Closure::Mount
+        } else {
+            Closure::None
+        }
     }
 
     #[inline(never)] // The paths take room on the stack.
     fn is_own_credential(&self) -> bool {
         let (mut path, mut cgroup) = (PathBuf::ROOT, [0; MAX_PATH]);
-        let Some(task) = task::current().filter(|_| self.at.is_some_and(|at| at.write_path(&mut path))) else {
+        let Some(task) =
+            task::current().filter(|_| self.at.is_some_and(|at| at.write_path(&mut path)))
+        else {
             return false;
         };
         // Below a unit's own cgroup, it may have chosen any name. systemd puts `_` in front of a name that could be a file's.
         let unit = components(task.cgroup(&mut cgroup)).find(|name| !name.ends_with(b".slice"));
         let unit = unit.map(|name| name.strip_prefix(b"_").unwrap_or(name));
-        unit.is_some_and(|unit| components(path.as_bytes()).take(3).eq([&b"run"[..], b"credentials", unit]))
+        unit.is_some_and(|unit| {
+            components(path.as_bytes())
+                .take(3)
+                .eq([&b"run"[..], b"credentials", unit])
+        })
     }
 
     #[inline(never)] // The path takes room on the stack.
     fn is_outside_accounts(&self) -> bool {
         // The accounts of a directory service are not in the file of accounts, but most have their homes there.
         let mut path = PathBuf::ROOT;
-        self.at.is_some_and(|at| !at.is_in_keys() && at.write_path(&mut path))
-            && !components(path.as_bytes()).take(3).step_by(2).eq([&b"home"[..], b".ssh"])
+        self.at
+            .is_some_and(|at| !at.is_in_keys() && at.write_path(&mut path))
+            && !components(path.as_bytes())
+                .take(3)
+                .step_by(2)
+                .eq([&b"home"[..], b".ssh"])
     }
 
     fn creator(&self) -> Creator {
         match objects::creator(self.inode.id, self.held) {
-            Creator::Unknown | Creator::Zone(ScId::DEFAULT) if self.is_new && self.inode.is_public() => Creator::Nobody,
+            Creator::Unknown | Creator::Zone(ScId::DEFAULT)
+                if self.is_new && self.inode.is_public() =>
+            {
+                Creator::Nobody
+            }
             creator => creator,
         }
     }

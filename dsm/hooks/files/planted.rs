@@ -36,8 +36,14 @@ pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Chec
 #[inline(never)] // The position takes room on the stack.
 pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> {
     // A zone can nest its directories so deeply that a file has no position. Then its mark decides.
-    let Some((writers, place)) = check.locate(file, &mut Room::new()).map(|at| check.tree().exposure(&at)) else {
-        return Some(Exposure { writers: Writers::default(), creator: None });
+    let Some((writers, place)) = check
+        .locate(file, &mut Room::new())
+        .map(|at| check.tree().exposure(&at))
+    else {
+        return Some(Exposure {
+            writers: Writers::default(),
+            creator: None,
+        });
     };
     let creator = match place {
         _ if !writers.is_empty() => None,
@@ -57,8 +63,12 @@ pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> 
 
 /// The confined zone that was given the file's directory, or one above it. The first `skipped` of them do not count.
 pub(super) fn volume_owner(check: &Check<'_>, file: Dentry<'_>, skipped: usize) -> Option<ScId> {
-    let above = core::iter::successors(file.parent(check.held), |it| it.parent(check.held)).take(MAX_DEPTH);
-    let mut zones = above.skip(skipped).filter_map(|it| it.inode(check.held)).flat_map(|inode| objects::given(&inode, check.held));
+    let above =
+        core::iter::successors(file.parent(check.held), |it| it.parent(check.held)).take(MAX_DEPTH);
+    let mut zones = above
+        .skip(skipped)
+        .filter_map(|it| it.inode(check.held))
+        .flat_map(|inode| objects::given(&inode, check.held));
     zones.find(|zone| check.tree().mode(*zone) != FileMode::Open)
 }
 
@@ -73,21 +83,40 @@ impl Exposure {
     }
 
     /// Refuses to use what a zone has planted, as the mode of the place's zones says.
-    pub(super) fn refuse(self, check: &Check<'_>, planter: ScId, file: Dentry<'_>, permission: &'static str) -> Verdict {
+    pub(super) fn refuse(
+        self,
+        check: &Check<'_>,
+        planter: ScId,
+        file: Dentry<'_>,
+        permission: &'static str,
+    ) -> Verdict {
         let tree = check.tree();
-        let mode = if self.writers.is_empty() && planter.is_zone() { tree.mode(planter) } else { tree.mode_of(self.writers) };
+        let mode = if self.writers.is_empty() && planter.is_zone() {
+            tree.mode(planter)
+        } else {
+            tree.mode_of(self.writers)
+        };
         let mut result = tree.refuse(mode);
         result.owner = planter;
         check.conclude(result, file, permission)
     }
 }
 
-fn refuse_if_planted(file: Pinned<'_>, [hook, permission]: [&'static str; 2], inside: &Sleeper) -> Verdict {
+fn refuse_if_planted(
+    file: Pinned<'_>,
+    [hook, permission]: [&'static str; 2],
+    inside: &Sleeper,
+) -> Verdict {
     let exposure = ptrmap::read(|held| exposure(&running(hook, held)?, file.dentry()));
-    let Some((exposure, planter)) = exposure.and_then(|it| Some((it, it.planter(file, inside)?))) else {
+    let Some((exposure, planter)) = exposure.and_then(|it| Some((it, it.planter(file, inside)?)))
+    else {
         return Ok(());
     };
-    ptrmap::read(|held| running(hook, held).map_or(Ok(()), |check| exposure.refuse(&check, planter, file.dentry(), permission)))
+    ptrmap::read(|held| {
+        running(hook, held).map_or(Ok(()), |check| {
+            exposure.refuse(&check, planter, file.dentry(), permission)
+        })
+    })
 }
 
 /// May a program give the running process its owner's rights, or its capabilities? Sleeps.
@@ -99,7 +128,11 @@ pub(crate) fn execute(program: Pinned<'_>, inside: &Sleeper) -> Verdict {
 /// May the running process open a device node? Zones make none on a file system without marks. Sleeps.
 pub(crate) fn open_device(node: Pinned<'_>) -> Verdict {
     match node.dentry().has_marks() {
-        true => refuse_if_planted(node, ["file_open", "device"], &ptrmap::read(|_| Sleeper::enter())),
+        true => refuse_if_planted(
+            node,
+            ["file_open", "device"],
+            &ptrmap::read(|_| Sleeper::enter()),
+        ),
         false => Ok(()),
     }
 }

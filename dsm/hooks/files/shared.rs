@@ -5,7 +5,9 @@
 
 use super::check::{is_checked, record, Check};
 use super::object::Ipc;
-use crate::engine::files::{self as engine, container_mounts, Access, Area, Creator, FileMode, Mount};
+use crate::engine::files::{
+    self as engine, container_mounts, Access, Area, Creator, FileMode, Mount,
+};
 use crate::engine::{machine, ScId};
 use crate::hooks::Verdict;
 use crate::state::{files, objects, tasks};
@@ -37,11 +39,17 @@ pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
         if magic == machine::DEVPTS {
             objects::forget(inode.id);
         }
-        let is_shared = || check.locate(file, &mut Room::new()).is_some_and(|at| check.tree().depth_in(&at, Area::Shared).is_some());
+        let is_shared = || {
+            check
+                .locate(file, &mut Room::new())
+                .is_some_and(|at| check.tree().depth_in(&at, Area::Shared).is_some())
+        };
         if matches!(magic, machine::MQUEUE | machine::DEVPTS) || is_shared() {
             objects::set_creator(inode.id, check.zone, inode.user);
         }
-        if (inode.is_link() || inode.is_set_id() || inode.is_device()) && check.mode() != FileMode::Open {
+        if (inode.is_link() || inode.is_set_id() || inode.is_device())
+            && check.mode() != FileMode::Open
+        {
             objects::set_maker(file, inode.id, check.zone, held);
         }
     });
@@ -49,14 +57,18 @@ pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
 
 /// The running process creates a System V object.
 pub(crate) fn created_ipc(id: u64) {
-    ptrmap::read(|held| creator(held).map(|check| objects::set_creator(id, check.zone, acting_user())));
+    ptrmap::read(|held| {
+        creator(held).map(|check| objects::set_creator(id, check.zone, acting_user()))
+    });
 }
 
 /// May the process use a System V object? Even reading takes messages away, so every use counts as a change. Any context.
 pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
     ptrmap::read(|held| {
         let zone = tasks::current(held);
-        let Some(view) = files::view(held).filter(|view| is_checked(zone) && view.rules.tree.confines()) else {
+        let Some(view) =
+            files::view(held).filter(|view| is_checked(zone) && view.rules.tree.confines())
+        else {
             return Ok(());
         };
         if objects::creator(id, held) == Creator::Zone(zone) {
@@ -64,7 +76,10 @@ pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
         }
         let check = Check::of(zone, view, hook, held);
         let at = check.tree().locate(IPC_PATH);
-        let result = check.tree().decide(&check.request(Access::Write), &at, &Ipc { id, user, held });
+        let result =
+            check
+                .tree()
+                .decide(&check.request(Access::Write), &at, &Ipc { id, user, held });
         record(view, result.decision.rule);
         check.report(result.decision, result.owner, "ipc", b"")
     })
@@ -85,7 +100,9 @@ pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Resul
     files::renew(inside)?;
     let table = Table::open(task, false)?.read()?;
     if is_container {
-        container_mounts(&table, |mount| take_mount(task, mount, zone).unwrap_or(false));
+        container_mounts(&table, |mount| {
+            take_mount(task, mount, zone).unwrap_or(false)
+        });
     } else {
         for mount in engine::mounts(&table).filter(is_unknown) {
             take_mount(task, &mount, zone);
@@ -96,7 +113,14 @@ pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Resul
 
 /// Whether PID 1 has no part of a mount's file system.
 fn is_unknown(mount: &Mount<'_>) -> bool {
-    ptrmap::read(|held| files::view(held).is_some_and(|view| !view.places.at(&view.rules.tree, mount.device, &[]).is_mounted()))
+    ptrmap::read(|held| {
+        files::view(held).is_some_and(|view| {
+            !view
+                .places
+                .at(&view.rules.tree, mount.device, &[])
+                .is_mounted()
+        })
+    })
 }
 
 /// The same for a running process, which may also have created objects while it was in `default`. Sleeps.
@@ -113,9 +137,14 @@ fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> 
     let found = Found::at(task, point.as_c_str(), Lookup::Full).ok()?;
     ptrmap::read(|held| {
         let (view, mut room) = (files::view(held)?, Room::new());
-        let (inode, at) = (found.dentry().inode(held)?, view.locate(found.dentry(), &mut room, held)?);
+        let (inode, at) = (
+            found.dentry().inode(held)?,
+            view.locate(found.dentry(), &mut room, held)?,
+        );
         // An engine whose storage is elsewhere still has an overlay for each container.
-        let is_root = point.as_bytes() == b"/" && inode.magic == machine::OVERLAY && found.dentry().parent(held).is_none();
+        let is_root = point.as_bytes() == b"/"
+            && inode.magic == machine::OVERLAY
+            && found.dentry().parent(held).is_none();
         // Directories near the top, such as /var/lib/docker/containers, hold the data of all containers.
         let is_stored = view.rules.tree.depth_in(&at, Area::Engine) >= Some(2) || at.is_volume();
         let is_given = is_root || is_stored || (!at.is_placed() && !inode.is_kernels);

@@ -35,7 +35,11 @@ pub(crate) fn is_seen(version: u64) -> bool {
 
 impl Targets {
     pub(super) const fn new() -> Self {
-        Self { targets: [const { KVVec::new() }; SLOTS], versions: [0; SLOTS], next: 0 }
+        Self {
+            targets: [const { KVVec::new() }; SLOTS],
+            versions: [0; SLOTS],
+            next: 0,
+        }
     }
 
     /// Adds a link in place of the oldest one.
@@ -43,7 +47,11 @@ impl Targets {
         let mut copy = KVVec::new();
         copy.extend_from_slice(target, GFP_KERNEL)?;
         self.next = (self.next + 1) % SLOTS;
-        if let Some((to, known)) = self.targets.get_mut(self.next).zip(self.versions.get_mut(self.next)) {
+        if let Some((to, known)) = self
+            .targets
+            .get_mut(self.next)
+            .zip(self.versions.get_mut(self.next))
+        {
             (*to, *known) = (copy, version);
         }
         Ok(())
@@ -51,35 +59,72 @@ impl Targets {
 
     /// The view now has all of them.
     pub(super) fn publish(&self) {
-        SEEN.iter().zip(&self.versions).for_each(|(to, from)| to.store(*from, Ordering::Release));
+        SEEN.iter()
+            .zip(&self.versions)
+            .for_each(|(to, from)| to.store(*from, Ordering::Release));
     }
 
     /// Frees them.
     pub(super) fn clear(&mut self) {
-        self.targets.iter_mut().for_each(|target| *target = KVVec::new());
+        self.targets
+            .iter_mut()
+            .for_each(|target| *target = KVVec::new());
     }
 
     fn get(&self, version: u64) -> Option<&[u8]> {
-        let (_, target) = self.versions.iter().zip(&self.targets).find(|(known, _)| **known == version)?;
+        let (_, target) = self
+            .versions
+            .iter()
+            .zip(&self.targets)
+            .find(|(known, _)| **known == version)?;
         Some(target)
     }
 }
 
 /// What a path of PID 1's is. Without `targets`, the caller may hold locks of files, so only the kernel's cache is used.
-pub(super) fn inspect(init: TaskRef<'_>, path: &PathBuf, buffer: &mut [u8], targets: Option<&Targets>) -> Component {
+pub(super) fn inspect(
+    init: TaskRef<'_>,
+    path: &PathBuf,
+    buffer: &mut [u8],
+    targets: Option<&Targets>,
+) -> Component {
     ptrmap::resched();
-    let found = match Found::at(init, path.as_c_str(), if targets.is_some() { Lookup::Full } else { Lookup::Cached }) {
+    let found = match Found::at(
+        init,
+        path.as_c_str(),
+        if targets.is_some() {
+            Lookup::Full
+        } else {
+            Lookup::Cached
+        },
+    ) {
         Ok(found) => found,
         Err(error) if error == ENOENT => return Component::Other,
         Err(_) => return Component::Unknown,
     };
-    let (inode, inside) = ptrmap::read(|held| (found.dentry().inode(held).unwrap_or_default(), Sleeper::enter()));
+    let (inode, inside) = ptrmap::read(|held| {
+        (
+            found.dentry().inode(held).unwrap_or_default(),
+            Sleeper::enter(),
+        )
+    });
     if !inode.is_link() {
-        return if inode.is_directory() { Component::Directory } else { Component::Other };
+        return if inode.is_directory() {
+            Component::Directory
+        } else {
+            Component::Other
+        };
     }
     let len = match targets.and_then(|targets| targets.get(inode.version())) {
-        Some(target) => buffer.iter_mut().zip(target).map(|(to, from)| *to = *from).count(),
-        None if found.dentry().is_local() => found.pinned().read_link(buffer, &inside).map_or(0, <[u8]>::len),
+        Some(target) => buffer
+            .iter_mut()
+            .zip(target)
+            .map(|(to, from)| *to = *from)
+            .count(),
+        None if found.dentry().is_local() => found
+            .pinned()
+            .read_link(buffer, &inside)
+            .map_or(0, <[u8]>::len),
         None => return Component::Unknown,
     };
     match targets.and_then(|_| objects::maker(found.pinned(), &inside)) {

@@ -16,10 +16,18 @@ use kernel::{alloc::KVec, prelude::*};
 pub(crate) fn export(sink: &mut Sink) -> Result {
     let map = MAP.lock();
     let map = map.as_ref().ok_or(EINVAL)?;
-    sink.put(kind::IDENTITY, &[map.snid.get().into()], map.cluster.as_ref().map_or(&[], |it| it));
+    sink.put(
+        kind::IDENTITY,
+        &[map.snid.get().into()],
+        map.cluster.as_ref().map_or(&[], |it| it),
+    );
     for key in map.ring.secrets.iter() {
         let is_active = map.ring.active == Some(key.epoch);
-        sink.put(kind::SECRET, &[key.epoch.into(), is_active.into()], key.secret.bytes());
+        sink.put(
+            kind::SECRET,
+            &[key.epoch.into(), is_active.into()],
+            key.secret.bytes(),
+        );
     }
     for (snid, node) in map.nodes.iter() {
         let mut addresses = KVec::new();
@@ -32,7 +40,11 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
         }
         sink.put(kind::NODE, &[snid.get().into()], &addresses);
         for key in node.keys.iter() {
-            sink.put(kind::NODE_KEY, &[snid.get().into(), key.epoch.into()], key.secret.bytes());
+            sink.put(
+                kind::NODE_KEY,
+                &[snid.get().into(), key.epoch.into()],
+                key.secret.bytes(),
+            );
         }
     }
     map.networks.export(sink)
@@ -54,19 +66,47 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
         kind::SECRET => map.set_key(first as u32, secret(), second != 0),
         kind::NODE => {
             let mut addresses = KVec::new();
-            for octets in record.bytes.chunks(16).filter_map(<[u8]>::first_chunk::<16>) {
+            for octets in record
+                .bytes
+                .chunks(16)
+                .filter_map(<[u8]>::first_chunk::<16>)
+            {
                 addresses.push(Ipv6Addr::from(*octets).to_canonical(), GFP_KERNEL)?;
             }
-            map.set_node(NodeSet { snid, addresses: Some(addresses), key: None }).map(drop)
+            map.set_node(NodeSet {
+                snid,
+                addresses: Some(addresses),
+                key: None,
+            })
+            .map(drop)
         }
         kind::NODE_KEY => {
-            let key = secret().map(|secret| Key { epoch: second as u32, secret });
-            map.set_node(NodeSet { snid, addresses: None, key }).map(drop)
+            let key = secret().map(|secret| Key {
+                epoch: second as u32,
+                secret,
+            });
+            map.set_node(NodeSet {
+                snid,
+                addresses: None,
+                key,
+            })
+            .map(drop)
         }
         _ => {
-            let (networks, unlisted) = record.bytes.split_at_checked(second as usize).ok_or(Refusal::NoMemory)?;
+            let (networks, unlisted) = record
+                .bytes
+                .split_at_checked(second as usize)
+                .ok_or(Refusal::NoMemory)?;
             let mut list = List::new();
-            list.read(if snid.is_none() { Kind::Private } else { Kind::Routed }, networks, 0)?;
+            list.read(
+                if snid.is_none() {
+                    Kind::Private
+                } else {
+                    Kind::Routed
+                },
+                networks,
+                0,
+            )?;
             list.read(Kind::Unlisted, unlisted, 0)?;
             map.set_networks(snid, list).map(drop)
         }

@@ -12,7 +12,10 @@ use crate::state::{policy, records};
 use crate::sys::net::Family;
 use crate::sys::sockets::next_id;
 use core::ops::Deref;
-use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
+use core::sync::atomic::{
+    AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering::Acquire, Ordering::Relaxed,
+    Ordering::Release,
+};
 
 /// A call that a socket gets again and again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +77,10 @@ pub(crate) struct Udp {
 impl Tcp {
     #[inline(always)]
     pub(super) fn new(socket: Socket) -> Self {
-        Self { socket, connection: Connection::default() }
+        Self {
+            socket,
+            connection: Connection::default(),
+        }
     }
 
     /// It is about to connect or to listen.
@@ -89,12 +95,24 @@ impl Udp {
     #[inline(always)]
     pub(super) fn new(socket: Socket, key: usize) -> Self {
         let (has_groups, has_further) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { socket, id: next_id(), key, has_groups, has_further, host: AtomicU32::new(0), first: Flow::default() }
+        Self {
+            socket,
+            id: next_id(),
+            key,
+            has_groups,
+            has_further,
+            host: AtomicU32::new(0),
+            first: Flow::default(),
+        }
     }
 
     /// The pattern by which its flow with a peer was allowed. Only the first flow has one.
     pub(crate) fn host(&self, peer: Endpoint) -> HostId {
-        if self.first.state.is_with(peer) { HostId::new(self.host.load(Relaxed)) } else { HostId::NONE }
+        if self.first.state.is_with(peer) {
+            HostId::new(self.host.load(Relaxed))
+        } else {
+            HostId::NONE
+        }
     }
 
     /// Records that.
@@ -208,7 +226,8 @@ impl Socket {
     /// Whether a zone is its owner, and has been allowed this use in a generation, on this local port.
     #[inline(always)]
     pub(crate) fn may(&self, subject: ScId, what: Use, generation: u64, port: u16) -> bool {
-        self.uses.load(Relaxed) & (!7 | what as u64) == use_stamp(generation, port) | what as u64 && subject == self.creator()
+        self.uses.load(Relaxed) & (!7 | what as u64) == use_stamp(generation, port) | what as u64
+            && subject == self.creator()
     }
 
     /// Records who uses it, for a revocation, and caches that the owner may. Another zone asks each time.
@@ -218,8 +237,20 @@ impl Socket {
             user.store(subject.0, Relaxed);
         }
         let (uses, stamp) = (self.uses.load(Relaxed), use_stamp(generation, port));
-        let others = if uses & !7 == stamp { uses & !(what as u64) } else { stamp };
-        self.uses.store(others | if subject == self.creator() { what as u64 } else { 0 }, Relaxed);
+        let others = if uses & !7 == stamp {
+            uses & !(what as u64)
+        } else {
+            stamp
+        };
+        self.uses.store(
+            others
+                | if subject == self.creator() {
+                    what as u64
+                } else {
+                    0
+                },
+            Relaxed,
+        );
     }
 
     /// Invalidates that cache.
@@ -246,7 +277,11 @@ impl Socket {
 
     /// As [`Borrowers::speaker`].
     #[inline(always)]
-    pub(crate) fn speaker(&self, running: impl FnOnce() -> ScId, may: impl FnOnce(ScId) -> bool) -> Option<ScId> {
+    pub(crate) fn speaker(
+        &self,
+        running: impl FnOnce() -> ScId,
+        may: impl FnOnce(ScId) -> bool,
+    ) -> Option<ScId> {
         self.borrowers.speaker(self.creator(), running, may)
     }
 

@@ -34,19 +34,52 @@ pub(crate) enum Datagram {
 
 #[inline(always)]
 fn inbound4(generation: u64, ends: Ends, [a, b, c]: LabelWords) -> [u64; 5] {
-    [generation, a, b, ends.addrs, u64::from(ends.ports) << 32 | c]
+    [
+        generation,
+        a,
+        b,
+        ends.addrs,
+        u64::from(ends.ports) << 32 | c,
+    ]
 }
 
 #[inline(always)]
-fn inbound6(generation: u64, Tuple { daddr: [high, low], ports, .. }: Tuple, next: u8, [a, b, c]: LabelWords) -> [u64; 6] {
-    [generation ^ OTHER_KIND ^ u64::from(next) << 37 ^ u64::from(ports) << 48, high, low, a, b, c]
+fn inbound6(
+    generation: u64,
+    Tuple {
+        daddr: [high, low],
+        ports,
+        ..
+    }: Tuple,
+    next: u8,
+    [a, b, c]: LabelWords,
+) -> [u64; 6] {
+    [
+        generation ^ OTHER_KIND ^ u64::from(next) << 37 ^ u64::from(ports) << 48,
+        high,
+        low,
+        a,
+        b,
+        c,
+    ]
 }
 
 #[inline(always)]
 fn outbound(generation: u64, datagram: Datagram) -> [u64; 3] {
     match datagram {
         Datagram::V4(ends) => [generation, ends.addrs, ends.ports.into()],
-        Datagram::V6(Tuple { saddr: [high, low], ports, .. }, _) => [generation ^ OTHER_KIND ^ u64::from(ports >> 16) << 48, high, low],
+        Datagram::V6(
+            Tuple {
+                saddr: [high, low],
+                ports,
+                ..
+            },
+            _,
+        ) => [
+            generation ^ OTHER_KIND ^ u64::from(ports >> 16) << 48,
+            high,
+            low,
+        ],
     }
 }
 
@@ -59,7 +92,10 @@ impl Flow {
     /// One in this state.
     #[inline(always)]
     pub(crate) fn new(state: UdpFlow) -> Self {
-        Self { state, ..Self::default() }
+        Self {
+            state,
+            ..Self::default()
+        }
     }
 
     /// Whether the socket's owner may send to the peer from this port.
@@ -71,12 +107,18 @@ impl Flow {
     /// Caches that.
     #[inline(always)]
     pub(crate) fn allow_send(&self, generation: u64, port: u16, to_group: bool) {
-        self.sent.store(call(generation, port, to_group), Ordering::Relaxed);
+        self.sent
+            .store(call(generation, port, to_group), Ordering::Relaxed);
     }
 
     /// Whether a datagram with this label may arrive.
     #[inline(always)]
-    pub(crate) fn may_arrive(&self, generation: u64, datagram: Datagram, label: LabelWords) -> bool {
+    pub(crate) fn may_arrive(
+        &self,
+        generation: u64,
+        datagram: Datagram,
+        label: LabelWords,
+    ) -> bool {
         match datagram {
             Datagram::V4(ends) => self.inbound.is(&inbound4(generation, ends, label)),
             Datagram::V6(tuple, next) => self.inbound.is(&inbound6(generation, tuple, next, label)),
@@ -88,7 +130,9 @@ impl Flow {
     pub(crate) fn allow_arrival(&self, generation: u64, datagram: Datagram, label: LabelWords) {
         match datagram {
             Datagram::V4(ends) => self.inbound.set_both(inbound4(generation, ends, label), []),
-            Datagram::V6(tuple, next) => self.inbound.set_both(inbound6(generation, tuple, next, label), []),
+            Datagram::V6(tuple, next) => self
+                .inbound
+                .set_both(inbound6(generation, tuple, next, label), []),
         }
     }
 
@@ -107,7 +151,8 @@ impl Flow {
     /// Caches it.
     #[inline(always)]
     pub(crate) fn set_label(&self, generation: u64, datagram: Datagram, label: LabelWords) {
-        self.outbound.set_both(outbound(generation, datagram), label);
+        self.outbound
+            .set_both(outbound(generation, datagram), label);
     }
 }
 
@@ -115,6 +160,10 @@ impl Datagram {
     /// Those of a family's tuple.
     #[inline(always)]
     pub(crate) fn of(ipv4: bool, tuple: Tuple, next: u8) -> Self {
-        if ipv4 { Self::V4(Ends::of(tuple)) } else { Self::V6(tuple, next) }
+        if ipv4 {
+            Self::V4(Ends::of(tuple))
+        } else {
+            Self::V6(tuple, next)
+        }
     }
 }

@@ -33,18 +33,35 @@ pub(crate) fn import(record: &Record<'_>) {
 
 impl Socket {
     /// The words that the records of both kinds start with.
-    fn to_words(&self, object: u64, id: u64, [role, peer, state, starts, ended]: [u64; 5]) -> [u64; 14] {
+    fn to_words(
+        &self,
+        object: u64,
+        id: u64,
+        [role, peer, state, starts, ended]: [u64; 5],
+    ) -> [u64; 14] {
         let [owner, borrowers] = [self.creator().0, self.borrowers.0.load(Relaxed)].map(u64::from);
         let [sender, receiver] = self.users().map(|user| user.0.into());
-        let (live, reserved, proxied) = (self.is_live().into(), self.reserved.load(Relaxed).into(), self.proxied.load(Relaxed).into());
-        [object, id, owner, role, borrowers, peer, state, starts, live, ended, reserved, sender, receiver, proxied]
+        let (live, reserved, proxied) = (
+            self.is_live().into(),
+            self.reserved.load(Relaxed).into(),
+            self.proxied.load(Relaxed).into(),
+        );
+        [
+            object, id, owner, role, borrowers, peer, state, starts, live, ended, reserved, sender,
+            receiver, proxied,
+        ]
     }
 
     fn import(record: &Record<'_>) -> Self {
-        let [_, _, owner, _, borrowers, _, _, _, live, _, reserved, sender, receiver, proxied] = record.first();
+        let [_, _, owner, _, borrowers, _, _, _, live, _, reserved, sender, receiver, proxied] =
+            record.first();
         let socket = Self::new(ScId(owner as u32));
         let [last_sender, last_receiver] = &socket.users;
-        for (to, from) in [(&socket.borrowers.0, borrowers), (last_sender, sender), (last_receiver, receiver)] {
+        for (to, from) in [
+            (&socket.borrowers.0, borrowers),
+            (last_sender, sender),
+            (last_receiver, receiver),
+        ] {
             to.store(from as u32, Relaxed);
         }
         socket.live.store(live != 0, Relaxed);
@@ -56,35 +73,71 @@ impl Socket {
 
 impl Entry for Tcp {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        sink.put(kind, &self.to_words(object, 0, self.connection.to_words()), &[]);
+        sink.put(
+            kind,
+            &self.to_words(object, 0, self.connection.to_words()),
+            &[],
+        );
     }
 
     fn import(record: &Record<'_>) -> Self {
         let [_, _, _, role, _, peer, state, starts, _, ended] = record.first();
-        Self { socket: Socket::import(record), connection: Connection::from_words([role, peer, state, starts, ended]) }
+        Self {
+            socket: Socket::import(record),
+            connection: Connection::from_words([role, peer, state, starts, ended]),
+        }
     }
 }
 
 impl Entry for Udp {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
         let first = self.first.state.to_words(clock::now());
-        let last = [u64::from(!self.has_groups.load(Relaxed)), self.host.load(Relaxed).into()];
-        let mut words = self.to_words(object, self.id, [0; 5]).into_iter().chain(first).chain(last);
-        sink.put(kind, &core::array::from_fn::<_, 20, _>(|_| words.next().unwrap_or(0)), &[]);
+        let last = [
+            u64::from(!self.has_groups.load(Relaxed)),
+            self.host.load(Relaxed).into(),
+        ];
+        let mut words = self
+            .to_words(object, self.id, [0; 5])
+            .into_iter()
+            .chain(first)
+            .chain(last);
+        sink.put(
+            kind,
+            &core::array::from_fn::<_, 20, _>(|_| words.next().unwrap_or(0)),
+            &[],
+        );
     }
 
     /// Version 2 has none of the last six words.
     fn import(record: &Record<'_>) -> Self {
         let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));
-        let [has_groups, has_further] = [has_no_groups == 0, first.state.is_claimed()].map(AtomicBool::new);
-        Self { socket: Socket::import(record), id, key: key as usize, has_groups, has_further, host: AtomicU32::new(host as u32), first }
+        let [has_groups, has_further] =
+            [has_no_groups == 0, first.state.is_claimed()].map(AtomicBool::new);
+        Self {
+            socket: Socket::import(record),
+            id,
+            key: key as usize,
+            has_groups,
+            has_further,
+            host: AtomicU32::new(host as u32),
+            first,
+        }
     }
 }
 
 impl Entry for Other {
     fn export(&self, kind: u32, object: u64, sink: &mut Sink) {
-        sink.put(kind, &[object, self.owner.0.into(), self.borrowers.0.load(Relaxed).into(), self.is_live.into()], &[]);
+        sink.put(
+            kind,
+            &[
+                object,
+                self.owner.0.into(),
+                self.borrowers.0.load(Relaxed).into(),
+                self.is_live.into(),
+            ],
+            &[],
+        );
     }
 
     fn import(record: &Record<'_>) -> Self {

@@ -32,7 +32,9 @@ fn check_near_limit(count: u64, owner: ScId) -> Result {
     }
     counters::add(Event::Full);
     if !FULL.load(Ordering::Relaxed) && !FULL.swap(true, Ordering::Relaxed) {
-        pr_warn!("socket limit reached ({count} of {most}, parameter sockets=): refusing new sockets\n");
+        pr_warn!(
+            "socket limit reached ({count} of {most}, parameter sockets=): refusing new sockets\n"
+        );
     }
     Err(ENOMEM)
 }

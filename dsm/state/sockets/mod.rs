@@ -61,7 +61,10 @@ pub(super) fn udp_at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Udp> {
 #[inline(always)]
 pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
     let key = sock.key();
-    STREAMS.get(key, held).map(|tcp| &**tcp).or_else(|| DATAGRAMS.get(key, held).map(|udp| &**udp))
+    STREAMS
+        .get(key, held)
+        .map(|tcp| &**tcp)
+        .or_else(|| DATAGRAMS.get(key, held).map(|udp| &**udp))
 }
 
 /// The entry of the socket at this address, if it is neither TCP nor UDP, nor the default zone's.
@@ -82,7 +85,9 @@ pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result
     limit::check(|| owner)?;
     match sock.is_stream() {
         true => STREAMS.insert(sock.key(), context, || Tcp::new(Socket::new(owner))),
-        false => DATAGRAMS.insert(sock.key(), context, || Udp::new(Socket::new(owner), sock.key())),
+        false => DATAGRAMS.insert(sock.key(), context, || {
+            Udp::new(Socket::new(owner), sock.key())
+        }),
     }
 }
 
@@ -110,7 +115,9 @@ pub(crate) fn own(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
         return Ok(());
     }
     limit::check(|| owner)?;
-    OTHERS.insert(sock.key(), context, || Other::new(owner, context == Context::Process))
+    OTHERS.insert(sock.key(), context, || {
+        Other::new(owner, context == Context::Process)
+    })
 }
 
 /// Gives a socket without a connection to a zone. The caller then invalidates the cached verdicts. Does not sleep.
@@ -136,7 +143,10 @@ pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
 /// Whose a socket of any kind is; `None` if that could not be kept.
 pub(crate) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
     let other = || other(sock.key(), held).map(|other| other.owner);
-    get(sock, held).map(Socket::owner).or_else(other).or_else(|| (!sock.is_lost()).then_some(ScId::DEFAULT))
+    get(sock, held)
+        .map(Socket::owner)
+        .or_else(other)
+        .or_else(|| (!sock.is_lost()).then_some(ScId::DEFAULT))
 }
 
 /// The same, for a caller outside an RCU read section.
@@ -147,7 +157,10 @@ pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
 /// Whose the TCP or UDP socket at this address is. It may be freed meanwhile, and its entry may become another socket's.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
     let of_udp = || DATAGRAMS.sample(key, held, |udp| udp.owner());
-    STREAMS.sample(key, held, |tcp| tcp.owner()).or_else(of_udp).unwrap_or(ScId::DEFAULT)
+    STREAMS
+        .sample(key, held, |tcp| tcp.owner())
+        .or_else(of_udp)
+        .unwrap_or(ScId::DEFAULT)
 }
 
 /// Whose a TCP or UDP socket is.

@@ -25,8 +25,16 @@ impl Borrowers {
     /// A process of a zone has been allowed to send, and is about to.
     #[inline(always)]
     pub(super) fn note(&self, owner: ScId, subject: ScId) {
-        if subject != owner && subject != ScId::KERNEL && self.0.load(Ordering::Relaxed) != subject.0 {
-            let alone = self.0.compare_exchange(Self::NONE, subject.0, Ordering::Relaxed, Ordering::Relaxed);
+        if subject != owner
+            && subject != ScId::KERNEL
+            && self.0.load(Ordering::Relaxed) != subject.0
+        {
+            let alone = self.0.compare_exchange(
+                Self::NONE,
+                subject.0,
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            );
             if alone.is_err_and(|other| other != subject.0) {
                 self.0.store(Self::MANY, Ordering::Relaxed);
             }
@@ -36,14 +44,20 @@ impl Borrowers {
     /// The zone that a datagram is sent for, while a process of `running` runs. `None` if nobody knows: a packet that was
     /// queued to a filter in user space goes on in the filter's process. `may`: whether one of many may still send.
     #[inline(always)]
-    pub(super) fn speaker(&self, owner: ScId, running: impl FnOnce() -> ScId, may: impl FnOnce(ScId) -> bool) -> Option<ScId> {
+    pub(super) fn speaker(
+        &self,
+        owner: ScId,
+        running: impl FnOnce() -> ScId,
+        may: impl FnOnce(ScId) -> bool,
+    ) -> Option<ScId> {
         let borrower = self.0.load(Ordering::Relaxed);
         if borrower == Self::NONE {
             return Some(owner);
         }
         match running() {
             ScId::KERNEL => Some(owner),
-            scid => (scid == owner || scid.0 == borrower || borrower == Self::MANY && may(scid)).then_some(scid),
+            scid => (scid == owner || scid.0 == borrower || borrower == Self::MANY && may(scid))
+                .then_some(scid),
         }
     }
 }
@@ -63,7 +77,13 @@ pub(crate) struct Other {
 
 impl Other {
     pub(super) const fn new(owner: ScId, is_live: bool) -> Self {
-        Self { owner, borrowers: Borrowers::none(), is_live, swept: AtomicU8::new(0), allowed: AtomicU64::new(0) }
+        Self {
+            owner,
+            borrowers: Borrowers::none(),
+            is_live,
+            swept: AtomicU8::new(0),
+            allowed: AtomicU64::new(0),
+        }
     }
 
     /// A process of a zone has been allowed to send through it, and is about to.

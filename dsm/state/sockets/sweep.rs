@@ -24,21 +24,45 @@ pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket, Option<Peer>)) {
 }
 
 /// Calls `f` with each socket that `claim` accepts. It must accept none twice.
-fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(table: &PtrMap<E, BUCKETS, CACHE>, claim: impl Fn(&E) -> bool, f: impl FnMut(HeldSock)) {
-    table.pick(0..BUCKETS, |object, entry| claim(entry).then(|| hold(object)).flatten(), f);
+fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(
+    table: &PtrMap<E, BUCKETS, CACHE>,
+    claim: impl Fn(&E) -> bool,
+    f: impl FnMut(HeldSock),
+) {
+    table.pick(
+        0..BUCKETS,
+        |object, entry| claim(entry).then(|| hold(object)).flatten(),
+        f,
+    );
 }
 
 /// Calls `f` with each socket, and whether it is a TCP socket. One sweep runs at a time.
 pub(crate) fn for_each(mut f: impl FnMut(HeldSock, bool)) {
     let sweep = SWEEP.fetch_add(2, Ordering::Relaxed).wrapping_add(2);
     let is_new = |swept: &AtomicU8| swept.swap(sweep, Ordering::Relaxed) != sweep;
-    visit(&STREAMS, |tcp| tcp.is_live() && is_new(&tcp.swept), |sock| f(sock, true));
+    visit(
+        &STREAMS,
+        |tcp| tcp.is_live() && is_new(&tcp.swept),
+        |sock| f(sock, true),
+    );
     visit(&DATAGRAMS, |udp| is_new(&udp.swept), |sock| f(sock, false));
-    visit(&OTHERS, |other| other.is_live && is_new(&other.swept), |sock| f(sock, false));
+    visit(
+        &OTHERS,
+        |other| other.is_live && is_new(&other.swept),
+        |sock| f(sock, false),
+    );
 }
 
 /// Takes the room for labels back from all sockets.
 pub(crate) fn unreserve_all() {
-    visit(&STREAMS, |tcp| tcp.is_live() && tcp.to_unreserve(), |sock| sock.unreserve());
-    visit(&DATAGRAMS, |udp| udp.to_unreserve(), |sock| sock.unreserve());
+    visit(
+        &STREAMS,
+        |tcp| tcp.is_live() && tcp.to_unreserve(),
+        |sock| sock.unreserve(),
+    );
+    visit(
+        &DATAGRAMS,
+        |udp| udp.to_unreserve(),
+        |sock| sock.unreserve(),
+    );
 }

@@ -10,12 +10,12 @@
 use super::size::Size;
 use crate::sys::bindings;
 use crate::sys::handover::{Entry, Record, Sink, Table};
-use core::{iter, slice};
 use core::marker::PhantomData;
 use core::mem::{needs_drop, size_of};
 use core::ops::Range;
 use core::ptr::{self, null_mut, NonNull};
 use core::sync::atomic::{fence, AtomicPtr, AtomicUsize, Ordering};
+use core::{iter, slice};
 use kernel::prelude::*;
 
 /// Shows that entries seen now are not freed: the RCU read lock is held.
@@ -163,7 +163,10 @@ pub(crate) struct PtrMap<E, const BUCKETS: usize, const CACHE: usize = KMALLOC> 
 }
 
 // SAFETY: readers share `&E` between CPUs; entries are freed without being dropped.
-unsafe impl<E: Send + Sync, const BUCKETS: usize, const CACHE: usize> Sync for PtrMap<E, BUCKETS, CACHE> {}
+unsafe impl<E: Send + Sync, const BUCKETS: usize, const CACHE: usize> Sync
+    for PtrMap<E, BUCKETS, CACHE>
+{
+}
 
 #[inline(always)]
 fn hash(key: usize) -> u64 {
@@ -188,7 +191,11 @@ fn nodes<'a, E>(first: &'a Link<E>, held: &'a Held<'_>) -> impl Iterator<Item = 
 
 /// A key's node in a chain. An error means that a recycled node has led elsewhere.
 #[inline(always)]
-fn search<'a, E>(first: &'a Link<E>, key: usize, held: &'a Held<'_>) -> Result<Option<&'a Node<E>>, ()> {
+fn search<'a, E>(
+    first: &'a Link<E>,
+    key: usize,
+    held: &'a Held<'_>,
+) -> Result<Option<&'a Node<E>>, ()> {
     let mut link = first.load(Ordering::Acquire);
     while let Some(node) = node_at(link, held) {
         if node.key() == key {
@@ -196,7 +203,11 @@ fn search<'a, E>(first: &'a Link<E>, key: usize, held: &'a Held<'_>) -> Result<O
         }
         link = node.next.load(Ordering::Acquire);
     }
-    if link.is_null() || link == end_of(first) { Ok(None) } else { Err(()) }
+    if link.is_null() || link == end_of(first) {
+        Ok(None)
+    } else {
+        Err(())
+    }
 }
 
 impl<E> Node<E> {
@@ -223,7 +234,8 @@ impl<E> Bucket<E> {
 
     #[inline(always)]
     fn is_empty(&self) -> bool {
-        self.first.load(Ordering::Relaxed).is_null() && self.branch.load(Ordering::Relaxed) & !LOCKED == 0
+        self.first.load(Ordering::Relaxed).is_null()
+            && self.branch.load(Ordering::Relaxed) & !LOCKED == 0
     }
 
     /// With `is_sure`, it looks again under the lock if a recycled node has misled it.
@@ -249,7 +261,11 @@ impl<E> Bucket<E> {
     #[cold]
     #[inline(never)]
     fn find_locked(&self, key: usize) -> *const Node<E> {
-        self.locked(|bucket| bucket.link_to(key).map_or(null_mut(), |(link, _)| link.load(Ordering::Relaxed)))
+        self.locked(|bucket| {
+            bucket
+                .link_to(key)
+                .map_or(null_mut(), |(link, _)| link.load(Ordering::Relaxed))
+        })
     }
 
     /// Runs `f` with its lock held and interrupts off.
@@ -272,7 +288,14 @@ impl<E> Bucket<E> {
         // SAFETY: fresh memory of a branch's size, for which zeros are valid.
         unsafe { branch.write_bytes(0, 1) };
         // INVARIANT: from `dsm_alloc`, under the lock.
-        let link = |_: &Locked<'_, E>| self.branch.compare_exchange(LOCKED, branch as usize | LOCKED, Ordering::Release, Ordering::Relaxed);
+        let link = |_: &Locked<'_, E>| {
+            self.branch.compare_exchange(
+                LOCKED,
+                branch as usize | LOCKED,
+                Ordering::Release,
+                Ordering::Relaxed,
+            )
+        };
         if self.locked(link).is_err() {
             // SAFETY: allocated above and never published.
             unsafe { bindings::dsm_free(KMALLOC, branch.cast()) };
@@ -285,7 +308,10 @@ struct Locked<'a, E>(&'a Bucket<E>, Held<'a>);
 
 impl<E> Locked<'_, E> {
     fn chains(&self) -> impl Iterator<Item = &Link<E>> {
-        let more = self.0.branch(&self.1).map_or(&[][..], |branch| &branch.chains);
+        let more = self
+            .0
+            .branch(&self.1)
+            .map_or(&[][..], |branch| &branch.chains);
         [slice::from_ref(&self.0.first), more].into_iter().flatten()
     }
 
@@ -321,7 +347,10 @@ impl<E> Locked<'_, E> {
         let branch = self.0.branch(&self.1);
         let first = branch.map_or(&self.0.first, |branch| branch.chain(key));
         let next = first.load(Ordering::Relaxed);
-        new.next.store(if next.is_null() { end_of(first) } else { next }, Ordering::Release);
+        new.next.store(
+            if next.is_null() { end_of(first) } else { next },
+            Ordering::Release,
+        );
         new.key.store(key, Ordering::Release);
         // INVARIANT: by the caller's promise.
         first.store(node, Ordering::Release);
@@ -331,7 +360,12 @@ impl<E> Locked<'_, E> {
     /// Unlinks its branch if that is empty and not needed.
     #[inline(always)]
     fn shrink(&self) -> *mut Branch<E> {
-        let is_unused = |branch: &Branch<E>| branch.chains.iter().all(|chain| chain.load(Ordering::Relaxed).is_null());
+        let is_unused = |branch: &Branch<E>| {
+            branch
+                .chains
+                .iter()
+                .all(|chain| chain.load(Ordering::Relaxed).is_null())
+        };
         match self.0.branch(&self.1).is_some_and(is_unused) && !self.is_crowded() {
             true => (self.0.branch.swap(LOCKED, Ordering::Relaxed) & !LOCKED) as *mut Branch<E>,
             false => null_mut(),
@@ -343,7 +377,9 @@ impl<E> Locked<'_, E> {
 fn allocate<T>(cache: usize, context: Context) -> Result<*mut T> {
     // SAFETY: the caller said whether this may sleep. The memory is aligned to at least a pointer's size.
     let memory = unsafe { bindings::dsm_alloc(cache, size_of::<T>(), context as u32) };
-    NonNull::new(memory.cast()).map(NonNull::as_ptr).ok_or(ENOMEM)
+    NonNull::new(memory.cast())
+        .map(NonNull::as_ptr)
+        .ok_or(ENOMEM)
 }
 
 impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE> {
@@ -352,7 +388,12 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
         const { assert!(!needs_drop::<E>() && BUCKETS.is_power_of_two() && BUCKETS > 1) };
         const { assert!(CACHE == KMALLOC || size_of::<Node<E>>() <= CACHE) };
         Self {
-            buckets: [const { Bucket { first: AtomicPtr::new(null_mut()), branch: AtomicUsize::new(0) } }; BUCKETS],
+            buckets: [const {
+                Bucket {
+                    first: AtomicPtr::new(null_mut()),
+                    branch: AtomicUsize::new(0),
+                }
+            }; BUCKETS],
             size,
             spare: AtomicPtr::new(null_mut()),
             owns: PhantomData,
@@ -374,47 +415,79 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     /// The entry of an object. Any context.
     #[inline(always)]
     pub(crate) fn get<'a>(&'a self, object: usize, held: &'a Held<'_>) -> Option<&'a E> {
-        self.bucket(object).find(object, CACHE != KMALLOC, held).map(|node| &node.value)
+        self.bucket(object)
+            .find(object, CACHE != KMALLOC, held)
+            .map(|node| &node.value)
     }
 
     /// The same without any lock or call. With a `CACHE`, it may miss the entry.
     #[inline(always)]
     pub(crate) fn peek<'a>(&'a self, object: usize, held: &'a Held<'_>) -> Option<&'a E> {
-        self.bucket(object).find(object, false, held).map(|node| &node.value)
+        self.bucket(object)
+            .find(object, false, held)
+            .map(|node| &node.value)
     }
 
     /// Reads from the entry of an object that may be freed meanwhile. Returns `None` if the entry was recycled during `read`.
     #[inline(always)]
-    pub(crate) fn sample<R>(&self, object: usize, held: &Held<'_>, read: impl FnOnce(&E) -> R) -> Option<R> {
+    pub(crate) fn sample<R>(
+        &self,
+        object: usize,
+        held: &Held<'_>,
+        read: impl FnOnce(&E) -> R,
+    ) -> Option<R> {
         let entry = self.get(object, held)?;
         let result = read(entry);
         // Pairs with the fence in `put`: if `read` saw the next object's value, this lookup sees the removal.
         fence(Ordering::Acquire);
-        self.get(object, held).is_some_and(|now| ptr::eq(now, entry)).then_some(result)
+        self.get(object, held)
+            .is_some_and(|now| ptr::eq(now, entry))
+            .then_some(result)
     }
 
     /// Puts an entry in, unless the object has one.
     #[inline(always)]
-    pub(crate) fn insert(&self, object: usize, context: Context, value: impl FnOnce() -> E) -> Result {
+    pub(crate) fn insert(
+        &self,
+        object: usize,
+        context: Context,
+        value: impl FnOnce() -> E,
+    ) -> Result {
         self.put(object, context, value, false).map(drop)
     }
 
     /// The same in any context. Returns the entry that is there now; `None` without memory.
     #[inline(always)]
-    pub(crate) fn get_or_insert<'a>(&'a self, key: usize, value: impl FnOnce() -> E, held: &'a Held<'_>) -> Option<&'a E> {
+    pub(crate) fn get_or_insert<'a>(
+        &'a self,
+        key: usize,
+        value: impl FnOnce() -> E,
+        held: &'a Held<'_>,
+    ) -> Option<&'a E> {
         Some(&node_at(self.put(key, Context::Atomic, value, false).ok()?, held)?.value)
     }
 
     /// Puts an entry in, in place of the one that the object has, if any. A reader finds the old
     /// entry or the new one, never neither. On failure the old one stays.
-    pub(crate) fn replace(&self, object: usize, context: Context, value: impl FnOnce() -> E) -> Result {
+    pub(crate) fn replace(
+        &self,
+        object: usize,
+        context: Context,
+        value: impl FnOnce() -> E,
+    ) -> Result {
         const { assert!(CACHE == KMALLOC) };
         self.put(object, context, value, true).map(drop)
     }
 
     /// Returns the key's node.
     #[inline(always)]
-    fn put(&self, key: usize, context: Context, value: impl FnOnce() -> E, replaces: bool) -> Result<*mut Node<E>> {
+    fn put(
+        &self,
+        key: usize,
+        context: Context,
+        value: impl FnOnce() -> E,
+        replaces: bool,
+    ) -> Result<*mut Node<E>> {
         let node = allocate::<Node<E>>(CACHE, context)?;
         if CACHE != KMALLOC {
             // Orders a recycled node's removal before its new value, for `sample`. Neither the unlock nor the allocator does.
@@ -427,17 +500,20 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
             (&(*node).next, &(*node).key)
         };
         let bucket = self.bucket(key);
-        let added = bucket.locked(#[inline(always)] |bucket| match bucket.link_to(key) {
-            // SAFETY: just made.
-            None => Ok(unsafe { bucket.add(node, key) }),
-            Some((link, old)) if replaces => {
-                next.store(old.next.load(Ordering::Relaxed), Ordering::Relaxed);
-                new_key.store(key, Ordering::Relaxed);
-                // INVARIANT: from `dsm_alloc`, under the lock.
-                Err([link.swap(node, Ordering::Release), node])
-            }
-            Some((link, _)) => Err([node, link.load(Ordering::Relaxed)]),
-        });
+        let added = bucket.locked(
+            #[inline(always)]
+            |bucket| match bucket.link_to(key) {
+                // SAFETY: just made.
+                None => Ok(unsafe { bucket.add(node, key) }),
+                Some((link, old)) if replaces => {
+                    next.store(old.next.load(Ordering::Relaxed), Ordering::Relaxed);
+                    new_key.store(key, Ordering::Relaxed);
+                    // INVARIANT: from `dsm_alloc`, under the lock.
+                    Err([link.swap(node, Ordering::Release), node])
+                }
+                Some((link, _)) => Err([node, link.load(Ordering::Relaxed)]),
+            },
+        );
         match added {
             Ok(is_crowded) => {
                 self.size.add(1);
@@ -479,10 +555,19 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     #[inline(never)]
     pub(crate) fn remove_if(&self, object: usize, is_due: impl FnOnce(&E) -> bool) -> bool {
         let unlinked = self.bucket(object).locked(|bucket| {
-            let (link, node) = bucket.link_to(object).filter(|(_, node)| is_due(&node.value))?;
+            let (link, node) = bucket
+                .link_to(object)
+                .filter(|(_, node)| is_due(&node.value))?;
             let old = link.load(Ordering::Relaxed);
             let next = node.next.load(Ordering::Relaxed);
-            link.store(if next == end_of(link) { null_mut() } else { next }, Ordering::Release);
+            link.store(
+                if next == end_of(link) {
+                    null_mut()
+                } else {
+                    next
+                },
+                Ordering::Release,
+            );
             if CACHE != KMALLOC {
                 node.key.store(0, Ordering::Relaxed);
             }
@@ -525,9 +610,17 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
 
     /// Calls `choose` as [`Self::with_bucket`] does, and then `take` with each result, without the lock. After `take`, `choose`
     /// must no longer accept that entry. Sleeps.
-    pub(crate) fn pick<T>(&self, buckets: Range<usize>, mut choose: impl FnMut(&Object<'_>, &E) -> Option<T>, mut take: impl FnMut(T)) {
+    pub(crate) fn pick<T>(
+        &self,
+        buckets: Range<usize>,
+        mut choose: impl FnMut(&Object<'_>, &E) -> Option<T>,
+        mut take: impl FnMut(T),
+    ) {
         for index in buckets {
-            let mut is_due = self.buckets.get(index).is_some_and(|bucket| !bucket.is_empty());
+            let mut is_due = self
+                .buckets
+                .get(index)
+                .is_some_and(|bucket| !bucket.is_empty());
             while is_due {
                 let (mut batch, mut len) = ([const { None }; 16], 0);
                 self.with_bucket(index, |object, entry| {
@@ -573,7 +666,10 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     fn take_spare(&self) -> Option<*mut Node<E>> {
         let node = NonNull::new(self.spare.load(Ordering::Relaxed))?.as_ptr();
         // SAFETY: `reserve` has allocated it, and has written this field.
-        self.spare.store(unsafe { (*node).next.load(Ordering::Relaxed) }, Ordering::Relaxed);
+        self.spare.store(
+            unsafe { (*node).next.load(Ordering::Relaxed) },
+            Ordering::Relaxed,
+        );
         Some(node)
     }
 
@@ -586,7 +682,10 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
         for _ in 0..count {
             let node = allocate::<Node<E>>(CACHE, Context::Replacement)?;
             // SAFETY: fresh memory of the node's size.
-            unsafe { (&raw mut (*node).next).write(AtomicPtr::new(self.spare.swap(node, Ordering::Relaxed))) };
+            unsafe {
+                (&raw mut (*node).next)
+                    .write(AtomicPtr::new(self.spare.swap(node, Ordering::Relaxed)))
+            };
         }
         // Imports cannot allocate. The branches that they leave empty are freed afterwards.
         for bucket in &self.buckets {
@@ -605,7 +704,12 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
         let node = self.take_spare().ok_or(ENOMEM)?;
         // SAFETY: memory of the node's size, from `dsm_alloc`, that nobody else sees. A predecessor passes each key once.
         unsafe {
-            node.write(Node { rcu: [0; 2], next: AtomicPtr::new(null_mut()), key: AtomicUsize::new(0), value });
+            node.write(Node {
+                rcu: [0; 2],
+                next: AtomicPtr::new(null_mut()),
+                key: AtomicUsize::new(0),
+                value,
+            });
             self.bucket(key).locked(|bucket| bucket.add(node, key));
         }
         self.size.add(1);
@@ -619,7 +723,11 @@ impl<E: Entry, const BUCKETS: usize, const CACHE: usize> Table for PtrMap<E, BUC
     }
 
     fn export(&self, kind: u32, sink: &mut Sink) {
-        (0..BUCKETS).for_each(|index| self.with_bucket(index, |object, entry| entry.export(kind, object.0 as u64, sink)));
+        (0..BUCKETS).for_each(|index| {
+            self.with_bucket(index, |object, entry| {
+                entry.export(kind, object.0 as u64, sink)
+            })
+        });
     }
 
     fn import(&self, record: &Record<'_>) -> Result {

@@ -59,7 +59,11 @@ impl<const N: usize> SeqCell<N> {
     pub(crate) fn set_both<const M: usize, const L: usize>(&self, words: [u64; M], rest: [u64; L]) {
         const { assert!(M + L <= N) };
         let before = self.sequence.load(Ordering::Relaxed) & !1;
-        if self.sequence.compare_exchange(before, before | 1, Ordering::Acquire, Ordering::Relaxed).is_err() {
+        if self
+            .sequence
+            .compare_exchange(before, before | 1, Ordering::Acquire, Ordering::Relaxed)
+            .is_err()
+        {
             return;
         }
         fence(Ordering::Release);
@@ -69,7 +73,8 @@ impl<const N: usize> SeqCell<N> {
         for (cell, word) in self.words.split_at(M).1.iter().zip(rest) {
             cell.store(word, Ordering::Relaxed);
         }
-        self.sequence.store(before.wrapping_add(2), Ordering::Release);
+        self.sequence
+            .store(before.wrapping_add(2), Ordering::Release);
     }
 }
 
