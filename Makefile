@@ -193,6 +193,7 @@ reference: ## regenerate the reference pages in docs/, and the netlink numbers
 
 fmt: ## format the Rust sources
 	@cargo fmt --all
+	@scripts/lint module-format --write
 
 clean: ## remove build output from the checkout (keeps the cache)
 	@rm -rf target
