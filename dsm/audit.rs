@@ -7,7 +7,7 @@
 
 use crate::counters::{self, Event};
 use crate::engine::unix::MAX_SOCKET_PATH;
-use crate::engine::{files, instance, Peer, Phase, Reason, ScId};
+use crate::engine::{instance, AuditClass, Peer, Phase, Reason, ScId};
 use crate::state::{nodes, policy};
 use crate::sys::audit::{self as sys, By, Channel, Origin};
 pub(crate) use crate::sys::audit::{current, Comm, Denial};
@@ -150,7 +150,7 @@ fn origin(source: Peer) -> Origin {
 
 /// Denials that differ in this have limits of their own.
 fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
-    let mut kind = denial.reason.number() << 8 | denial.class.0;
+    let mut kind = denial.reason.number() << 8 | denial.class.number();
     for part in [
         source.scid.0,
         source.snid.get(),
@@ -168,7 +168,7 @@ fn kind(denial: &Denial<'_>, source: Peer) -> u32 {
 
 /// A hash of the directory of a denied file, so that one busy directory does not hide the others.
 fn directory(denial: &Denial<'_>) -> u32 {
-    if denial.class.0 != files::CLASS.0 {
+    if denial.class != AuditClass::File {
         return 0;
     }
     let slash = denial.path.iter().rposition(|byte| *byte == b'/');
@@ -290,7 +290,7 @@ fn write_line(id: u64, denial: &Denial<'_>, by: By, held: u64) {
             Name(comm),
             denial.rule,
             by.version,
-            denial.class.1,
+            denial.class.name(),
             if denial.path.is_empty() { "" } else { " path=" },
             Name(denial.path),
             Id(id),

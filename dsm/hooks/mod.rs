@@ -48,7 +48,8 @@ pub(crate) mod workload;
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
 use crate::engine::{
-    decide, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SocketPermission, Told,
+    decide, AuditClass, Class, Decision, Flow, Mode, Peer, Policy, Reason, ScId, SocketPermission,
+    Told,
 };
 use crate::state::{self, nodes, policy, records, tasks};
 use crate::sys::{params, sync::ptrmap, task};
@@ -191,8 +192,8 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
         enforced: !decision.permit,
         reason: decision.reason,
         class: match question.object {
-            Object::File(_) => crate::engine::files::CLASS,
-            _ => (question.class.number(), question.class.name()),
+            Object::File(_) => AuditClass::File,
+            _ => question.class.into(),
         },
         permission: question.permission,
         source: question.source,

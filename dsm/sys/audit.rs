@@ -4,7 +4,7 @@
 //! group. Any context but NMI.
 
 use super::bindings::{self, dsm_nl_address, dsm_nl_blob, dsm_nl_event};
-use crate::engine::{Peer, Phase, Reason, ScId, SnId};
+use crate::engine::{AuditClass, Peer, Phase, Reason, ScId, SnId};
 use core::net::IpAddr;
 
 /// Something that was, or in permissive mode would have been, refused.
@@ -13,8 +13,8 @@ pub(crate) struct Denial<'a> {
     pub(crate) enforced: bool,
     /// Why.
     pub(crate) reason: Reason,
-    /// The number and name of its class.
-    pub(crate) class: (u32, &'a str),
+    /// The class of the permission.
+    pub(crate) class: AuditClass,
     /// Name of the permission that was asked for.
     pub(crate) permission: &'a str,
     /// Who acts: the process, or the sender of the packet.
@@ -184,7 +184,7 @@ pub(crate) fn send_denial(
         phase: by.phase.number(),
         suppressed,
         reason: denial.reason.number(),
-        class: denial.class.0,
+        class: denial.class.number(),
         sscid: denial.source.scid.0,
         ssnid: denial.source.snid.get(),
         tscid: denial.target.scid.0,

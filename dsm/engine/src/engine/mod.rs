@@ -50,7 +50,7 @@ pub use label::{Flow, Label, LabelError, Prf, Start};
 pub use outside::Remote;
 pub use permission::{NetworkPermission, ProcessPermission, SocketPermission, SystemPermission};
 pub use policy::{Policy, ProgramRule};
-pub use reason::{Class, Mode, Phase, Reason};
+pub use reason::{AuditClass, Class, Mode, Phase, Reason};
 pub use signers::SignerSet;
 pub use told::Told;
 pub use xattr::XattrError;

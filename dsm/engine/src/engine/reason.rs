@@ -130,3 +130,36 @@ named_enum! {
         System = "system",
     }
 }
+
+named_enum! {
+    /// The class of an audit event. It has every [`Class`] under the same number and name, and the
+    /// classes that were added after `Class` was released.
+    #[non_exhaustive]
+    AuditClass {
+        /// A process uses a socket.
+        Socket = "socket",
+        /// A zone on one node reaches a zone on the same or another node.
+        Network = "network",
+        /// A process executes a labelled binary.
+        Transition = "transition",
+        /// A process acts on another process.
+        Process = "process",
+        /// A process uses a system permission.
+        System = "system",
+        /// A process uses a file or a System V object.
+        File = "file",
+    }
+}
+
+impl From<Class> for AuditClass {
+    #[inline]
+    fn from(class: Class) -> Self {
+        match class {
+            Class::Socket => Self::Socket,
+            Class::Network => Self::Network,
+            Class::Transition => Self::Transition,
+            Class::Process => Self::Process,
+            Class::System => Self::System,
+        }
+    }
+}

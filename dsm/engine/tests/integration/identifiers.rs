@@ -2,7 +2,8 @@
 //! Shows that identifiers, binary labels and the names that the audit gives are what the contracts say.
 
 use dsi_engine::{
-    decide, xattr, Class, Mode, Phase, ProcessPermission, Reason, ScId, SnId, XattrError,
+    decide, xattr, AuditClass, Class, Mode, Phase, ProcessPermission, Reason, ScId, SnId,
+    XattrError,
 };
 use proptest::prelude::*;
 
@@ -66,12 +67,16 @@ fn numbers_and_names_are_those_of_the_netlink_specification() {
     );
     assert_eq!(
         entries(yaml, "class"),
-        Class::ALL
-            .iter()
-            .map(|c| c.name())
-            .chain([dsi_engine::files::CLASS.1])
-            .collect::<Vec<_>>()
+        AuditClass::ALL.iter().map(|c| c.name()).collect::<Vec<_>>()
     );
+    for class in Class::ALL {
+        let audited = AuditClass::from(*class);
+        assert_eq!(
+            (audited.number(), audited.name()),
+            (class.number(), class.name())
+        );
+    }
+    assert_eq!(dsi_engine::files::CLASS, (5, "file"));
     assert_eq!(
         entries(yaml, "phase"),
         Phase::ALL.iter().map(|p| p.name()).collect::<Vec<_>>()

@@ -28,5 +28,7 @@ pub use resolve::{Component, Resolver, ACCOUNTS, SCRATCH};
 pub use tree::{FileMode, Listed, Location, Name, Tree, Writers};
 pub use trie::Memory;
 
-/// The number and name of the audit's class for files. [`Class`](super::Class) is released, and cannot grow.
-pub const CLASS: (u32, &str) = (5, "file");
+use super::reason::AuditClass;
+
+/// The number and name of [`AuditClass::File`].
+pub const CLASS: (u32, &str) = (AuditClass::File.number(), AuditClass::File.name());
