@@ -239,7 +239,7 @@ impl<M: Memory> Tree<M> {
         let reads = request.access == Access::Read;
         for (number, node) in self.nodes.upward(node).filter(|(_, it)| it.is_listed()) {
             match self.marks.children(number, request.zone.0.into()).next() {
-                Some((_, mark)) if mark.rule & CONDITIONAL == 0 && mark.role != FileRole::Read => {
+                Some((_, mark)) if mark.rule & CONDITIONAL == 0 && mark.role.grants_write() => {
                     return (reads || !words.contains(&SSH)).then_some(mark.rule);
                 }
                 None if !node.is_private && node.area.is_none() => {}
@@ -310,7 +310,7 @@ impl<M: Memory> Tree<M> {
                             if node.depth >= name.point_depth {
                                 ruling.named = ruling.named.max(rank);
                             }
-                            let writes = mark.role != FileRole::Read
+                            let writes = mark.role.grants_write()
                                 && (!name.is_layer || request.private_only);
                             if (rank, writes) > (ruling.grant.0, ruling.grant.1) {
                                 ruling.grant = (rank, writes, mark.rule());

@@ -263,7 +263,7 @@ impl<M: Memory> Tree<M> {
         let mut nodes = self.nodes.upward(self.locate(entry.path).name.node);
         nodes.any(|(node, _)| {
             let mut grants = self.marks.children(node, entry.zone.0.into());
-            grants.any(|(_, mark)| mark.role != FileRole::Read)
+            grants.any(|(_, mark)| mark.role.grants_write())
         })
     }
 

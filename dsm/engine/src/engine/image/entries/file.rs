@@ -53,6 +53,16 @@ impl FileRole {
             Self::Confined => Some(FileMode::Confined),
         }
     }
+
+    /// Whether the role lets its zone change the path. There is no wildcard arm, so that a new role
+    /// does not compile until it is listed here.
+    #[inline(always)]
+    pub(crate) const fn grants_write(self) -> bool {
+        match self {
+            Self::Private | Self::Write => true,
+            Self::Read | Self::Open | Self::Audit | Self::Confined => false,
+        }
+    }
 }
 
 /// A record of the section of file rules.
