@@ -11,7 +11,9 @@ pub(crate) mod transfer;
 use crate::audit;
 use crate::counters::{self, Event};
 use crate::engine::{image, network, Phase, ScId, SnId};
-use crate::hooks::{containers, files::shared, identity, revoke, workload};
+use crate::hooks::files::shared;
+use crate::hooks::processes::{containers, workload};
+use crate::hooks::sockets::{identity, revoke};
 use crate::refusal::Refusal;
 use crate::state::{
     self, fetching, hosts,

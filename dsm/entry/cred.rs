@@ -4,7 +4,7 @@
 
 use super::define::entries;
 use super::errno::{errno, status};
-use crate::hooks::cred;
+use crate::hooks::processes::cred;
 use crate::sys::bindings;
 use crate::sys::task::CredRef;
 use kernel::ffi::c_int;

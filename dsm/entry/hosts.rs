@@ -4,7 +4,7 @@
 
 use super::define::entries;
 use super::records::hand_over;
-use crate::hooks::incoming;
+use crate::hooks::packets::incoming;
 use crate::state::hosts;
 use crate::sys::bindings;
 use crate::sys::net::SockRef;

@@ -5,7 +5,7 @@
 use super::define::entries;
 use super::errno::errno;
 use crate::engine::{self, SystemPermission};
-use crate::hooks::machine;
+use crate::hooks::processes::machine;
 use crate::sys::bindings;
 use crate::sys::system;
 use crate::sys::task::CredRef;

@@ -7,7 +7,7 @@ use super::define::entries;
 use super::errno;
 use crate::counters;
 use crate::engine::ScId;
-use crate::hooks::{containers, programs};
+use crate::hooks::processes::{containers, programs};
 use crate::netlink;
 use crate::refusal::Refusal;
 use crate::sys::bindings::{self, dsm_nl_fault, dsm_nl_port, dsm_nl_request};

@@ -3,7 +3,7 @@
 //! Notifications: this node's addresses have changed, or the timer has expired.
 
 use super::define::entries;
-use crate::hooks::revoke;
+use crate::hooks::sockets::revoke;
 use crate::state::nodes;
 use crate::sys::bindings;
 use core::net::Ipv4Addr;

@@ -4,7 +4,8 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::{admit, incoming, known, labels, output, protocols, raw, unix};
+use crate::hooks::packets::{admit, incoming, known, labels, output, protocols, raw};
+use crate::hooks::sockets::unix;
 use crate::sys::bindings;
 use crate::sys::net::SockRef;
 use crate::sys::output::Outgoing;

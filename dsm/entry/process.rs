@@ -4,7 +4,7 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::process;
+use crate::hooks::processes::process;
 use crate::state::owners;
 use crate::sys::bindings;
 use crate::sys::system;

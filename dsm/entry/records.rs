@@ -5,7 +5,7 @@
 use super::define::entries;
 use crate::engine::packet::Headers;
 use crate::engine::ScId;
-use crate::hooks::unanswered;
+use crate::hooks::packets::unanswered;
 use crate::netlink::records;
 use crate::state::{levels, sockets, tasks};
 use crate::sys::bindings;

@@ -5,7 +5,8 @@
 use super::define::entries;
 use super::errno::errno;
 use crate::engine::outside::Address;
-use crate::hooks::{calls, create, known_calls, option, unix, Verdict};
+use crate::hooks::sockets::{calls, create, known_calls, option, unix};
+use crate::hooks::Verdict;
 use crate::state::sockets;
 use crate::sys::net::{self, SockRef, SockView};
 use crate::sys::sync::ptrmap::{self, Held};

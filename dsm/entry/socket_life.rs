@@ -5,7 +5,7 @@
 use super::define::entries;
 use super::errno::{errno, status};
 use crate::engine::packet;
-use crate::hooks::{create, lifecycle};
+use crate::hooks::sockets::{create, lifecycle};
 use crate::state::{handshakes::Handshake, sockets};
 use crate::sys::bindings;
 use crate::sys::net::{self, SockRef};

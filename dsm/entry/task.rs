@@ -6,7 +6,7 @@ use super::define::entries;
 use super::errno::{errno, status};
 use super::machine::on_machine;
 use crate::engine::ScId;
-use crate::hooks::exec;
+use crate::hooks::processes::exec;
 use crate::state::{owners, tasks};
 use crate::sys::bindings;
 use crate::sys::sync::ptrmap::{self, Context};

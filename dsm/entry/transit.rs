@@ -5,7 +5,7 @@
 use super::define::entries;
 use crate::engine::packet::Tuple;
 use crate::engine::SnId;
-use crate::hooks::{plaintext, transit};
+use crate::hooks::packets::{plaintext, transit};
 use crate::state::fetching;
 use crate::sys::bindings;
 use crate::sys::net::SockRef;

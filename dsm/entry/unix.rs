@@ -4,7 +4,8 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::{files::deputies, unix};
+use crate::hooks::files::deputies;
+use crate::hooks::sockets::unix;
 use crate::sys::net::{self, SockRef};
 use crate::sys::task::CredRef;
 use crate::sys::{bindings, errors};

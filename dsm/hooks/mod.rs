@@ -5,45 +5,10 @@
 //! it never reads kernel memory itself and knows no errno.
 #![forbid(unsafe_code)]
 
-pub(crate) mod admit;
-pub(crate) mod calls;
-pub(crate) mod containers;
-mod contexts;
-pub(crate) mod create;
-pub(crate) mod cred;
-mod departure;
-mod egress;
-pub(crate) mod exec;
 pub(crate) mod files;
-mod flows;
-mod hold;
-mod hosts;
-pub(crate) mod identity;
-pub(crate) mod incoming;
-pub(crate) mod known;
-pub(crate) mod known_calls;
-pub(crate) mod labels;
-pub(crate) mod lifecycle;
-pub(crate) mod machine;
-mod nat;
-pub(crate) mod option;
-pub(crate) mod output;
-pub(crate) mod plaintext;
-pub(crate) mod process;
-pub(crate) mod programs;
-pub(crate) mod protocols;
-pub(crate) mod raw;
-mod resolver;
-pub(crate) mod revoke;
-mod room;
-mod rules;
-mod seal;
-mod sender;
-pub(crate) mod transit;
-pub(crate) mod unanswered;
-pub(crate) mod unix;
-mod unmapped;
-pub(crate) mod workload;
+pub(crate) mod packets;
+pub(crate) mod processes;
+pub(crate) mod sockets;
 
 use crate::audit::{self, Comm, Denial};
 use crate::counters;
@@ -55,6 +20,7 @@ use crate::state::{self, nodes, policy, records, tasks};
 use crate::sys::{params, sync::ptrmap, task};
 use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
+use processes::contexts;
 
 /// It does not go ahead.
 pub(crate) struct Refused;

@@ -10,9 +10,8 @@ use crate::engine::files::{
 use crate::engine::instance::Name;
 use crate::engine::machine::{self, Part};
 use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
-use crate::hooks::{
-    self, carry_out, cred, refuse, unless_told, Object, Question, Refused, Verdict,
-};
+use crate::hooks::processes::{self, cred};
+use crate::hooks::{carry_out, refuse, unless_told, Object, Question, Refused, Verdict};
 use crate::state::files::{self, View};
 use crate::state::{objects, policy, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
@@ -188,7 +187,7 @@ impl<'a> Check<'a> {
             .or_else(|| file.parent(self.held));
         match self.mode() != FileMode::Open && owned.is_none_or(|it| it.is_used_as_root(self.held))
         {
-            true => hooks::machine::change(
+            true => processes::machine::change(
                 self.zone,
                 permission,
                 self.hook,

@@ -6,7 +6,8 @@
 use super::check::{is_checked, Check};
 use crate::engine::files::{Access, FileMode, NewFile};
 use crate::engine::{unix, ScId};
-use crate::hooks::{workload, Verdict};
+use crate::hooks::processes::workload;
+use crate::hooks::Verdict;
 use crate::state::{files, owners, tasks};
 use crate::sys::files::{Dentry, Room};
 use crate::sys::net::SockRef;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * Whether the running process is in a container, and the wait for the manager's answer about it. What the answer
- * means is decided in hooks/containers.rs.
+ * means is decided in hooks/processes/containers.rs.
  */
 #include <linux/cred.h>
 #include <linux/file.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Measures programs with IMA. Whether a measurement is pinned or signed is decided in dsm/hooks/programs.rs.
+ * Measures programs with IMA. Whether a measurement is pinned or signed is decided in dsm/hooks/processes/programs.rs.
  */
 #include <crypto/sha2.h>
 #include <linux/binfmts.h>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * The LOCAL_OUT hooks, last in line. Only source NAT follows, and transit.c has the label sealed again after it. They
- * gather what the kernel knows about a packet; hooks/output.rs reads and labels it.
+ * gather what the kernel knows about a packet; hooks/packets/output.rs reads and labels it.
  */
 #include <linux/netfilter.h>
 #include <linux/netfilter_ipv4.h>

@@ -4,8 +4,8 @@
 //!
 //! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context; sleeps.
 
-use super::recorded;
 use crate::engine::{Decision, Policy, Reason, ScId};
+use crate::hooks::recorded;
 use crate::refusal::Refusal;
 use crate::state::{policy, program_signer, tasks};
 use crate::sys::measure::{self, Digest};

@@ -2,9 +2,10 @@
 
 //! May a process create this kind of socket, and use one whose traffic cannot be labelled? Process context.
 
-use super::protocols::{self, Kind};
-use super::{calls, decide, is_open, Refused, Verdict, NO_FLOW};
+use super::calls;
 use crate::engine::{Flow, ScId, SocketPermission};
+use crate::hooks::packets::protocols::{self, Kind};
+use crate::hooks::{decide, is_open, Refused, Verdict, NO_FLOW};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap;

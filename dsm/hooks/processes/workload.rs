@@ -30,7 +30,7 @@ pub(super) enum Match {
 
 /// Whether the policy in force selects workloads. Any context.
 #[inline]
-pub(super) fn are_selected() -> bool {
+pub(in crate::hooks) fn are_selected() -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_workloads()))
 }
 
@@ -82,7 +82,7 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
 
 /// Whether the policy selects a task's unit or cgroup for this zone. Does not sleep.
 #[inline(never)] // The path takes room on the stack.
-pub(super) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
+pub(in crate::hooks) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     let mut path = [0; MAX_PATH];
     let unit = Instance {
         cgroup: task.cgroup(&mut path),
@@ -219,7 +219,7 @@ fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
 
 /// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
 /// the service is checked as one to that zone. Returns whether it is such a socket. Does not sleep.
-pub(super) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
+pub(in crate::hooks) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
     let Some(zone) = (sock.is_mediated() && sock.is_movable())
         .then(|| unit_socket_zone(sock))
         .flatten()

@@ -3,9 +3,10 @@
 //! Connections to the manager's workload socket (docs/integrations/spiffe.md). The manager takes the owner of the client's socket
 //! for the caller's zone, so a process must not connect with, or keep, another zone's socket.
 
-use super::{carry_out, process, Verdict};
 use crate::engine::identity::WORKLOAD_SOCKET;
 use crate::engine::{Decision, ProcessPermission, Reason, ScId};
+use crate::hooks::processes::process;
+use crate::hooks::{carry_out, Verdict};
 use crate::state::{sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::revoke::{self, Holders};

@@ -3,12 +3,12 @@
 //! The fast paths of calls: a zone uses its own socket as its mask allows. They deny nothing, and leave all else to
 //! [`super::calls`]. Process context; RCU is held, and they do not sleep.
 
-use super::contexts;
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::{Endpoint, Event};
 use crate::engine::outside::Address;
 use crate::engine::packet::UDP;
 use crate::engine::{ScId, SocketPermission};
+use crate::hooks::processes::contexts;
 use crate::state::sockets::{self, Socket, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::verdicts::Service;

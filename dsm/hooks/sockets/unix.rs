@@ -7,10 +7,10 @@
 //! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
 //! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
 
-use super::{
-    carry_out, identity, is_open, process, recorded, workload, Object, Question, Refused, Verdict,
-};
+use super::identity;
 use crate::engine::{Decision, ProcessPermission, ScId};
+use crate::hooks::processes::{process, workload};
+use crate::hooks::{carry_out, is_open, recorded, Object, Question, Refused, Verdict};
 use crate::state::{self, files, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Context, Held};

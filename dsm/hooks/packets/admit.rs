@@ -6,13 +6,14 @@
 //! Each family has code of its own, in which the headers' layout is constant. Nothing here passes them on by reference.
 
 use super::sender::{self, Stream};
-use super::{carry_out, flows, rules, Question};
+use super::{flows, rules};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{opening_start, OtherPeer, Role, Verified};
 use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::{Headers, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{self, ScId};
+use crate::hooks::{carry_out, Question};
 use crate::state::handshakes::Handshake;
 use crate::state::sockets::{self, Datagram, Flow, Socket, Udp};
 use crate::state::udp::Pair;

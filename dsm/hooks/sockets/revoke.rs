@@ -8,13 +8,15 @@
 //!
 //! Process context, no locks held; sleeps. In permissive mode every connection goes on.
 
-use super::hosts::Host;
-use super::{decide, refuse, rules, sender, workload};
 use crate::engine::flow::tcp::{Role, State};
 use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
+use crate::hooks::packets::hosts::Host;
+use crate::hooks::packets::{rules, sender};
+use crate::hooks::processes::workload;
+use crate::hooks::{decide, refuse};
 use crate::state::sockets::{self, Tcp};
 use crate::state::{self, clock, nodes, policy, udp};
 use crate::sys::net::HeldSock;

@@ -11,11 +11,11 @@ use crate::sys::sync::ptrmap::Held;
 
 /// A machine outside, as a zone knows it.
 #[derive(Clone, Copy)]
-pub(super) struct Host {
-    pub(super) zone: ScId,
-    pub(super) address: Address,
+pub(in crate::hooks) struct Host {
+    pub(in crate::hooks) zone: ScId,
+    pub(in crate::hooks) address: Address,
     /// The pattern by which the flow was allowed before. It counts even if the address has expired.
-    pub(super) remembered: HostId,
+    pub(in crate::hooks) remembered: HostId,
 }
 
 impl Host {
@@ -44,7 +44,7 @@ impl Host {
 
     /// The decision of `ask` under the pattern that allows it, or else under none.
     #[inline(never)]
-    pub(super) fn decide(
+    pub(in crate::hooks) fn decide(
         self,
         policy: &Policy<'_>,
         held: &Held<'_>,

@@ -5,11 +5,12 @@
 
 use super::hosts::Host;
 use super::sender::Sender;
-use super::{decide, plaintext, refuse, resolver};
+use super::{plaintext, resolver};
 use crate::engine::flow::tcp::Role;
 use crate::engine::host::{HostId, DNS_PORT};
 use crate::engine::packet::{Headers, TCP};
 use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
+use crate::hooks::{decide, refuse};
 use crate::state::sockets::{self, Socket};
 use crate::state::verdicts::{Kind, Permit, Service};
 use crate::state::{nodes, policy};
@@ -296,7 +297,7 @@ impl Arrival<'_> {
 }
 
 /// May a sender reach a socket of one ScID, owned by a process of another or the same? `ask` asks the policy for each.
-pub(super) fn reach(
+pub(in crate::hooks) fn reach(
     policy: Option<&Policy<'_>>,
     source: Peer,
     [scid, owner]: [ScId; 2],
@@ -343,7 +344,7 @@ pub(super) fn datagram(
 }
 
 /// The decision on the connection of a segment from `source`, whose receiver has this role.
-pub(super) fn connection(
+pub(in crate::hooks) fn connection(
     policy: &Policy<'_>,
     role: Role,
     source: Peer,

@@ -26,12 +26,12 @@ fn identify(zone: ScId) -> Option<(Identity, u64)> {
 
 /// Whether it has been recorded in this period.
 #[inline(always)]
-pub(super) fn is_recorded(zone: ScId) -> bool {
+pub(in crate::hooks) fn is_recorded(zone: ScId) -> bool {
     identify(zone).is_some_and(|(_, hash)| RECORDED.get(hash, records::period()).0 == Age::Current)
 }
 
 /// Records it, once in a period. Not for the packet path: reading its paths may take locks.
-pub(super) fn process(zone: ScId, held: &Held<'_>) {
+pub(in crate::hooks) fn process(zone: ScId, held: &Held<'_>) {
     if let Some((identity, hash)) =
         identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current)
     {
@@ -54,7 +54,12 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
 /// Records that the running process, if one runs, uses a socket's port. Returns false if that was recorded in this period
 /// already. Any context.
 #[inline]
-pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_>) -> bool {
+pub(in crate::hooks) fn uses_port(
+    socket: &Socket,
+    protocol: u8,
+    port: u16,
+    held: &Held<'_>,
+) -> bool {
     let pid = sys::pid();
     let is_new = pid != 0 && socket.recorded_user.load(Ordering::Relaxed) != user(pid, port);
     if is_new && records::add_port(pid, protocol, port, held) {
@@ -67,13 +72,13 @@ pub(super) fn uses_port(socket: &Socket, protocol: u8, port: u16, held: &Held<'_
 
 /// Whether the running process is the one that was last recorded for a socket, in this period.
 #[inline(always)]
-pub(super) fn is_user(socket: &Socket) -> bool {
+pub(in crate::hooks) fn is_user(socket: &Socket) -> bool {
     socket.recorded_user.load(Ordering::Relaxed) & !0xFFFF_0000 == user(sys::pid(), 0)
 }
 
 /// Makes it that one. It has been recorded, and the socket has no port yet.
 #[inline(always)]
-pub(super) fn set_user(socket: &Socket) {
+pub(in crate::hooks) fn set_user(socket: &Socket) {
     socket
         .recorded_user
         .store(user(sys::pid(), 0), Ordering::Relaxed);

@@ -8,11 +8,12 @@
 //! kernel itself does, and the node's first process, which has to be able to end every service,
 //! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
 
-use super::{
-    carry_out, carry_out_to, containers, is_open, recorded, refuse, unless_told, workload, Object,
-    Question, Refused, Verdict,
-};
+use super::{containers, workload};
 use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
+use crate::hooks::{
+    carry_out, carry_out_to, is_open, recorded, refuse, unless_told, Object, Question, Refused,
+    Verdict,
+};
 use crate::state::{self, files, nodes, owners, policy, tasks};
 use crate::sys::files::root_of_superuser;
 use crate::sys::params;
@@ -29,7 +30,7 @@ fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
 }
 
 /// Has the policy decide what one zone may do to another, and carries that out.
-pub(super) fn access(
+pub(in crate::hooks) fn access(
     ends: (ScId, ScId),
     permission: ProcessPermission,
     hook: &'static str,
@@ -37,7 +38,10 @@ pub(super) fn access(
     conclude(decide(ends, permission), ends, permission, hook)
 }
 
-pub(super) fn decide((subject, target): (ScId, ScId), permission: ProcessPermission) -> Decision {
+pub(in crate::hooks) fn decide(
+    (subject, target): (ScId, ScId),
+    permission: ProcessPermission,
+) -> Decision {
     policy::with(|policy, _| match policy {
         Some(policy) => recorded(
             policy,
@@ -49,7 +53,11 @@ pub(super) fn decide((subject, target): (ScId, ScId), permission: ProcessPermiss
 
 /// Refuses what would be done to something whose owner could not be kept.
 #[cold]
-pub(super) fn lost(subject: ScId, permission: ProcessPermission, hook: &'static str) -> Verdict {
+pub(in crate::hooks) fn lost(
+    subject: ScId,
+    permission: ProcessPermission,
+    hook: &'static str,
+) -> Verdict {
     let decision = policy::with(|policy, _| refuse(policy, Reason::NoMemory));
     conclude(decision, (subject, ScId::DEFAULT), permission, hook)
 }
@@ -63,7 +71,7 @@ fn conclude(
     carry_out(decision, &question(ends, permission, hook))
 }
 
-pub(super) fn question(
+pub(in crate::hooks) fn question(
     (subject, target): (ScId, ScId),
     permission: ProcessPermission,
     hook: &'static str,

@@ -7,13 +7,13 @@
 
 use super::departure::{is_deceiving, Departure};
 use super::flows::{self, Packets};
-use super::{carry_out, decide, is_open, refuse, Object, Question, Verdict};
 use crate::counters::{self, Event};
 use crate::engine::outside::Address;
 use crate::engine::protocols::{is_nameable, Far, Opener, SCTP, VRRP};
 use crate::engine::{
     Class, Decision, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission,
 };
+use crate::hooks::{carry_out, decide, is_open, refuse, Object, Question, Verdict};
 use crate::state::{self, nodes, policy, sockets};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
@@ -61,7 +61,7 @@ impl Kind {
     }
 
     /// The number that a denial reports; 0 if no rule could name it.
-    pub(super) fn protocol(self) -> u8 {
+    pub(in crate::hooks) fn protocol(self) -> u8 {
         match self {
             Self::Protocol(number) => number,
             Self::Announcer | Self::UsersTun | Self::Other => 0,
@@ -71,7 +71,7 @@ impl Kind {
 
 /// Whether a zone may have such a socket without `create_unmediated`. `net_admin` can forge frames in other ways too, so an
 /// announcer adds nothing to it.
-pub(super) fn covers(policy: Option<&Policy<'_>>, zone: ScId, kind: Kind) -> bool {
+pub(in crate::hooks) fn covers(policy: Option<&Policy<'_>>, zone: ScId, kind: Kind) -> bool {
     let own = nodes::own();
     policy.is_some_and(|policy| {
         let has = |protocol| is_by_rule(policy.protocol_socket(zone, own, protocol));

@@ -8,12 +8,11 @@
 //! that counts, never a script's: what a script's interpreter reads can be changed on its way.
 
 use super::workload::{self, Match};
-use super::{
-    carry_out, containers, files, identity, programs, recorded, refuse, Object, Question, Refused,
-    Verdict,
-};
+use super::{containers, programs};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
+use crate::hooks::sockets::identity;
+use crate::hooks::{carry_out, files, recorded, refuse, Object, Question, Refused, Verdict};
 use crate::state::launch::{self, Launch};
 use crate::state::{followed, nodes, owners, policy, tasks};
 use crate::sys::container::Containment;

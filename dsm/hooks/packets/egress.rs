@@ -4,18 +4,18 @@
 
 use super::flows::{self, Packets};
 use super::hosts::Host;
-use super::{carry_out, decide, Question, Verdict};
 use crate::engine::flow::udp::Side;
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote, ScId, SnId};
+use crate::hooks::{carry_out, decide, Question, Verdict};
 use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
 
 /// How a zone talks to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(in crate::hooks) enum Way {
     /// By a connection.
     Connection,
     /// By a datagram.
@@ -29,7 +29,7 @@ pub(super) enum Way {
 impl Way {
     /// That of a TCP or UDP socket, which has this side of a UDP flow.
     #[inline(always)]
-    pub(super) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
+    pub(in crate::hooks) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
         match side {
             _ if protocol == TCP => Self::Connection,
             _ if to_group => Self::Group,
@@ -80,7 +80,7 @@ pub(super) fn decision(
 }
 
 /// Whether a zone's flow is refused now, but a rule with `names` would allow it if its address were known.
-pub(super) fn lacks_name(host: Host, way: Way, remote: &Remote, held: &Held<'_>) -> bool {
+pub(in crate::hooks) fn lacks_name(host: Host, way: Way, remote: &Remote, held: &Held<'_>) -> bool {
     let Some(policy) = policy::get(held) else {
         return false;
     };
@@ -129,7 +129,7 @@ pub(super) fn enforce(
 }
 
 /// Both for a zone on this node.
-pub(super) fn check(
+pub(in crate::hooks) fn check(
     subject: ScId,
     way: Way,
     flow: &Flow,

@@ -3,11 +3,12 @@
 //! Packets between nodes on an address that is not in the node map. They count as `outside`, but must not bypass a rule
 //! that denies their sender. Any context; RCU is held.
 
-use super::{egress::in_transit, PERIOD};
+use super::egress::in_transit;
 use crate::audit;
 use crate::counters::{self, Event};
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Decision, Peer, Reason};
+use crate::hooks::PERIOD;
 use crate::state::networks::{self, Kind};
 use crate::state::{nodes, policy, sockets};
 use crate::sys::packet::{Incoming, Packet};

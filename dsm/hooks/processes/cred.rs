@@ -7,8 +7,8 @@
 //! into the layers, those that were registered with a ring. Credentials belong to the zone that made
 //! them, copies of lent ones to the zone that lent them. Process context; making them may sleep.
 
-use super::{carry_out, is_open, refuse, Object, Question, Verdict};
 use crate::engine::{Class, Reason, ScId};
+use crate::hooks::{carry_out, is_open, refuse, Object, Question, Verdict};
 use crate::state::owners::CREDS;
 use crate::state::{self, policy, tasks};
 use crate::sys::net::Sleeper;
@@ -28,7 +28,7 @@ fn owner(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
 
 /// In whose name the kernel asks for a capability of these credentials. Those of somebody else, such as
 /// the opener of a file, are asked about in the name of whoever acts: they are not lent to him.
-pub(super) fn actor(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
+pub(in crate::hooks) fn actor(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     let current = tasks::current(held);
     if !current.is_exempt() && cred.is_lent() {
         owner(cred, held)

@@ -6,13 +6,14 @@
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
 use super::egress::{self, in_transit, Way};
-use super::{decide, flows, is_open, refuse, seal};
+use super::{flows, seal};
 use crate::counters::{self, Event};
 use crate::engine::flow::tcp::opening_start;
 use crate::engine::host::HostId;
 use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Mode, Reason};
+use crate::hooks::{decide, is_open, refuse};
 use crate::state::translations::Translation;
 use crate::state::{self, fetching, nodes, policy, transport};
 use crate::sys::packet::Packet;

@@ -5,16 +5,16 @@
 //! Process context, may sleep, no lock held. Without a policy everything goes ahead, on an enrolled node only what the
 //! management does.
 
-use super::egress::{self, Way};
-use super::hosts::Host;
-use super::{
-    carry_out, contexts, decide, is_open, lifecycle, refuse, room, Question, Refused, Verdict,
-};
+use super::{lifecycle, room};
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::{Event, Side};
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Flow, Reason, Remote, ScId, SocketPermission};
+use crate::hooks::packets::egress::{self, Way};
+use crate::hooks::packets::hosts::Host;
+use crate::hooks::processes::contexts;
+use crate::hooks::{carry_out, decide, is_open, refuse, Question, Refused, Verdict};
 use crate::state::sockets::{self, Socket, Tcp, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::verdicts::Service;

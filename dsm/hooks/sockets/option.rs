@@ -7,8 +7,8 @@
 //!
 //! Process context, may sleep. With or without a policy: these guard the labels themselves.
 
-use super::{Refused, Verdict};
 use crate::engine::{xattr, ScId};
+use crate::hooks::{Refused, Verdict};
 use crate::state::tasks;
 use crate::sys::net::{Family, SockView};
 use crate::sys::{sync::ptrmap, task};

@@ -6,7 +6,7 @@
 //! labels say who sends, from the first key on.
 
 use super::egress::{self, Way};
-use super::{carry_out, contexts, decide, flows, is_open, labels, refuse, seal, Question};
+use super::{flows, labels, seal};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::Labelling;
 use crate::engine::flow::udp::Event;
@@ -14,6 +14,8 @@ use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, TCP, UDP};
 use crate::engine::{header6, network, Flow, Peer, Reason, ScId, SocketPermission};
+use crate::hooks::processes::contexts;
+use crate::hooks::{carry_out, decide, is_open, refuse, Question};
 use crate::state::sockets::{self, Datagram, Socket, Tcp, Udp, NO_LABEL};
 use crate::state::udp::{self, Pair};
 use crate::state::{self, nodes, policy, tasks};

@@ -2,13 +2,15 @@
 
 //! Makes the labels of the packets that go to a node. Any context; RCU is held.
 
-use super::{contexts, is_open, seal};
+use super::seal;
 use crate::counters::{self, Event};
 use crate::engine::flow::tcp::{Labelling, State};
 use crate::engine::packet::rewrite::{self, Room};
 use crate::engine::packet::{Headers, LabelWords, FIXED4, FIXED6, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Label, ScId, Start};
+use crate::hooks::is_open;
+use crate::hooks::processes::contexts;
 use crate::state::nodes::{self, Node};
 use crate::state::sockets::{self, Socket, Tcp, Udp};
 use crate::state::{self, fetching, policy, transport};

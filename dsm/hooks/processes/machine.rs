@@ -8,9 +8,10 @@
 //! a policy everything goes ahead; on an enrolled node what the default zone and the management
 //! do: a node has to be able to start.
 
-use super::{carry_out, cred, is_open, recorded, unless_told, Object, Question, Verdict};
+use super::cred;
 use crate::engine::machine::Capability;
 use crate::engine::{decide, Class, Decision, ScId, SystemPermission, Told};
+use crate::hooks::{carry_out, is_open, recorded, unless_told, Object, Question, Verdict};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap;
@@ -26,7 +27,7 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
 }
 
 /// May a confined zone change it otherwise than by opening a file? Under `files="audit"`, a denial `is_logged_only`.
-pub(super) fn change(
+pub(in crate::hooks) fn change(
     zone: ScId,
     permission: SystemPermission,
     hook: &'static str,

@@ -122,7 +122,12 @@ impl Sender {
 }
 
 /// Whether the address of a connection's peer is another node's by now, or nobody's.
-pub(super) fn moved(state: State, address: IpAddr, peer: Peer, held: &Held<'_>) -> Option<Reason> {
+pub(in crate::hooks) fn moved(
+    state: State,
+    address: IpAddr,
+    peer: Peer,
+    held: &Held<'_>,
+) -> Option<Reason> {
     match nodes::get(address, held) {
         Some(node) if node.snid() == peer.snid => None,
         _ if state.is_translated() && nodes::by_id(peer.snid, held).is_some() => None,

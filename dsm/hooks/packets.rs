@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Checks and labels of packets that arrive, leave or pass through the node.
+
+pub(crate) mod admit;
+mod departure;
+pub(super) mod egress;
+mod flows;
+mod hold;
+pub(super) mod hosts;
+pub(crate) mod incoming;
+pub(crate) mod known;
+pub(crate) mod labels;
+mod nat;
+pub(crate) mod output;
+pub(crate) mod plaintext;
+pub(crate) mod protocols;
+pub(crate) mod raw;
+mod resolver;
+pub(super) mod rules;
+mod seal;
+pub(super) mod sender;
+pub(crate) mod transit;
+pub(crate) mod unanswered;
+mod unmapped;
