@@ -110,6 +110,7 @@ impl Service {
     }
 
     /// Gives its permit, if it has one, another ticket.
+    #[inline(always)]
     pub(crate) fn set_ticket(self, ticket: Ticket) {
         if let Some(permit) = self.permit().filter(|permit| permit.ticket != ticket) {
             self.set_permit(Permit { ticket, ..permit });

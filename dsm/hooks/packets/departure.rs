@@ -8,12 +8,12 @@
 use super::egress::{self, Way};
 use super::{flows, labels, seal};
 use crate::counters::{self, Event as Counted};
-use crate::engine::flow::tcp::Labelling;
-use crate::engine::flow::udp::Event;
+use crate::engine::flow::tcp::{Labelling, State};
+use crate::engine::flow::udp::{Endpoint, Event};
 use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, TCP, UDP};
-use crate::engine::{header6, network, Flow, Peer, Reason, ScId, SocketPermission};
+use crate::engine::{header6, network, Decision, Flow, Peer, Reason, ScId, SocketPermission};
 use crate::hooks::processes::contexts;
 use crate::hooks::{carry_out, decide, is_open, refuse, Question};
 use crate::state::sockets::{self, Datagram, Socket, Tcp, Udp, NO_LABEL};
@@ -24,6 +24,7 @@ use crate::sys::output::{Outgoing, Sender};
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
+use core::ops::ControlFlow::{self, Break, Continue};
 
 /// The hook that events name.
 pub(super) const HOOK: &str = "local_out";
@@ -63,6 +64,15 @@ impl Leaving<'_, '_> {
             .unwrap_or(0)
     }
 
+    /// Whether the packet is a SYN-ACK that the kernel sends for a listening socket.
+    #[inline(always)]
+    fn is_listeners_syn_ack(&self) -> bool {
+        matches!(
+            self.out.sender(),
+            Sender::Listener | Sender::Request | Sender::None
+        ) && self.packet.is_syn_ack()
+    }
+
     /// Whether it has IPv6 extension headers of its own that must not leave.
     #[inline(always)]
     pub(super) fn is_deceiving(&self) -> bool {
@@ -73,18 +83,15 @@ impl Leaving<'_, '_> {
     }
 }
 
-/// See above.
+/// Decides whether a TCP or UDP socket's packet may leave, and with which label.
 #[inline(always)]
 pub(super) fn departure(
     sock: SockRef<'_>,
     leaving: &Leaving<'_, '_>,
     held: &Held<'_>,
 ) -> Departure {
-    let (generation, packet, is_udp) = (
-        state::generation(),
-        leaving.packet,
-        leaving.out.sender() == Sender::Udp,
-    );
+    let (generation, packet) = (state::generation(), leaving.packet);
+    let is_udp = leaving.out.sender() == Sender::Udp;
     let (tcp, udp) = if is_udp {
         (None, sockets::udp(sock, held))
     } else {
@@ -93,45 +100,64 @@ pub(super) fn departure(
     let socket = tcp.map(|tcp| &**tcp).or(udp.map(|udp| &**udp));
     let owner = sockets::owner_of(socket);
     if is_unlabelled(sock, socket, packet.protocol()) {
-        // A manager tests whether labels reach a node.
-        let is_probe = owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE;
-        return if is_probe {
-            plain(packet, (owner, 0), held)
-        } else {
-            Departure::Bare
-        };
+        return label_if_probe(leaving, owner, held);
     }
-    if socket.is_none() && sock.is_lost() && is_refused(Reason::NoMemory, owner, packet, generation)
-        || packet.is_source_routed() && is_refused(Reason::SourceRoute, owner, packet, generation)
-        || leaving.is_deceiving()
-    {
+    if is_invalid(sock, socket, leaving, owner, generation) {
         return Departure::Drop;
     }
     let port = leaving.hidden_port(sock, socket);
     match (tcp, udp, packet.protocol()) {
         (Some(tcp), _, TCP) => segment(tcp, leaving, port, generation, held),
         (_, Some(udp), UDP) => datagram(udp, packet, port, generation, held),
-        // The socket is older than the module, so the process that runs has sent it.
-        (_, None, UDP) if is_udp => match tasks::current(held) {
-            ScId::MANAGEMENT => Departure::Bare,
-            running => plain(
-                packet,
-                (
-                    if running == ScId::KERNEL {
-                        owner
-                    } else {
-                        running
-                    },
-                    port,
-                ),
-                held,
-            ),
-        },
-        // What a tunnel makes of a packet goes in the name of who sent that.
+        (_, None, UDP) if is_udp => label_untracked_datagram(packet, (owner, port), held),
+        // A tunnel's outer packet is labelled as the zone that sent the inner one.
         _ => plain(packet, (owner, port), held),
     }
 }
 
+/// Leaves an exempt socket's packet unlabelled, unless it is a probe with which the manager tests
+/// whether labels reach a node.
+#[inline(always)]
+fn label_if_probe(leaving: &Leaving<'_, '_>, owner: ScId, held: &Held<'_>) -> Departure {
+    if owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE {
+        plain(leaving.packet, (owner, 0), held)
+    } else {
+        Departure::Bare
+    }
+}
+
+/// Whether an outgoing packet is dropped whatever the rules say: its socket's state is lost, it is
+/// source-routed, or it has forbidden IPv6 extension headers.
+#[inline(always)]
+fn is_invalid(
+    sock: SockRef<'_>,
+    socket: Option<&Socket>,
+    leaving: &Leaving<'_, '_>,
+    owner: ScId,
+    generation: u64,
+) -> bool {
+    let packet = leaving.packet;
+    socket.is_none() && sock.is_lost() && is_refused(Reason::NoMemory, owner, packet, generation)
+        || packet.is_source_routed() && is_refused(Reason::SourceRoute, owner, packet, generation)
+        || leaving.is_deceiving()
+}
+
+/// Labels a datagram whose socket is older than the module, as the zone of the running process.
+#[inline(always)]
+fn label_untracked_datagram(
+    packet: &Packet<'_>,
+    (owner, port): (ScId, u16),
+    held: &Held<'_>,
+) -> Departure {
+    let scid = match tasks::current(held) {
+        ScId::MANAGEMENT => return Departure::Bare,
+        ScId::KERNEL => owner,
+        running => running,
+    };
+    plain(packet, (scid, port), held)
+}
+
+/// Chooses the label of a TCP segment to a node, or checks a segment to a host outside the cluster.
 #[inline(always)]
 fn segment(
     tcp: &Tcp,
@@ -140,21 +166,9 @@ fn segment(
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    let (packet, out, scid) = (leaving.packet, leaving.out, tcp.owner());
-    // A retransmission that a label would split into fragments gets one every other time: the network may drop fragments.
-    let is_again = || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
-    let is_listeners = matches!(
-        out.sender(),
-        Sender::Listener | Sender::Request | Sender::None
-    ) && packet.is_syn_ack();
-    let peer_start = || {
-        if is_listeners {
-            Some(out.client_start(packet))
-        } else {
-            out.peer_start()
-        }
-    };
-    let (state, labelling) = labels::labelling(tcp, packet, is_listeners, is_again, peer_start);
+    let (packet, scid) = (leaving.packet, tcp.owner());
+    let is_listeners = leaving.is_listeners_syn_ack();
+    let (state, labelling) = choose_labelling(tcp, leaving, is_listeners);
     if labelling == Labelling::Bare {
         counters::add(Counted::OutBare);
         return Departure::Bare;
@@ -163,22 +177,7 @@ fn segment(
         contexts::uses_port(tcp, TCP, packet.source().1, held);
     }
     let Some(node) = nodes::get(packet.daddr(), held) else {
-        if !packet.is_syn() && !out.enters_vrf() {
-            tcp.connection.set_outside(state, generation);
-        }
-        let is_due = !is_open(generation)
-            && (packet.is_first()
-                || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
-        if !is_due {
-            return Departure::Bare;
-        }
-        // A SYN has begun a new connection, which remembers nothing.
-        let mut pattern = tcp.connection.host();
-        let departure = to_outside(tcp, None, packet, (scid, &mut pattern), held);
-        if pattern != HostId::NONE {
-            tcp.connection.set_host(state, pattern);
-        }
-        return departure;
+        return check_outside_segment((tcp, state, generation), leaving, scid, is_listeners, held);
     };
     let Labelling::Label(start) = labelling else {
         return Departure::Bare;
@@ -194,6 +193,58 @@ fn segment(
     .map_or(Departure::Bare, Departure::Label)
 }
 
+/// Records an outgoing segment in its connection's state, and returns whether it needs a label.
+#[inline(always)]
+fn choose_labelling(
+    tcp: &Tcp,
+    leaving: &Leaving<'_, '_>,
+    is_listeners: bool,
+) -> (State, Labelling) {
+    let (packet, out) = (leaving.packet, leaving.out);
+    // If a label would split a retransmission into fragments, only every second one gets it,
+    // because the network may drop fragments.
+    let is_again = || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
+    let peer_start = || {
+        if is_listeners {
+            Some(out.client_start(packet))
+        } else {
+            out.peer_start()
+        }
+    };
+    labels::labelling(tcp, packet, is_listeners, is_again, peer_start)
+}
+
+/// Checks and records a connection to a host outside the cluster: at its SYN, and then once in each
+/// recording period. Other segments pass.
+#[inline(always)]
+fn check_outside_segment(
+    (tcp, state, generation): (&Tcp, State, u64),
+    leaving: &Leaving<'_, '_>,
+    scid: ScId,
+    is_listeners: bool,
+    held: &Held<'_>,
+) -> Departure {
+    let packet = leaving.packet;
+    if !packet.is_syn() && !leaving.out.enters_vrf() {
+        tcp.connection.set_outside(state, generation);
+    }
+    let is_due = !is_open(generation)
+        && (packet.is_first()
+            || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
+    if !is_due {
+        return Departure::Bare;
+    }
+    // A SYN has reset the connection's state, so it has no host pattern from an earlier one.
+    let mut pattern = tcp.connection.host();
+    let departure = to_outside(tcp, None, packet, (scid, &mut pattern), held);
+    if pattern != HostId::NONE {
+        tcp.connection.set_host(state, pattern);
+    }
+    departure
+}
+
+/// Chooses the label of a datagram to a node, or checks a datagram to a host outside the cluster.
+/// Caches the result in the flow.
 #[inline(always)]
 fn datagram(
     udp: &Udp,
@@ -202,12 +253,12 @@ fn datagram(
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    // If NAT has changed its destination, that is no flow's peer.
+    // After destination NAT no flow has this peer, so IPv4 uses the cache of the first flow.
     let cache = udp::find(udp, packet.destination(), held)
         .or(packet.is_ipv4().then_some(&udp.first))
         .filter(|_| !udp.is_lent());
     let datagram = Datagram::of(packet.is_ipv4(), packet.tuple(), UDP);
-    // Rules name the address before NAT, which a cached verdict does not hold.
+    // A verdict for an outside host depends on the address before NAT, which the cache key lacks.
     let is_cacheable = |label: &LabelWords| *label != NO_LABEL || packet.asked() == packet.flow();
     if let Some(label) = cache
         .and_then(|flow| flow.label(generation, datagram))
@@ -219,32 +270,20 @@ fn datagram(
             Departure::Label(label)
         };
     }
-    let scid = match udp.speaker(
-        || tasks::current(held),
-        |scid| may_borrow(scid, udp, packet.source().1, held),
-    ) {
-        Some(ScId::MANAGEMENT) => return Departure::Bare,
-        Some(scid) => scid,
-        None if is_refused(Reason::NoPermission, udp.owner(), packet, generation) => {
-            return Departure::Drop
-        }
-        None => udp.owner(),
+    let scid = match sending_zone(udp, packet, generation, held) {
+        Continue(scid) => scid,
+        Break(departure) => return departure,
     };
-    let is_open = is_open(generation);
-    if !is_open {
+    let is_checked = !is_open(generation);
+    if is_checked {
         contexts::uses_port(udp, UDP, packet.source().1, held);
     }
-    let label = match nodes::get(packet.daddr(), held)
-        .map(|node| labels::make(node, packet, (scid, port), None, held))
-    {
-        Some(Some(made)) => seal::words(&made, packet),
-        Some(None) => return Departure::Bare,
-        None if !is_open
-            && matches!(
-                to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held),
-                Departure::Refuse
-            ) =>
-        {
+    let label = match nodes::get(packet.daddr(), held) {
+        Some(node) => match labels::make(node, packet, (scid, port), None, held) {
+            Some(made) => seal::words(&made, packet),
+            None => return Departure::Bare,
+        },
+        None if is_checked && !may_send_outside(udp, packet, scid, held) => {
             return Departure::Refuse
         }
         None => NO_LABEL,
@@ -257,6 +296,34 @@ fn datagram(
     } else {
         Departure::Label(label)
     }
+}
+
+/// Returns the zone that sends a datagram: the socket's owner, or another zone that may use the
+/// socket. Breaks with the datagram's fate if the management sends it, or if it is dropped because
+/// its sender is unknown.
+#[inline(always)]
+fn sending_zone(
+    udp: &Udp,
+    packet: &Packet<'_>,
+    generation: u64,
+    held: &Held<'_>,
+) -> ControlFlow<Departure, ScId> {
+    let may_send = |scid| may_borrow(scid, udp, packet.source().1, held);
+    match udp.speaker(|| tasks::current(held), may_send) {
+        Some(ScId::MANAGEMENT) => Break(Departure::Bare),
+        Some(scid) => Continue(scid),
+        None if is_refused(Reason::NoPermission, udp.owner(), packet, generation) => {
+            Break(Departure::Drop)
+        }
+        None => Continue(udp.owner()),
+    }
+}
+
+/// Checks and records a zone's datagram to a host outside the cluster.
+#[inline(always)]
+fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) -> bool {
+    let departure = to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held);
+    !matches!(departure, Departure::Refuse)
 }
 
 /// Whether one of the zones that have sent through another's socket may still do so.
@@ -297,18 +364,14 @@ fn to_outside(
         },
         Address::of(asked.daddr),
     );
-    let pair = udp.map(|udp| Pair::of(udp, (remote, asked.dport), held));
+    let peer = (remote, asked.dport);
+    let pair = udp.map(|udp| Pair::of(udp, peer, held));
     let way = Way::of(
         flow.protocol,
         udp.is_some() && packet.leaves_to_group(),
         pair.and_then(|pair| pair.side),
     );
-    let named = udp.filter(|_| policy::has_host_names());
-    *pattern = named.map_or(*pattern, |udp| udp.host((remote, asked.dport)));
-    let decision = egress::decision(source, way, flow, pattern, held);
-    if let Some(udp) = named.filter(|_| *pattern != HostId::NONE) {
-        udp.set_host((remote, asked.dport), *pattern);
-    }
+    let decision = evaluate_egress(udp, (source, way, flow), peer, pattern, held);
     let is_new = match pair.and_then(|pair| pair.flow) {
         _ if !decision.permit => None,
         Some(state) => flows::datagram(state, false, scid, decision.reason.number()),
@@ -320,10 +383,7 @@ fn to_outside(
     if let Some(is_new) = is_new {
         egress::packets(source, way, flow).record(decision, is_new, held);
     }
-    // Unless the check was left to this hook, the call has logged what is only tolerated.
-    let is_left_here =
-        transit::has_nat() && way != Way::Group && (udp.is_some() || packet.is_first());
-    if !is_left_here && (decision.permit || udp.is_none())
+    if !is_enforced_here(decision, way, udp, packet)
         || egress::enforce(decision, source, way, flow, HOOK, held).is_ok()
     {
         return Departure::Bare;
@@ -333,6 +393,35 @@ fn to_outside(
     }
     counters::add(Counted::OutRefused);
     Departure::Refuse
+}
+
+/// Evaluates the policy for a flow to an outside host. A UDP flow remembers the host pattern that
+/// allows it; for TCP, the caller stores `pattern`.
+#[inline(always)]
+fn evaluate_egress(
+    udp: Option<&Udp>,
+    (source, way, flow): (Peer, Way, &Flow),
+    peer: Endpoint,
+    pattern: &mut HostId,
+    held: &Held<'_>,
+) -> Decision {
+    let named = udp.filter(|_| policy::has_host_names());
+    *pattern = named.map_or(*pattern, |udp| udp.host(peer));
+    let decision = egress::decision(source, way, flow, pattern, held);
+    if let Some(udp) = named.filter(|_| *pattern != HostId::NONE) {
+        udp.set_host(peer, *pattern);
+    }
+    decision
+}
+
+/// Whether LOCAL_OUT enforces and logs the decision on a packet to an outside host. Usually the
+/// system call has done so. It leaves that to this hook on a node with NAT, and a denied datagram
+/// may have escaped its check.
+#[inline(always)]
+fn is_enforced_here(decision: Decision, way: Way, udp: Option<&Udp>, packet: &Packet<'_>) -> bool {
+    let is_deferred =
+        transit::has_nat() && way != Way::Group && (udp.is_some() || packet.is_first());
+    is_deferred || !decision.permit && udp.is_some()
 }
 
 /// Whether an IPv6 packet's own extension headers would make a receiver refuse or misread its label, or send it elsewhere than

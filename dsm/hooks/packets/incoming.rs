@@ -67,7 +67,35 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// See above.
+/// Whether a packet may change the state of its socket's flow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    /// The packet passes, and updates the state of its flow.
+    Flow,
+    /// The packet passes, but belongs to no flow: a node's kernel sent it, as it does resets.
+    Kernel,
+    /// The packet is denied, or only permissive mode lets it pass despite an invalid sender or lost
+    /// state. It must not open or bind a flow.
+    Rejected,
+}
+
+impl Admission {
+    #[inline(always)]
+    fn of(decision: Decision, sender: &Sender) -> Self {
+        if !decision.permit
+            || sender.fault.is_some()
+            || matches!(decision.reason, Reason::NotBound | Reason::NoMemory)
+        {
+            Self::Rejected
+        } else if sender.peer.scid == ScId::KERNEL {
+            Self::Kernel
+        } else {
+            Self::Flow
+        }
+    }
+}
+
+/// Decides whether a TCP or UDP socket may receive this packet.
 #[inline(never)]
 pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_>) -> Verdict {
     let (generation, packet) = (state::generation(), &incoming.packet());
@@ -93,80 +121,43 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
         generation,
         held,
     };
+
     let sender = identify(&arrival, stream, incoming);
     let ruling = judge(&arrival, &sender, stream, incoming);
     let mut decision = excuse(&arrival, &sender, ruling.decision, incoming);
-    let is_excused = decision != ruling.decision && !decision.is_refusal();
-    // The caches do not know which way a packet has come.
-    let needs_tunnel = arrival
-        .policy
-        .is_some_and(|policy| plaintext::needs_tunnel(policy, sender.peer, owner));
-    let cached_for = if needs_tunnel { 0 } else { generation };
-    let is_flows = decision.permit
-        && sender.fault.is_none()
-        && !matches!(decision.reason, Reason::NotBound | Reason::NoMemory);
-    if is_flows && sender.peer.scid == ScId::KERNEL && !decision.is_refusal() {
-        counters::add(Counted::InKernel);
-        return Ok(());
-    }
-    if decision.is_refusal() && is_stray(packet, &sender, held, incoming) {
-        return Ok(());
-    }
-    let mut flow = None;
-    if is_flows && sender.peer.scid != ScId::KERNEL {
-        flow = pair.and_then(|pair| {
-            pair.apply(
-                if ruling.is_reply {
-                    Event::ReceiveReply
-                } else {
-                    Event::Receive
-                },
-                held,
-            )
-        });
-        if let Some((flow, label)) = flow.filter(|_| cached_for != 0).zip(packet.label_words()) {
-            flow.allow_arrival(
-                generation,
-                Datagram::of(packet.is_ipv4(), packet.tuple(), packet.next_header()),
-                label,
-            );
+    let is_exempted = decision != ruling.decision && !decision.is_refusal();
+
+    let admission = Admission::of(decision, &sender);
+    let udp_flow = match admission {
+        Admission::Kernel if !decision.is_refusal() => {
+            counters::add(Counted::InKernel);
+            return Ok(());
         }
-        if packet.protocol() == TCP && !take(stream, &sender, packet, cached_for) {
-            decision = refuse(arrival.policy, Reason::NotBound);
-        } else if sender.peer == Peer::OUTSIDE {
-            counters::add(Counted::InUnlabelled);
-        } else {
-            counters::add(if sender.label.is_some() {
-                Counted::InLabelled
+        _ if decision.is_refusal() && is_stray(packet, &sender, held, incoming) => return Ok(()),
+        Admission::Flow => {
+            let cached_for = cache_generation(&arrival, &sender, owner);
+            let udp_flow = update_udp_state(&arrival, pair, &ruling, cached_for);
+            if packet.protocol() == TCP && !take(stream, &sender, packet, cached_for) {
+                decision = refuse(arrival.policy, Reason::NotBound);
             } else {
-                Counted::InBare
-            });
+                count_accepted(&sender);
+            }
+            udp_flow
         }
-    } else if let Some(pair) = pair.filter(|_| !packet.to_group()) {
-        // Anybody can send without a label from a node's address.
-        let is_outside = sender.peer == Peer::OUTSIDE
-            && sender.fault.is_none()
-            && nodes::get(packet.saddr(), held).is_none();
-        if decision.reason == Reason::NoPermission || is_outside && !decision.permit {
-            pair.apply(Event::ReceiveRefused, held);
+        Admission::Kernel | Admission::Rejected => {
+            note_rejected_datagram(&arrival, pair, &sender, decision);
+            None
         }
-    }
+    };
+
     let ruled = Flow {
         dport: ruling.own_port,
         ..packet.flow()
     };
-    // What the management sends on its own node is not counted.
-    let ticket = if is_excused {
-        None
-    } else {
-        count(&arrival, &sender, (decision, &ruled), flow)
-    };
-    if let Some((service, ticket)) = ruling
-        .service
-        .zip(ticket)
-        .filter(|_| decision == ruling.decision && is_flows)
-    {
-        service.set_ticket(ticket);
+    // Exempted traffic stays within this node, and gets no flow record.
+    if !is_exempted {
+        let ticket = count(&arrival, &sender, (decision, &ruled), udp_flow);
+        cache_ticket(&ruling, ticket, decision, admission);
     }
     if decision.is_by_right() {
         return Ok(());
@@ -276,6 +267,39 @@ fn excuse(
     }
 }
 
+/// Returns the generation for which the flow may cache its verdict, or 0 if the packets must come
+/// through the tunnel. The fast paths do not check how a packet arrived.
+#[inline(always)]
+fn cache_generation(arrival: &Arrival<'_>, sender: &Sender, owner: ScId) -> u64 {
+    match arrival.policy {
+        Some(policy) if plaintext::needs_tunnel(policy, sender.peer, owner) => 0,
+        _ => arrival.generation,
+    }
+}
+
+/// Records an allowed datagram in its flow, and caches the verdict unless `generation` is 0.
+/// Returns `None` for a TCP segment, and for a datagram that has no flow.
+#[inline(always)]
+fn update_udp_state<'a>(
+    arrival: &Arrival<'a>,
+    pair: Option<Pair<'a>>,
+    ruling: &Ruling,
+    generation: u64,
+) -> Option<&'a sockets::Flow> {
+    let packet = arrival.packet;
+    let event = if ruling.is_reply {
+        Event::ReceiveReply
+    } else {
+        Event::Receive
+    };
+    let flow = pair?.apply(event, arrival.held)?;
+    if let Some(label) = packet.label_words().filter(|_| generation != 0) {
+        let datagram = Datagram::of(packet.is_ipv4(), packet.tuple(), packet.next_header());
+        flow.allow_arrival(generation, datagram, label);
+    }
+    Some(flow)
+}
+
 /// Moves a connection on by a segment that is allowed. Returns false if it is bound to another peer.
 #[inline(always)]
 fn take(stream: Option<Stream<'_>>, sender: &Sender, packet: &Packet<'_>, generation: u64) -> bool {
@@ -302,6 +326,41 @@ fn take(stream: Option<Stream<'_>>, sender: &Sender, packet: &Packet<'_>, genera
         }
     }
     true
+}
+
+/// Counts an accepted packet as coming from outside, as labelled, or as an unlabelled segment of a
+/// verified connection.
+#[inline(always)]
+fn count_accepted(sender: &Sender) {
+    if sender.peer == Peer::OUTSIDE {
+        counters::add(Counted::InUnlabelled);
+    } else if sender.label.is_some() {
+        counters::add(Counted::InLabelled);
+    } else {
+        counters::add(Counted::InBare);
+    }
+}
+
+/// Records in a UDP flow that the policy refused the peer's datagram. Datagrams that an attacker
+/// could have forged in a node's name change nothing.
+#[inline(always)]
+fn note_rejected_datagram<'a>(
+    arrival: &Arrival<'a>,
+    pair: Option<Pair<'a>>,
+    sender: &Sender,
+    decision: Decision,
+) {
+    let (packet, held) = (arrival.packet, arrival.held);
+    let Some(pair) = pair.filter(|_| !packet.to_group()) else {
+        return;
+    };
+    // An attacker can send unlabelled packets from a node's address, so those do not count.
+    let is_outside = sender.peer == Peer::OUTSIDE
+        && sender.fault.is_none()
+        && nodes::get(packet.saddr(), held).is_none();
+    if decision.reason == Reason::NoPermission || is_outside && !decision.permit {
+        pair.apply(Event::ReceiveRefused, held);
+    }
 }
 
 /// Whether a node's segment is for a connection that no longer exists. TCP answers it with a reset, and nothing else comes of it.
@@ -380,6 +439,17 @@ fn count(
         }
         .record(decision, is_new?, arrival.held),
     )
+}
+
+/// Stores a flow record's ticket with the service's cached permit, so that the short path can count
+/// the service's next flows. Does nothing unless the packet passed by that permit.
+#[inline(always)]
+fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, admission: Admission) {
+    if let Some((service, ticket)) = ruling.service.zip(ticket) {
+        if decision == ruling.decision && admission != Admission::Rejected {
+            service.set_ticket(ticket);
+        }
+    }
 }
 
 /// Carries out the decision on a packet for a socket of this ScID. If the policy says so, its sender learns of a denial.
