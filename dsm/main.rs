@@ -157,7 +157,7 @@ impl kernel::Module for Dsm {
         let family = unless_taken_over(replaces, "receive commands", netlink::Family::register())?;
         if replaces {
             // A rule may have expired while the clocks were stopped.
-            hooks::sockets::revoke::what_is_forbidden();
+            hooks::sockets::revoke::revoke_forbidden();
         }
         pr_info!("loaded, {} hooks\n", sys::lsm::count());
         Ok(Self {

@@ -175,7 +175,7 @@ fn change_addresses(f: impl FnOnce(&mut Map) -> Result<bool, Refusal>) -> Result
 pub(crate) fn sweep() {
     if IS_SWEEP_DUE.swap(false, Ordering::Acquire) {
         counters::add(Event::MapSweep);
-        revoke::what_is_forbidden();
+        revoke::revoke_forbidden();
     }
 }
 
@@ -233,7 +233,7 @@ pub(crate) fn config_set(request: &Request<'_>) -> Result<(), Refusal> {
         policy::pin_first_snid(snid);
     }
     if phase.is_some_and(policy::set_phase) || snid.is_some() {
-        revoke::what_is_forbidden();
+        revoke::revoke_forbidden();
     }
     Ok(())
 }
@@ -274,7 +274,7 @@ pub(crate) fn policy_commit(request: &Request<'_>) -> Result<u64, Refusal> {
     let signature = need(request, attribute::POLICY_SIGNATURE, "signature")?;
     let version = policy::install(image, signature)?;
     workload::assign_unit_sockets();
-    revoke::what_is_forbidden();
+    revoke::revoke_forbidden();
     audit::policy_changed();
     Ok(version)
 }

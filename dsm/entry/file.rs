@@ -94,7 +94,7 @@ entries! {
             Part::Network => errno(create::unmediated(Kind::Other, "file_open"), EACCES),
             // SAFETY: the hook's argument.
             Part::Process => ptrmap::read(|held| match unsafe { system::process_of(file, held) } {
-                Some(task) => errno(process::pace(task, "file_open"), EACCES),
+                Some(task) => errno(process::set_scheduling(task, "file_open"), EACCES),
                 None => 0,
             }),
             Part::Machine(part) => errno(machine::access(part, "file_open"), EACCES),

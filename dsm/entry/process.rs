@@ -18,7 +18,7 @@ entries! {
     }
 
     fn dsm_hook_file_set_fowner(file: *mut bindings::file) {
-        process::owns(file as usize);
+        process::set_signal_owner(file as usize);
     }
 
     fn dsm_hook_file_send_sigiotask(
@@ -29,7 +29,7 @@ entries! {
         // SAFETY: the hook's argument.
         let file = unsafe { bindings::dsm_owned_file(fown) };
         // SAFETY: the hook's argument.
-        errno(process::ready(file as usize, unsafe { TaskRef::from_raw(task) }), EPERM)
+        errno(process::send_io_signal(file as usize, unsafe { TaskRef::from_raw(task) }), EPERM)
     }
 
     fn dsm_hook_task_kill(
@@ -53,17 +53,17 @@ entries! {
 
     fn dsm_hook_task_setnice(task: *mut bindings::task_struct, _nice: c_int) -> c_int {
         // SAFETY: the hook's argument.
-        errno(process::pace(unsafe { TaskRef::from_raw(task) }, "task_setnice"), EPERM)
+        errno(process::set_scheduling(unsafe { TaskRef::from_raw(task) }, "task_setnice"), EPERM)
     }
 
     fn dsm_hook_task_setioprio(task: *mut bindings::task_struct, _priority: c_int) -> c_int {
         // SAFETY: the hook's argument.
-        errno(process::pace(unsafe { TaskRef::from_raw(task) }, "task_setioprio"), EPERM)
+        errno(process::set_scheduling(unsafe { TaskRef::from_raw(task) }, "task_setioprio"), EPERM)
     }
 
     fn dsm_hook_task_setscheduler(task: *mut bindings::task_struct) -> c_int {
         // SAFETY: the hook's argument.
-        errno(process::pace(unsafe { TaskRef::from_raw(task) }, "task_setscheduler"), EPERM)
+        errno(process::set_scheduling(unsafe { TaskRef::from_raw(task) }, "task_setscheduler"), EPERM)
     }
 
     fn dsm_hook_ptrace_access_check(child: *mut bindings::task_struct, mode: u32) -> c_int {

@@ -62,7 +62,7 @@ entries! {
         let (sock, held) = unsafe { (SockRef::from_raw(sk), Held::assume()) };
         let zone = match sockets::get(sock, &held) {
             // Another zone may send through it. The datagram is then that zone's, as its label says.
-            Some(socket) if sends_datagram => socket.speaker(|| tasks::current(&held), |_| true),
+            Some(socket) if sends_datagram => socket.sending_zone(|| tasks::current(&held), |_| true),
             _ => sockets::creator(sock, &held),
         };
         zone == Some(ScId(scid))

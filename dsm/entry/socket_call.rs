@@ -79,7 +79,10 @@ unsafe fn on_other_message(sock: *const bindings::socket) -> c_int {
     // SAFETY: by the caller's promise.
     let own = unsafe { net::sock_of(sock) };
     ptrmap::read(|_| match (own, own.and_then(|own| own.unix_peer())) {
-        (Some(own), Some(peer)) => errno(unix::go_on(own, peer.sock(), HOOK), EACCES),
+        (Some(own), Some(peer)) => errno(
+            unix::check_send_on_connection(own, peer.sock(), HOOK),
+            EACCES,
+        ),
         (own, _) => {
             // SAFETY: by the caller's promise.
             let answer = unsafe { on_other(sock, true, HOOK) };
@@ -226,7 +229,7 @@ entries! {
     fn dsm_known_local(sk: *const bindings::sock, task: *const bindings::task_struct, peer: *const bindings::sock) -> bool {
         // SAFETY: as above.
         let (sock, task, held) = unsafe { call(sk, task) };
-        unix::may_go_on(sock, peer as usize, task, &held)
+        unix::is_send_cached(sock, peer as usize, task, &held)
     }
 
     fn dsm_known_receiver(sk: *const bindings::sock, task: *const bindings::task_struct, port: u16) -> bool {

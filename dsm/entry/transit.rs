@@ -17,7 +17,7 @@ entries! {
     fn dsm_on_passage(raw: *const bindings::dsm_passage) -> u32 {
         // SAFETY: the shim has filled it in, in a netfilter hook.
         let ((passage, skb), held) = unsafe { (Passage::from_raw(&*raw), Held::assume()) };
-        transit::passes(&passage, skb, &held) as u32
+        transit::check_transit(&passage, skb, &held) as u32
     }
 
     fn dsm_read_tuple(skb: *mut bindings::sk_buff, data: bindings::dsm_data, ipv4: bool, tuple: *mut bindings::dsm_tuple) -> bool {

@@ -51,7 +51,7 @@ entries! {
         }
         // SAFETY: the file holds its socket.
         match unsafe { net::sock_of(socket) } {
-            Some(sock) => errno(unix::take(sock), EACCES),
+            Some(sock) => errno(unix::receive_socket(sock), EACCES),
             None => 0,
         }
     }

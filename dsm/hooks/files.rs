@@ -19,7 +19,7 @@ use crate::engine::ScId;
 use crate::state::{files, policy, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
 use crate::sys::sync::ptrmap::{self, Held};
-use check::{in_zone, is_checked, record, Check};
+use check::{check_in_zone, is_checked, record, Check};
 use object::{Unchecked, Use};
 
 /// Why a link or a rename does not go ahead.
@@ -90,9 +90,9 @@ pub(crate) fn is_known_open(
 
 /// May the process open a file?
 pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
-    in_zone(file, "file_open", |check| {
+    check_in_zone(file, "file_open", |check| {
         if sys::opens_by_handle() {
-            check.never(file, "handle")?;
+            check.deny_if_confined(file, "handle")?;
         }
         // A descriptor that is open for neither still takes commands.
         let usage = if writes && !reads {
@@ -107,7 +107,7 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
         )?;
         // Root's writes leave the set-id bits in place.
         match writes && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
-            true => check.only_as_copy(file, "set_id"),
+            true => check.allow_only_as_copy(file, "set_id"),
             false => Ok(()),
         }
     })
@@ -137,29 +137,29 @@ pub(crate) fn use_log(access: Access) -> Verdict {
 
 /// May the process change a file?
 pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Verdict {
-    in_zone(file, hook, |check| match change {
+    check_in_zone(file, hook, |check| match change {
         Change::Content => check.change(file, Use::Content),
         Change::Attributes => check.change(file, Use::Attributes),
         Change::SetId => check
             .change(file, Use::Attributes)
-            .and_then(|()| check.only_as_copy(file, "set_id")),
-        Change::Snapshot => check.never(file, "snapshot"),
+            .and_then(|()| check.allow_only_as_copy(file, "set_id")),
+        Change::Snapshot => check.deny_if_confined(file, "snapshot"),
         Change::Command => check.access(file, Access::Write, Use::Control),
         Change::Removal => check
             .change(file, Use::Attributes)
-            .and_then(|()| keep_link(check, file)),
+            .and_then(|()| refuse_removing_link(check, file)),
     })
 }
 
 /// May the process create a file of this name?
 pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -> Verdict {
-    in_zone(name, hook, |check| {
+    check_in_zone(name, hook, |check| {
         match creation {
             Creation::Ordinary => {}
             Creation::Link => refuse_link_on_a_path(check, name)?,
-            Creation::SetId => check.only_as_copy(name, "set_id")?,
-            Creation::Device if name.has_marks() => check.only_as_copy(name, "device")?,
-            Creation::Device => check.never(name, "device")?,
+            Creation::SetId => check.allow_only_as_copy(name, "set_id")?,
+            Creation::Device if name.has_marks() => check.allow_only_as_copy(name, "device")?,
+            Creation::Device => check.deny_if_confined(name, "device")?,
         }
         check.change(name, Use::Attributes)
     })
@@ -172,22 +172,22 @@ fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
         .locate(name, &mut Room::new())
         .is_some_and(|at| at.is_on_a_path() || at.is_watched() || at.leads_to_keys())
     {
-        true => check.never(name, "redirect"),
+        true => check.deny_if_confined(name, "redirect"),
         false => Ok(()),
     }
 }
 
 /// A zone that took a link away would end the protection of its target.
 #[inline(always)]
-fn keep_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
-    match file.is_link() && is_needed(check, file) {
-        true => check.never(file, "redirect"),
+fn refuse_removing_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
+    match file.is_link() && is_protecting_link(check, file) {
+        true => check.deny_if_confined(file, "redirect"),
         false => Ok(()),
     }
 }
 
 #[inline(never)] // The position takes room on the stack.
-fn is_needed(check: &Check<'_>, link: Dentry<'_>) -> bool {
+fn is_protecting_link(check: &Check<'_>, link: Dentry<'_>) -> bool {
     check
         .locate(link, &mut Room::new())
         .is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
@@ -195,22 +195,22 @@ fn is_needed(check: &Check<'_>, link: Dentry<'_>) -> bool {
 
 /// Rules know a device in a sandbox's own file system only by its name.
 #[inline(never)] // The position takes room on the stack.
-fn keep_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
+fn refuse_renaming_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
     match check
         .locate(device, &mut Room::new())
         .is_some_and(|at| at.is_mounted())
     {
         true => Ok(()),
-        false => check.never(device, "device"),
+        false => check.deny_if_confined(device, "device"),
     }
 }
 
 /// May the process give a file a second name?
 pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
-    in_zone(file, "inode_link", |check| {
+    check_in_zone(file, "inode_link", |check| {
         check.change(name, Use::Attributes)?;
         if !may_link(check, file, name) {
-            let refused = check.conclude(
+            let refused = check.enforce_decision(
                 check.tree().refuse(check.mode_or(FileMode::Confined)),
                 file,
                 "link",
@@ -219,9 +219,9 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
         }
         match file.inode(check.held) {
             // An unnamed file gets its mode without a hook.
-            Some(inode) if inode.is_set_id() => check.only_as_copy(name, "set_id")?,
+            Some(inode) if inode.is_set_id() => check.allow_only_as_copy(name, "set_id")?,
             Some(inode) if inode.is_link() => refuse_link_on_a_path(check, name)?,
-            Some(inode) if inode.is_device() => keep_device(check, file)?,
+            Some(inode) if inode.is_device() => refuse_renaming_device(check, file)?,
             _ => {}
         }
         Ok(check.access(file, Access::Write, Use::Attributes)?)
@@ -242,15 +242,15 @@ fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
 
 /// May the process give a file another name, in place of the file that has it, if any? An exchange is checked both ways.
 pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
-    in_zone(file, "inode_rename", |check| {
+    check_in_zone(file, "inode_rename", |check| {
         check.change(file, Use::Attributes)?;
         check.access(name, Access::Write, Use::Attributes)?;
-        keep_link(check, name)?;
+        refuse_removing_link(check, name)?;
         let inode = file.inode(check.held).unwrap_or_default();
         if inode.is_link() {
-            keep_link(check, file).and_then(|()| refuse_link_on_a_path(check, name))?;
+            refuse_removing_link(check, file).and_then(|()| refuse_link_on_a_path(check, name))?;
         } else if inode.is_device() {
-            keep_device(check, file)?;
+            refuse_renaming_device(check, file)?;
         }
         let is_directory = inode.is_directory();
         let (from_shared, to_shared) = (
@@ -289,7 +289,7 @@ fn inspect_end(
                 (mode, check.tree().depth_in(&at, Area::Shared).is_some())
             });
     if mode != FileMode::Open {
-        check.conclude(check.tree().refuse(mode), name, "move")?;
+        check.enforce_decision(check.tree().refuse(mode), name, "move")?;
     }
     Ok(is_shared)
 }

@@ -29,7 +29,7 @@ pub(crate) struct Refused;
 pub(crate) type Verdict = core::result::Result<(), Refused>;
 
 /// A question, for the audit.
-struct Question<'a> {
+struct AuditContext<'a> {
     class: Class,
     permission: &'static str,
     hook: &'static str,
@@ -38,7 +38,7 @@ struct Question<'a> {
     object: Object<'a>,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AuditContext<'a> {
     /// May one ScID of this node do this to another, or to itself?
     fn local(
         class: Class,
@@ -113,14 +113,14 @@ enum Object<'a> {
 }
 
 /// Carries a decision out: counts and logs a refusal, and says whether it goes ahead.
-fn carry_out(decision: Decision, question: &Question<'_>) -> Verdict {
-    carry_out_to(decision, question, true)
+fn enforce(decision: Decision, context: &AuditContext<'_>) -> Verdict {
+    enforce_with(decision, context, true)
 }
 
 /// The same. Where locks are held that waking a listener for events needs (`!heard`), it only goes to the kernel's log.
-fn carry_out_to(decision: Decision, question: &Question<'_>, heard: bool) -> Verdict {
+fn enforce_with(decision: Decision, context: &AuditContext<'_>, may_notify: bool) -> Verdict {
     if decision.audit {
-        tell(decision, question, heard);
+        report_denial(decision, context, may_notify);
     }
     decision.permit.then_some(()).ok_or(Refused)
 }
@@ -138,10 +138,10 @@ const NO_FLOW: Flow = {
 };
 
 #[cold]
-fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
+fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
     // The process of a packet was recorded at its call.
-    if heard && question.class != Class::Network {
+    if may_notify && context.class != Class::Network {
         ptrmap::read(|held| contexts::process(tasks::current(held), held));
     }
     let (pid, comm) = if task::in_task() {
@@ -149,7 +149,7 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     } else {
         (0, Comm::default())
     };
-    let (flow, path) = match question.object {
+    let (flow, path) = match context.object {
         Object::None => (NO_FLOW, &[][..]),
         Object::Flow(flow) => (*flow, &[][..]),
         Object::Path(path) | Object::File(path) => (NO_FLOW, path),
@@ -157,13 +157,13 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
     audit::denial(&Denial {
         enforced: !decision.permit,
         reason: decision.reason,
-        class: match question.object {
+        class: match context.object {
             Object::File(_) => AuditClass::File,
-            _ => question.class.into(),
+            _ => context.class.into(),
         },
-        permission: question.permission,
-        source: question.source,
-        target: question.target,
+        permission: context.permission,
+        source: context.source,
+        target: context.target,
         protocol: flow.protocol,
         saddr: flow.saddr,
         daddr: flow.daddr,
@@ -172,14 +172,14 @@ fn tell(decision: Decision, question: &Question<'_>, heard: bool) {
         pid,
         comm,
         rule: decision.rule,
-        hook: question.hook,
+        hook: context.hook,
         path,
-        call: if question.class == Class::System {
+        call: if context.class == Class::System {
             task::system_call()
         } else {
             0
         },
-        heard,
+        heard: may_notify,
     });
 }
 
@@ -190,14 +190,14 @@ const PERIOD: u64 = 600;
 /// counted each time, but told to nobody if the same one has been told lately. In another policy it is
 /// told anew.
 #[inline]
-fn unless_told<const SLOTS: usize>(
+fn suppress_repeats<const SLOTS: usize>(
     mut decision: Decision,
-    told: &Told<SLOTS>,
+    reported: &Told<SLOTS>,
     (subject, what): (ScId, u32),
 ) -> Decision {
     if decision.audit {
         let period = (audit::seconds() / PERIOD) << 8 | policy::epoch() & 0xFF;
-        if !told.is_due(subject, what, task::system_call(), period as u16) {
+        if !reported.is_due(subject, what, task::system_call(), period as u16) {
             decision.audit = false;
             counters::add_refusal(decision.reason, !decision.permit);
             audit::withhold();
@@ -214,14 +214,14 @@ fn decide(
     ask: impl FnOnce(&Policy<'_>) -> Decision,
 ) -> Decision {
     match policy {
-        Some(policy) => recorded(policy, ask(policy)),
+        Some(policy) => record_rule_use(policy, ask(policy)),
         None => decide::without_policy(params::enrolled(), subject),
     }
 }
 
 /// Records the rule of a decision as used.
 #[inline(always)]
-fn recorded(policy: &Policy<'_>, decision: Decision) -> Decision {
+fn record_rule_use(policy: &Policy<'_>, decision: Decision) -> Decision {
     if decision.rule != 0 {
         records::add_rule(policy.meta().version(), decision.rule);
     }
@@ -239,25 +239,25 @@ fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
 
 /// What is known of a generation: its number twice, plus one if nothing is refused in it, because
 /// there is no policy and none is due.
-static OPEN: AtomicU64 = AtomicU64::new(0);
+static ALLOWS_ALL: AtomicU64 = AtomicU64::new(0);
 
 /// Whether nothing is refused now. One comparison or two, once the generation is known.
 #[inline(always)]
-fn is_open(generation: u64) -> bool {
-    let known = OPEN.load(Ordering::Relaxed);
+fn allows_all(generation: u64) -> bool {
+    let known = ALLOWS_ALL.load(Ordering::Relaxed);
     if known >> 1 == generation {
         known & 1 != 0
     } else {
-        learn_open(generation)
+        refresh_allows_all(generation)
     }
 }
 
 #[cold]
-fn learn_open(generation: u64) -> bool {
+fn refresh_allows_all(generation: u64) -> bool {
     let open = policy::mode() == Mode::NoPolicy;
     // Only if nothing has changed since the generation was read is the mode that generation's.
     if state::generation() == generation {
-        OPEN.store(generation << 1 | u64::from(open), Ordering::Relaxed);
+        ALLOWS_ALL.store(generation << 1 | u64::from(open), Ordering::Relaxed);
     }
     open
 }

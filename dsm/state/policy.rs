@@ -129,7 +129,7 @@ pub(crate) fn set_phase(phase: Phase) -> bool {
 }
 
 /// Takes the time. Whether a rule holds no longer for that, or again, as the clock was set back. Process context.
-pub(crate) fn take_time() -> bool {
+pub(crate) fn refresh_clock() -> bool {
     let _install = INSTALL.lock();
     let now = clock::now();
     let before = TIME.swap(now, Ordering::Relaxed);
@@ -167,8 +167,8 @@ pub(crate) fn version() -> u64 {
 /// Verifies an image and puts it in force; returns its version. May take seconds on a large one.
 pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal> {
     let signers = signers::SIGNERS.lock();
-    let believed = signers.as_ref().ok_or(Refusal::NoAnchor)?;
-    believed.verify(&image, signature)?;
+    let trusted = signers.as_ref().ok_or(Refusal::NoAnchor)?;
+    trusted.verify(&image, signature)?;
     let meta = validate(&image)?;
     if meta.enforcing() && meta.has_programs() && !crate::sys::measure::is_available() {
         return Err(Refusal::NoIma);

@@ -87,8 +87,8 @@ pub(crate) fn set(task: TaskRef<'_>, scid: ScId, context: Context) -> Result {
 /// would go on doing so. Twice, for threads that were being made meanwhile. If it fails nothing has changed. Sleeps.
 pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let process = Hold::on(task);
-    let in_others_hands = || process.is_watched() || process.is_shared();
-    if in_others_hands() {
+    let is_controlled_by_others = || process.is_watched() || process.is_shared();
+    if is_controlled_by_others() {
         return Err(EBUSY);
     }
     let before = ptrmap::read(|held| self::scid(task, held));
@@ -97,7 +97,7 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
         .and_then(|()| {
             // Whoever was asked before to trace its child does by now.
             ptrmap::wait_for_readers();
-            if in_others_hands() {
+            if is_controlled_by_others() {
                 Err(EBUSY)
             } else {
                 Ok(())

@@ -11,7 +11,7 @@ use crate::engine::instance::Name;
 use crate::engine::machine::{self, Part};
 use crate::engine::{Class, Decision, Reason, ScId, SystemPermission, Told};
 use crate::hooks::processes::{self, cred};
-use crate::hooks::{carry_out, refuse, unless_told, Object, Question, Refused, Verdict};
+use crate::hooks::{enforce, refuse, suppress_repeats, AuditContext, Object, Refused, Verdict};
 use crate::state::files::{self, View};
 use crate::state::{objects, policy, records, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Heap, Inode, Room};
@@ -38,19 +38,19 @@ pub(super) fn is_checked(zone: ScId) -> bool {
 /// Runs `ask` if a zone acts on a file, with a view that has the file's mount. An overlay works on its layers with the
 /// credentials of its mounter; `ask` then runs for that zone too.
 #[inline(always)]
-pub(super) fn in_zone<E: From<Refused>>(
+pub(super) fn check_in_zone<E: From<Refused>>(
     file: Dentry<'_>,
     hook: &'static str,
     ask: impl Fn(&Check<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     match ptrmap::read(|held| is_checked(tasks::current(held))) && !file.is_internal() {
-        true => ask_zones(hook, &ask),
+        true => check_acting_zones(hook, &ask),
         false => Ok(()),
     }
 }
 
 #[inline(never)]
-fn ask_zones<E: From<Refused>>(
+fn check_acting_zones<E: From<Refused>>(
     hook: &'static str,
     ask: &dyn Fn(&Check<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
@@ -167,7 +167,7 @@ impl<'a> Check<'a> {
 
     /// Checks an access to a file, or the creation of one.
     pub(super) fn access(&self, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
-        self.conclude(self.decide(file, access, usage), file, access.name())
+        self.enforce_decision(self.decide(file, access, usage), file, access.name())
     }
 
     /// The same for a change that does not open the file. In the kernel's file systems, it needs the system permission that
@@ -251,7 +251,7 @@ impl<'a> Check<'a> {
     /// Checks an operation that makes a set-id program or a device node. A zone may keep a copy of one in its private path.
     /// That gets a mark, and [has no effect](super::planted). A container may also install set-id programs in its own
     /// root, as a build step does, because only root reaches that from outside.
-    pub(super) fn only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
+    pub(super) fn allow_only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         let root = file
             .root(self.held)
             .filter(|_| permission == "set_id" && file.magic() == machine::OVERLAY);
@@ -264,7 +264,7 @@ impl<'a> Check<'a> {
             return Ok(());
         }
         if !self.is_own(file) {
-            self.never(file, permission)?;
+            self.deny_if_confined(file, permission)?;
         }
         self.mark(file);
         Ok(())
@@ -287,12 +287,12 @@ impl<'a> Check<'a> {
     }
 
     /// Checks an operation that no rule allows a confined zone.
-    pub(super) fn never(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
-        self.conclude(self.tree().refuse(self.mode()), file, permission)
+    pub(super) fn deny_if_confined(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
+        self.enforce_decision(self.tree().refuse(self.mode()), file, permission)
     }
 
     /// Carries out a decision on a file.
-    pub(super) fn conclude(
+    pub(super) fn enforce_decision(
         &self,
         result: FileDecision,
         file: Dentry<'_>,
@@ -359,15 +359,15 @@ impl<'a> Check<'a> {
         static LOGGED: Told<1024> = Told::new();
         if decision.permit {
             let what = Name::whole(path).hash() ^ Name::whole(permission.as_bytes()).hash();
-            decision = unless_told(
+            decision = suppress_repeats(
                 decision,
                 &LOGGED,
                 (self.zone, (what >> 32) as u32 ^ what as u32),
             );
         }
-        carry_out(
+        enforce(
             decision,
-            &Question::local(
+            &AuditContext::local(
                 Class::System,
                 permission,
                 self.hook,

@@ -93,5 +93,5 @@ pub(crate) fn main_process(
         "file_open",
         held,
     )
-    .conclude(result, source, "main_pid")
+    .enforce_decision(result, source, "main_pid")
 }

@@ -23,12 +23,14 @@ use kernel::prelude::*;
 #[inline(always)]
 pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
     !link.is_internal()
-        && ptrmap::read(|held| unseen(link, held).is_some() || suspect(link, held).is_some())
+        && ptrmap::read(|held| {
+            unseen_version(link, held).is_some() || suspect_exposure(link, held).is_some()
+        })
 }
 
 /// The version of a link on a listed path that the view may not know.
 #[inline(always)]
-fn unseen(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
+fn unseen_version(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
     // The module's own look-ups hold the lock that resolving takes.
     files::view(held)
         .filter(|view| view.may_lack(link) && !matches!(acting(held), Acting::Kernel))?;
@@ -64,7 +66,7 @@ fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 }
 
 #[inline(always)]
-fn suspect(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
+fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
     // A virtual environment's `python` is such a link, and systemd takes care by itself.
     planted::exposure(&follower(held)?, link)
         .filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
@@ -76,12 +78,12 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     let (inside, dentry, mut buffer) =
         (ptrmap::read(|_| Sleeper::enter()), link.dentry(), [0; 512]);
     let target = link.read_link(&mut buffer, &inside);
-    if let Some(version) = ptrmap::read(|held| unseen(dentry, held)) {
+    if let Some(version) = ptrmap::read(|held| unseen_version(dentry, held)) {
         files::learn(version, target.unwrap_or_default(), &inside);
     }
     // In a container, the link leads to the container's own files.
     let Some(exposure) =
-        ptrmap::read(|held| suspect(dentry, held)).filter(|_| !task::is_chrooted())
+        ptrmap::read(|held| suspect_exposure(dentry, held)).filter(|_| !task::is_chrooted())
     else {
         return Ok(());
     };

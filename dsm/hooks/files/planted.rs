@@ -98,7 +98,7 @@ impl Exposure {
         };
         let mut result = tree.refuse(mode);
         result.owner = planter;
-        check.conclude(result, file, permission)
+        check.enforce_decision(result, file, permission)
     }
 }
 

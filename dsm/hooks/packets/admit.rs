@@ -13,7 +13,7 @@ use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::{Headers, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{self, ScId};
-use crate::hooks::{carry_out, Question};
+use crate::hooks::{enforce, AuditContext};
 use crate::state::handshakes::Handshake;
 use crate::state::sockets::{self, Datagram, Flow, Socket, Udp};
 use crate::state::udp::Pair;
@@ -28,7 +28,7 @@ pub(super) const HOOK: &str = "socket_sock_rcv_skb";
 
 /// The headers of a packet whose only IP option is a label, and that label.
 #[inline(always)]
-fn read<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Seal)> {
+fn parse_labelled<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Seal)> {
     let (ip, transport) = bytes.split_at_checked(if IPV4 { 40 } else { 64 })?;
     Some((
         Headers::new(IPV4, ip, protocol, transport),
@@ -38,7 +38,7 @@ fn read<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Se
 
 /// Whether a segment of `len` bytes is delivered. `is_opening`: its socket exists, but the handshake has not ended.
 #[inline(always)]
-pub(crate) fn segment<const IPV4: bool>(
+pub(crate) fn accept_segment<const IPV4: bool>(
     sock: SockRef<'_>,
     bytes: &[u8],
     len: usize,
@@ -49,7 +49,7 @@ pub(crate) fn segment<const IPV4: bool>(
     let (generation, tcp, (headers, seal)) = (
         state::generation(),
         sockets::peek_tcp(sock, held)?,
-        read::<IPV4>(bytes, TCP)?,
+        parse_labelled::<IPV4>(bytes, TCP)?,
     );
     let (headers, connection, state, source) = (
         &headers,
@@ -79,19 +79,19 @@ pub(crate) fn segment<const IPV4: bool>(
         Role::Active if !headers.is_first() => Kind::ToConnector,
         _ => return None,
     };
-    let permit = rules::service(generation, kind, (source, seal.port), tcp, headers, held)?
+    let permit = rules::service_key(generation, kind, (source, seal.port), tcp, headers, held)?
         .permit()?
         .without_tunnel()?;
     if headers.is_first() {
         let counter = permit.ticket.counter(held)?;
-        counter.add(flows::attempt(
+        counter.add(flows::is_new_attempt(
             [source.scid, tcp.owner()],
             headers.source().0,
             headers.ports(),
             headers.seq(),
         ));
     } else {
-        take_segment(
+        record_labelled_segment(
             Some((connection, state)),
             &label,
             headers,
@@ -103,32 +103,33 @@ pub(crate) fn segment<const IPV4: bool>(
     counters::add(Counted::InLabelled);
     // A handshake is logged at its SYN.
     if permit.is_logged() && (headers.is_syn() || !is_listening) {
-        log::<IPV4>(permit, tcp, bytes, TCP, held);
+        log_tolerated::<IPV4>(permit, tcp, bytes, TCP, held);
     }
     Some(())
 }
 
 /// Whether a datagram is delivered. `flow` is what the table has under the key of its sender.
 #[inline(never)]
-pub(super) fn datagram<const IPV4: bool, const LEN: usize>(
+pub(super) fn accept_datagram<const IPV4: bool, const LEN: usize>(
     udp: &Udp,
     bytes: &[u8; LEN],
     flow: Option<&Flow>,
     route: Route<'_>,
     held: &Held<'_>,
 ) -> Known {
-    admit_datagram::<IPV4>(udp, bytes, flow, route, held).map_or(Known::Not, |()| Known::Labelled)
+    try_accept_datagram::<IPV4>(udp, bytes, flow, route, held)
+        .map_or(Known::Not, |()| Known::Labelled)
 }
 
 #[inline(always)]
-fn admit_datagram<const IPV4: bool>(
+fn try_accept_datagram<const IPV4: bool>(
     udp: &Udp,
     bytes: &[u8],
     flow: Option<&Flow>,
     route: Route<'_>,
     held: &Held<'_>,
 ) -> Option<()> {
-    let (generation, (headers, seal)) = (state::generation(), read::<IPV4>(bytes, UDP)?);
+    let (generation, (headers, seal)) = (state::generation(), parse_labelled::<IPV4>(bytes, UDP)?);
     let (headers, source) = (&headers, seal.label.sender());
     if IPV4 && route.leads_to_group() || headers.has_group_address() || source.scid == ScId::KERNEL
     {
@@ -141,7 +142,7 @@ fn admit_datagram<const IPV4: bool>(
         _ if pair.has_asked_group(held) => return None,
         _ => Kind::Request,
     };
-    let permit = rules::service(generation, kind, (source, seal.port), udp, headers, held)?
+    let permit = rules::service_key(generation, kind, (source, seal.port), udp, headers, held)?
         .permit()?
         .without_tunnel()?;
     let counter = permit.ticket.counter(held)?;
@@ -152,19 +153,19 @@ fn admit_datagram<const IPV4: bool>(
                 Datagram::of(IPV4, headers.tuple(), headers.next_header()),
                 headers.label_words()?,
             );
-            flows::datagram(flow, true, source.scid, permit.reason())
+            flows::is_new_datagram_flow(flow, true, source.scid, permit.reason())
         }
         None => Some(true),
     });
     if permit.is_logged() {
-        log::<IPV4>(permit, udp, bytes, UDP, held);
+        log_tolerated::<IPV4>(permit, udp, bytes, UDP, held);
     }
     Some(())
 }
 
 /// Moves a connection on by a labelled segment that is allowed. `generation` is the verdict's, or 0 if that must not be cached.
 #[inline(always)]
-pub(super) fn take_segment(
+pub(super) fn record_labelled_segment(
     stream: Option<Stream<'_>>,
     label: &Verified,
     headers: &Headers<'_>,
@@ -200,14 +201,14 @@ pub(super) fn take_segment(
 
 /// Logs a packet that is only tolerated.
 #[inline(never)]
-fn log<const IPV4: bool>(
+fn log_tolerated<const IPV4: bool>(
     permit: Permit,
     socket: &Socket,
     bytes: &[u8],
     protocol: u8,
     held: &Held<'_>,
 ) -> Option<()> {
-    let (headers, seal) = read::<IPV4>(bytes, protocol)?;
+    let (headers, seal) = parse_labelled::<IPV4>(bytes, protocol)?;
     let flow = engine::Flow {
         dport: socket.ruled_port(headers.dport()),
         ..headers.flow()
@@ -218,9 +219,9 @@ fn log<const IPV4: bool>(
         protocol,
         flow.dport,
     ));
-    carry_out(
+    enforce(
         permit.decision(),
-        &Question::of_packet(
+        &AuditContext::of_packet(
             HOOK,
             [seal.label.sender(), target],
             &flow,

@@ -5,7 +5,7 @@
 //! Process context for most datagrams, softirq for most of TCP; RCU is held, may not sleep. A policy has no say in that:
 //! labels say who sends, from the first key on.
 
-use super::egress::{self, Way};
+use super::egress::{self, FlowKind};
 use super::{flows, labels, seal};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{Labelling, State};
@@ -15,7 +15,7 @@ use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, TCP, UDP};
 use crate::engine::{header6, network, Decision, Flow, Peer, Reason, ScId, SocketPermission};
 use crate::hooks::processes::contexts;
-use crate::hooks::{carry_out, decide, is_open, refuse, Question};
+use crate::hooks::{allows_all, decide, enforce, refuse, AuditContext};
 use crate::state::sockets::{self, Datagram, Socket, Tcp, Udp, NO_LABEL};
 use crate::state::udp::{self, Pair};
 use crate::state::{self, nodes, policy, tasks};
@@ -66,7 +66,7 @@ impl Leaving<'_, '_> {
 
     /// Whether the packet is a SYN-ACK that the kernel sends for a listening socket.
     #[inline(always)]
-    fn is_listeners_syn_ack(&self) -> bool {
+    fn is_listener_syn_ack(&self) -> bool {
         matches!(
             self.out.sender(),
             Sender::Listener | Sender::Request | Sender::None
@@ -75,17 +75,17 @@ impl Leaving<'_, '_> {
 
     /// Whether it has IPv6 extension headers of its own that must not leave.
     #[inline(always)]
-    pub(super) fn is_deceiving(&self) -> bool {
+    pub(super) fn has_forbidden_headers(&self) -> bool {
         !self.packet.is_ipv4()
             && !self.packet.options().is_empty()
             && !self.reserved
-            && is_deceiving(self.packet)
+            && has_forbidden_headers(self.packet)
     }
 }
 
 /// Decides whether a TCP or UDP socket's packet may leave, and with which label.
 #[inline(always)]
-pub(super) fn departure(
+pub(super) fn check_outgoing(
     sock: SockRef<'_>,
     leaving: &Leaving<'_, '_>,
     held: &Held<'_>,
@@ -107,11 +107,11 @@ pub(super) fn departure(
     }
     let port = leaving.hidden_port(sock, socket);
     match (tcp, udp, packet.protocol()) {
-        (Some(tcp), _, TCP) => segment(tcp, leaving, port, generation, held),
-        (_, Some(udp), UDP) => datagram(udp, packet, port, generation, held),
+        (Some(tcp), _, TCP) => check_segment(tcp, leaving, port, generation, held),
+        (_, Some(udp), UDP) => check_datagram(udp, packet, port, generation, held),
         (_, None, UDP) if is_udp => label_untracked_datagram(packet, (owner, port), held),
         // A tunnel's outer packet is labelled as the zone that sent the inner one.
-        _ => plain(packet, (owner, port), held),
+        _ => label_stateless(packet, (owner, port), held),
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) fn departure(
 #[inline(always)]
 fn label_if_probe(leaving: &Leaving<'_, '_>, owner: ScId, held: &Held<'_>) -> Departure {
     if owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE {
-        plain(leaving.packet, (owner, 0), held)
+        label_stateless(leaving.packet, (owner, 0), held)
     } else {
         Departure::Bare
     }
@@ -137,9 +137,9 @@ fn is_invalid(
     generation: u64,
 ) -> bool {
     let packet = leaving.packet;
-    socket.is_none() && sock.is_lost() && is_refused(Reason::NoMemory, owner, packet, generation)
-        || packet.is_source_routed() && is_refused(Reason::SourceRoute, owner, packet, generation)
-        || leaving.is_deceiving()
+    socket.is_none() && sock.is_lost() && must_drop(Reason::NoMemory, owner, packet, generation)
+        || packet.is_source_routed() && must_drop(Reason::SourceRoute, owner, packet, generation)
+        || leaving.has_forbidden_headers()
 }
 
 /// Labels a datagram whose socket is older than the module, as the zone of the running process.
@@ -154,12 +154,12 @@ fn label_untracked_datagram(
         ScId::KERNEL => owner,
         running => running,
     };
-    plain(packet, (scid, port), held)
+    label_stateless(packet, (scid, port), held)
 }
 
 /// Chooses the label of a TCP segment to a node, or checks a segment to a host outside the cluster.
 #[inline(always)]
-fn segment(
+fn check_segment(
     tcp: &Tcp,
     leaving: &Leaving<'_, '_>,
     port: u16,
@@ -167,17 +167,23 @@ fn segment(
     held: &Held<'_>,
 ) -> Departure {
     let (packet, scid) = (leaving.packet, tcp.owner());
-    let is_listeners = leaving.is_listeners_syn_ack();
-    let (state, labelling) = choose_labelling(tcp, leaving, is_listeners);
+    let is_listener_syn_ack = leaving.is_listener_syn_ack();
+    let (state, labelling) = choose_labelling(tcp, leaving, is_listener_syn_ack);
     if labelling == Labelling::Bare {
         counters::add(Counted::OutBare);
         return Departure::Bare;
     }
-    if packet.is_first() && !is_open(generation) {
+    if packet.is_first() && !allows_all(generation) {
         contexts::uses_port(tcp, TCP, packet.source().1, held);
     }
     let Some(node) = nodes::get(packet.daddr(), held) else {
-        return check_outside_segment((tcp, state, generation), leaving, scid, is_listeners, held);
+        return check_outside_segment(
+            (tcp, state, generation),
+            leaving,
+            scid,
+            is_listener_syn_ack,
+            held,
+        );
     };
     let Labelling::Label(start) = labelling else {
         return Departure::Bare;
@@ -198,20 +204,27 @@ fn segment(
 fn choose_labelling(
     tcp: &Tcp,
     leaving: &Leaving<'_, '_>,
-    is_listeners: bool,
+    is_listener_syn_ack: bool,
 ) -> (State, Labelling) {
     let (packet, out) = (leaving.packet, leaving.out);
     // If a label would split a retransmission into fragments, only every second one gets it,
     // because the network may drop fragments.
-    let is_again = || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
+    let needs_label_again =
+        || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
     let peer_start = || {
-        if is_listeners {
+        if is_listener_syn_ack {
             Some(out.client_start(packet))
         } else {
             out.peer_start()
         }
     };
-    labels::labelling(tcp, packet, is_listeners, is_again, peer_start)
+    labels::labelling(
+        tcp,
+        packet,
+        is_listener_syn_ack,
+        needs_label_again,
+        peer_start,
+    )
 }
 
 /// Checks and records a connection to a host outside the cluster: at its SYN, and then once in each
@@ -221,22 +234,23 @@ fn check_outside_segment(
     (tcp, state, generation): (&Tcp, State, u64),
     leaving: &Leaving<'_, '_>,
     scid: ScId,
-    is_listeners: bool,
+    is_listener_syn_ack: bool,
     held: &Held<'_>,
 ) -> Departure {
     let packet = leaving.packet;
     if !packet.is_syn() && !leaving.out.enters_vrf() {
         tcp.connection.set_outside(state, generation);
     }
-    let is_due = !is_open(generation)
+    let is_due = !allows_all(generation)
         && (packet.is_first()
-            || tcp.is_due(|| !is_listeners && flows::is_client(state.role(), packet.ports())));
+            || tcp
+                .is_due(|| !is_listener_syn_ack && flows::is_client(state.role(), packet.ports())));
     if !is_due {
         return Departure::Bare;
     }
     // A SYN has reset the connection's state, so it has no host pattern from an earlier one.
     let mut pattern = tcp.connection.host();
-    let departure = to_outside(tcp, None, packet, (scid, &mut pattern), held);
+    let departure = check_egress(tcp, None, packet, (scid, &mut pattern), held);
     if pattern != HostId::NONE {
         tcp.connection.set_host(state, pattern);
     }
@@ -246,7 +260,7 @@ fn check_outside_segment(
 /// Chooses the label of a datagram to a node, or checks a datagram to a host outside the cluster.
 /// Caches the result in the flow.
 #[inline(always)]
-fn datagram(
+fn check_datagram(
     udp: &Udp,
     packet: &Packet<'_>,
     port: u16,
@@ -274,7 +288,7 @@ fn datagram(
         Continue(scid) => scid,
         Break(departure) => return departure,
     };
-    let is_checked = !is_open(generation);
+    let is_checked = !allows_all(generation);
     if is_checked {
         contexts::uses_port(udp, UDP, packet.source().1, held);
     }
@@ -308,11 +322,11 @@ fn sending_zone(
     generation: u64,
     held: &Held<'_>,
 ) -> ControlFlow<Departure, ScId> {
-    let may_send = |scid| may_borrow(scid, udp, packet.source().1, held);
-    match udp.speaker(|| tasks::current(held), may_send) {
+    let may_send = |scid| may_send_on_foreign_socket(scid, udp, packet.source().1, held);
+    match udp.sending_zone(|| tasks::current(held), may_send) {
         Some(ScId::MANAGEMENT) => Break(Departure::Bare),
         Some(scid) => Continue(scid),
-        None if is_refused(Reason::NoPermission, udp.owner(), packet, generation) => {
+        None if must_drop(Reason::NoPermission, udp.owner(), packet, generation) => {
             Break(Departure::Drop)
         }
         None => Continue(udp.owner()),
@@ -322,13 +336,13 @@ fn sending_zone(
 /// Checks and records a zone's datagram to a host outside the cluster.
 #[inline(always)]
 fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) -> bool {
-    let departure = to_outside(udp, Some(udp), packet, (scid, &mut HostId::default()), held);
+    let departure = check_egress(udp, Some(udp), packet, (scid, &mut HostId::default()), held);
     !matches!(departure, Departure::Refuse)
 }
 
 /// Whether one of the zones that have sent through another's socket may still do so.
 #[cold]
-fn may_borrow(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
+fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
     let target = policy::socket_scid(
         policy.as_ref(),
@@ -348,7 +362,7 @@ fn may_borrow(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
 /// call: one call may send a thousand (sendmmsg), of which the kernel checks the first, and a corked one leaves without a call.
 /// `pattern` is as in [`egress::decision`], for a segment.
 #[inline(never)]
-fn to_outside(
+fn check_egress(
     socket: &Socket,
     udp: Option<&Udp>,
     packet: &Packet<'_>,
@@ -366,29 +380,29 @@ fn to_outside(
     );
     let peer = (remote, asked.dport);
     let pair = udp.map(|udp| Pair::of(udp, peer, held));
-    let way = Way::of(
+    let kind = FlowKind::of(
         flow.protocol,
         udp.is_some() && packet.leaves_to_group(),
         pair.and_then(|pair| pair.side),
     );
-    let decision = evaluate_egress(udp, (source, way, flow), peer, pattern, held);
+    let decision = evaluate_egress(udp, (source, kind, flow), peer, pattern, held);
     let is_new = match pair.and_then(|pair| pair.flow) {
         _ if !decision.permit => None,
-        Some(state) => flows::datagram(state, false, scid, decision.reason.number()),
+        Some(state) => flows::is_new_datagram_flow(state, false, scid, decision.reason.number()),
         None if udp.is_some() || packet.is_first() => {
-            flows::attempt([scid, ScId::OUTSIDE], remote, packet.ports(), packet.seq())
+            flows::is_new_attempt([scid, ScId::OUTSIDE], remote, packet.ports(), packet.seq())
         }
         None => Some(false),
     };
     if let Some(is_new) = is_new {
-        egress::packets(source, way, flow).record(decision, is_new, held);
+        egress::flow_record(source, kind, flow).record(decision, is_new, held);
     }
-    if !is_enforced_here(decision, way, udp, packet)
-        || egress::enforce(decision, source, way, flow, HOOK, held).is_ok()
+    if !is_enforced_here(decision, kind, udp, packet)
+        || egress::record_and_enforce(decision, source, kind, flow, HOOK, held).is_ok()
     {
         return Departure::Bare;
     }
-    if let Some(pair) = pair.filter(|_| way == Way::Datagram && scid == socket.owner()) {
+    if let Some(pair) = pair.filter(|_| kind == FlowKind::Datagram && scid == socket.owner()) {
         pair.apply(Event::SendRefused, held);
     }
     counters::add(Counted::OutRefused);
@@ -400,14 +414,14 @@ fn to_outside(
 #[inline(always)]
 fn evaluate_egress(
     udp: Option<&Udp>,
-    (source, way, flow): (Peer, Way, &Flow),
+    (source, kind, flow): (Peer, FlowKind, &Flow),
     peer: Endpoint,
     pattern: &mut HostId,
     held: &Held<'_>,
 ) -> Decision {
     let named = udp.filter(|_| policy::has_host_names());
     *pattern = named.map_or(*pattern, |udp| udp.host(peer));
-    let decision = egress::decision(source, way, flow, pattern, held);
+    let decision = egress::evaluate(source, kind, flow, pattern, held);
     if let Some(udp) = named.filter(|_| *pattern != HostId::NONE) {
         udp.set_host(peer, *pattern);
     }
@@ -418,23 +432,28 @@ fn evaluate_egress(
 /// system call has done so. It leaves that to this hook on a node with NAT, and a denied datagram
 /// may have escaped its check.
 #[inline(always)]
-fn is_enforced_here(decision: Decision, way: Way, udp: Option<&Udp>, packet: &Packet<'_>) -> bool {
+fn is_enforced_here(
+    decision: Decision,
+    kind: FlowKind,
+    udp: Option<&Udp>,
+    packet: &Packet<'_>,
+) -> bool {
     let is_deferred =
-        transit::has_nat() && way != Way::Group && (udp.is_some() || packet.is_first());
+        transit::has_nat() && kind != FlowKind::Group && (udp.is_some() || packet.is_first());
     is_deferred || !decision.permit && udp.is_some()
 }
 
 /// Whether an IPv6 packet's own extension headers would make a receiver refuse or misread its label, or send it elsewhere than
 /// it says.
 #[cold]
-pub(super) fn is_deceiving(packet: &Packet<'_>) -> bool {
+pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     let survey = header6::survey(packet.next_header(), packet.options(), packet.protocol());
-    let is_deceiving = !nodes::own().is_none()
+    let has_forbidden_headers = !nodes::own().is_none()
         && !survey.is_ok_and(|survey| survey.label.is_none() && !survey.routed);
-    if is_deceiving {
+    if has_forbidden_headers {
         counters::add(Counted::OutDeceiving);
     }
-    is_deceiving
+    has_forbidden_headers
 }
 
 /// Whether a socket's packets go without labels, whatever the policy.
@@ -448,17 +467,17 @@ pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol
 
 /// Whether a packet that no rule can excuse is dropped. Logs and counts it.
 #[cold]
-pub(super) fn is_refused(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> bool {
+pub(super) fn must_drop(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> bool {
     let flow = packet.flow();
-    let question = Question::of_packet(
+    let context = AuditContext::of_packet(
         HOOK,
         [nodes::local(scid), Peer::OUTSIDE],
         &flow,
         false,
         false,
     );
-    let is_refused = !is_open(generation)
-        && policy::with(|policy, _| carry_out(refuse(policy, reason), &question)).is_err();
+    let is_refused = !allows_all(generation)
+        && policy::with(|policy, _| enforce(refuse(policy, reason), &context)).is_err();
     if is_refused {
         counters::add(Counted::OutRefused);
     }
@@ -467,7 +486,11 @@ pub(super) fn is_refused(reason: Reason, scid: ScId, packet: &Packet<'_>, genera
 
 /// A packet leaves with a label that covers only its addresses and ports, if it goes to a node. `sender` is as in [`labels::make`].
 #[inline(always)]
-pub(super) fn plain(packet: &Packet<'_>, sender: (ScId, u16), held: &Held<'_>) -> Departure {
+pub(super) fn label_stateless(
+    packet: &Packet<'_>,
+    sender: (ScId, u16),
+    held: &Held<'_>,
+) -> Departure {
     let made = nodes::get(packet.daddr(), held)
         .and_then(|node| labels::make(node, packet, sender, None, held));
     made.map_or(Departure::Bare, |made| {

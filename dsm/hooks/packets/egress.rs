@@ -8,14 +8,14 @@ use crate::engine::flow::udp::Side;
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote, ScId, SnId};
-use crate::hooks::{carry_out, decide, Question, Verdict};
+use crate::hooks::{decide, enforce, AuditContext, Verdict};
 use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
 
 /// How a zone talks to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::hooks) enum Way {
+pub(in crate::hooks) enum FlowKind {
     /// By a connection.
     Connection,
     /// By a datagram.
@@ -26,7 +26,7 @@ pub(in crate::hooks) enum Way {
     Group,
 }
 
-impl Way {
+impl FlowKind {
     /// That of a TCP or UDP socket, which has this side of a UDP flow.
     #[inline(always)]
     pub(in crate::hooks) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
@@ -40,7 +40,7 @@ impl Way {
 
     /// What the policy says about it.
     #[inline(always)]
-    fn ask(self, policy: &Policy<'_>, source: Peer, remote: &Remote) -> Decision {
+    fn evaluate(self, policy: &Policy<'_>, source: Peer, remote: &Remote) -> Decision {
         match self {
             Self::Connection => policy.network_connect(source, Peer::OUTSIDE, remote),
             Self::Datagram => policy.network_datagram(source, Peer::OUTSIDE, remote),
@@ -51,9 +51,9 @@ impl Way {
 }
 
 /// The decision on a zone's flow. `pattern` is the one that the flow remembers, and afterwards the one that allows it.
-pub(super) fn decision(
+pub(super) fn evaluate(
     source: Peer,
-    way: Way,
+    kind: FlowKind,
     flow: &Flow,
     pattern: &mut HostId,
     held: &Held<'_>,
@@ -65,65 +65,72 @@ pub(super) fn decision(
     let remote = Remote::receiver_of(flow);
     decide(policy::get(held).as_ref(), source.scid, |policy| {
         if !policy.meta().has_host_names() {
-            return way.ask(policy, source, &remote);
+            return kind.evaluate(policy, source, &remote);
         }
         let host = Host {
             zone: source.scid,
             address: remote.address,
             remembered: *pattern,
         };
-        let (decision, found) =
-            host.decide(policy, held, &|policy| way.ask(policy, source, &remote));
+        let (decision, found) = host.decide(policy, held, &|policy| {
+            kind.evaluate(policy, source, &remote)
+        });
         *pattern = found;
         decision
     })
 }
 
 /// Whether a zone's flow is refused now, but a rule with `names` would allow it if its address were known.
-pub(in crate::hooks) fn lacks_name(host: Host, way: Way, remote: &Remote, held: &Held<'_>) -> bool {
+pub(in crate::hooks) fn needs_host_name(
+    host: Host,
+    kind: FlowKind,
+    remote: &Remote,
+    held: &Held<'_>,
+) -> bool {
     let Some(policy) = policy::get(held) else {
         return false;
     };
     let source = nodes::local(host.zone);
-    let is_named = |policy: &Policy<'_>| policy.grants_host(source, remote, way == Way::Connection);
+    let is_named =
+        |policy: &Policy<'_>| policy.grants_host(source, remote, kind == FlowKind::Connection);
     host.find(&policy, held, |policy| is_named(policy).then_some(()))
         .is_none()
         && is_named(&policy.named(HostId::ANY))
-        && way.ask(&policy, source, remote).reason == Reason::NoPermission
+        && kind.evaluate(&policy, source, remote).reason == Reason::NoPermission
 }
 
 /// Its packets, for the records.
-pub(super) fn packets(source: Peer, way: Way, flow: &Flow) -> Packets<'_> {
+pub(super) fn flow_record(source: Peer, kind: FlowKind, flow: &Flow) -> Packets<'_> {
     Packets {
         source,
         target: Peer::OUTSIDE,
         flow,
         remote: flow.daddr,
-        reply: way == Way::Reply,
-        multicast: way == Way::Group,
+        reply: kind == FlowKind::Reply,
+        multicast: kind == FlowKind::Group,
     }
 }
 
 /// Carries the decision out. A TCP or UDP flow that passes is recorded with its packet, and any other here.
-pub(super) fn enforce(
+pub(super) fn record_and_enforce(
     decision: Decision,
     source: Peer,
-    way: Way,
+    kind: FlowKind,
     flow: &Flow,
     hook: &'static str,
     held: &Held<'_>,
 ) -> Verdict {
     if !decision.permit || !matches!(flow.protocol, TCP | UDP) {
-        flows::record_attempt(&packets(source, way, flow), decision, held);
+        flows::record_attempt(&flow_record(source, kind, flow), decision, held);
     }
-    carry_out(
+    enforce(
         decision,
-        &Question::of_packet(
+        &AuditContext::of_packet(
             hook,
             [source, Peer::OUTSIDE],
             flow,
-            way == Way::Connection,
-            way == Way::Group,
+            kind == FlowKind::Connection,
+            kind == FlowKind::Group,
         ),
     )
 }
@@ -131,17 +138,17 @@ pub(super) fn enforce(
 /// Both for a zone on this node.
 pub(in crate::hooks) fn check(
     subject: ScId,
-    way: Way,
+    kind: FlowKind,
     flow: &Flow,
     mut pattern: HostId,
     hook: &'static str,
     held: &Held<'_>,
 ) -> Verdict {
     let source = nodes::local(subject);
-    enforce(
-        decision(source, way, flow, &mut pattern, held),
+    record_and_enforce(
+        evaluate(source, kind, flow, &mut pattern, held),
         source,
-        way,
+        kind,
         flow,
         hook,
         held,
@@ -150,7 +157,7 @@ pub(in crate::hooks) fn check(
 
 /// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
 #[cold]
-pub(super) fn in_transit(
+pub(super) fn enforce_in_transit(
     decision: Decision,
     source: Peer,
     receiver: SnId,
@@ -165,15 +172,15 @@ pub(super) fn in_transit(
         flows::record_attempt(
             &Packets {
                 reply,
-                ..Packets::on_their_way([source, target], decision, flow, false)
+                ..Packets::in_transit([source, target], decision, flow, false)
             },
             decision,
             held,
         );
     }
-    carry_out(
+    enforce(
         decision,
-        &Question::of_packet(
+        &AuditContext::of_packet(
             "transit",
             [source, target],
             flow,

@@ -24,7 +24,7 @@ static ATTEMPTS: Seen<{ 1 << 13 }> = Seen::new();
 /// Whether such a packet makes a new flow; `None` if that was recorded in this period. `detail` tells flows with the same
 /// ends apart.
 #[inline(always)]
-pub(super) fn attempt(
+pub(super) fn is_new_attempt(
     [source, target]: [ScId; 2],
     Address(high, low): Address,
     ports: u32,
@@ -45,7 +45,7 @@ pub(super) fn attempt(
 
 /// The same for a datagram of a flow, from this zone and with a verdict of this reason.
 #[inline(always)]
-pub(super) fn datagram(
+pub(super) fn is_new_datagram_flow(
     flow: &sockets::Flow,
     is_inbound: bool,
     source: ScId,
@@ -81,7 +81,7 @@ pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &H
     // A socket has no port before its first call that is allowed.
     let is_new = match protocol {
         TCP | UDP if sport == 0 => Some(true),
-        _ => attempt(
+        _ => is_new_attempt(
             [packets.source.scid, packets.target.scid],
             Address::of(packets.remote),
             ports,
@@ -106,7 +106,7 @@ pub(super) struct Packets<'a> {
 
 impl<'a> Packets<'a> {
     /// Those that are checked before they reach a socket, or without a label.
-    pub(super) fn on_their_way(
+    pub(super) fn in_transit(
         [source, target]: [Peer; 2],
         decision: Decision,
         flow: &'a Flow,

@@ -9,7 +9,7 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Transit, Wait};
 
 /// Checks a packet that is about to leave its network namespace. One that is only routed here never waits.
-pub(crate) fn leaving(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Wait {
+pub(crate) fn check_wait(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Wait {
     let Ok(Some(found)) = seal::find(packet) else {
         return Wait::No;
     };

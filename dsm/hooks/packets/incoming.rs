@@ -5,9 +5,9 @@
 //! Softirq, under the RCU read lock of the IP layer; may not sleep; no socket lock is held for sure. Without a policy
 //! everything is delivered, on an enrolled node only what is for the management.
 
-use super::admit::{take_segment, HOOK};
+use super::admit::{record_labelled_segment, HOOK};
 use super::flows::{self, Packets};
-use super::rules::{Arrival, Ruling, Standing};
+use super::rules::{Arrival, Ruling, SocketRole};
 use super::sender::{Sender, Stream};
 use super::{plaintext, resolver, unmapped};
 use crate::counters::{self, Event as Counted};
@@ -15,7 +15,7 @@ use crate::engine::flow::tcp::{Role, Unlabelled};
 use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::TCP;
 use crate::engine::{Decision, Flow, Peer, Reason, Remote, ScId};
-use crate::hooks::{carry_out, is_open, refuse, Question, Verdict};
+use crate::hooks::{allows_all, enforce, refuse, AuditContext, Verdict};
 use crate::state::records::{self, Ticket};
 use crate::state::sockets::{self, Datagram, Socket};
 use crate::state::udp::Pair;
@@ -30,7 +30,7 @@ struct Receiver<'a> {
     socket: Option<&'a Socket>,
     stream: Option<Stream<'a>>,
     pair: Option<Pair<'a>>,
-    standing: Standing,
+    socket_role: SocketRole,
 }
 
 impl<'a> Receiver<'a> {
@@ -48,21 +48,21 @@ impl<'a> Receiver<'a> {
                 socket: tcp.map(|tcp| &**tcp),
                 stream,
                 pair: None,
-                standing: Standing::Stream(role),
+                socket_role: SocketRole::Stream(role),
             };
         }
         let udp = sockets::udp(sock, held);
         let pair = udp.map(|udp| Pair::of(udp, packet.source(), held));
-        let standing = match pair {
-            Some(pair) if pair.side == Some(Side::Client) => Standing::Client,
-            Some(pair) if pair.has_asked_group(held) => Standing::GroupsClient,
-            _ => Standing::Server,
+        let socket_role = match pair {
+            Some(pair) if pair.side == Some(Side::Client) => SocketRole::Client,
+            Some(pair) if pair.has_asked_group(held) => SocketRole::GroupsClient,
+            _ => SocketRole::Server,
         };
         Self {
             socket: udp.map(|udp| &**udp),
             stream: None,
             pair,
-            standing,
+            socket_role,
         }
     }
 }
@@ -97,16 +97,20 @@ impl Admission {
 
 /// Decides whether a TCP or UDP socket may receive this packet.
 #[inline(never)]
-pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_>) -> Verdict {
+pub(crate) fn check_incoming(
+    sock: SockRef<'_>,
+    incoming: &Incoming<'_>,
+    held: &Held<'_>,
+) -> Verdict {
     let (generation, packet) = (state::generation(), &incoming.packet());
-    if is_open(generation) {
+    if allows_all(generation) {
         return Ok(());
     }
     let Receiver {
         socket,
         stream,
         pair,
-        standing,
+        socket_role,
     } = Receiver::of(sock, packet, held);
     let (owner, policy) = (sockets::owner_of(socket), policy::get(held));
     if owner.is_exempt() {
@@ -115,16 +119,16 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
     let arrival = Arrival {
         sock,
         socket,
-        standing,
+        socket_role,
         packet,
         policy: policy.as_ref(),
         generation,
         held,
     };
 
-    let sender = identify(&arrival, stream, incoming);
-    let ruling = judge(&arrival, &sender, stream, incoming);
-    let mut decision = excuse(&arrival, &sender, ruling.decision, incoming);
+    let sender = identify_sender(&arrival, stream, incoming);
+    let ruling = evaluate_policy(&arrival, &sender, stream, incoming);
+    let mut decision = apply_local_exemptions(&arrival, &sender, ruling.decision, incoming);
     let is_exempted = decision != ruling.decision && !decision.is_refusal();
 
     let admission = Admission::of(decision, &sender);
@@ -137,7 +141,7 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
         Admission::Flow => {
             let cached_for = cache_generation(&arrival, &sender, owner);
             let udp_flow = update_udp_state(&arrival, pair, &ruling, cached_for);
-            if packet.protocol() == TCP && !take(stream, &sender, packet, cached_for) {
+            if packet.protocol() == TCP && !update_tcp_state(stream, &sender, packet, cached_for) {
                 decision = refuse(arrival.policy, Reason::NotBound);
             } else {
                 count_accepted(&sender);
@@ -156,13 +160,13 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
     };
     // Exempted traffic stays within this node, and gets no flow record.
     if !is_exempted {
-        let ticket = count(&arrival, &sender, (decision, &ruled), udp_flow);
+        let ticket = record_flow(&arrival, &sender, (decision, &ruled), udp_flow);
         cache_ticket(&ruling, ticket, decision, admission);
     }
     if decision.is_by_right() {
         return Ok(());
     }
-    report(
+    enforce_on_packet(
         decision,
         &sender,
         arrival.targets()[0],
@@ -174,7 +178,11 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: &Incoming<'_>, held: &Held<'_
 
 /// A packet's sender, with a fault if it has taken a forbidden way.
 #[inline(always)]
-fn identify(arrival: &Arrival<'_>, stream: Option<Stream<'_>>, incoming: &Incoming<'_>) -> Sender {
+fn identify_sender(
+    arrival: &Arrival<'_>,
+    stream: Option<Stream<'_>>,
+    incoming: &Incoming<'_>,
+) -> Sender {
     let mut sender = Sender::of(arrival.packet, stream, arrival.held, || {
         incoming.handshake()
     });
@@ -190,7 +198,7 @@ fn identify(arrival: &Arrival<'_>, stream: Option<Stream<'_>>, incoming: &Incomi
         && policy.meta().has_zone_denies()
         && !arrival.is_reply()
     {
-        match unmapped::sender(arrival.packet, arrival.held, incoming) {
+        match unmapped::find_sending_zone(arrival.packet, arrival.held, incoming) {
             Ok(zone) => sender.unmapped = zone,
             Err(reason) => sender.fault = Some(reason),
         }
@@ -200,14 +208,14 @@ fn identify(arrival: &Arrival<'_>, stream: Option<Stream<'_>>, incoming: &Incomi
 
 /// What the rules say, unless the state of the socket forbids the packet.
 #[inline(always)]
-fn judge(
+fn evaluate_policy(
     arrival: &Arrival<'_>,
     sender: &Sender,
     stream: Option<Stream<'_>>,
     incoming: &Incoming<'_>,
 ) -> Ruling {
-    let (ruling, packet) = (arrival.rule(sender), arrival.packet);
-    let is_kernels =
+    let (ruling, packet) = (arrival.evaluate(sender), arrival.packet);
+    let is_kernel_reply =
         sender.peer.scid == ScId::KERNEL && sender.fault.is_none() && packet.is_kernel_reply();
     let has_peer = || {
         !packet.is_listening() && stream.is_some_and(|(connection, _)| connection.peer().is_some())
@@ -215,7 +223,7 @@ fn judge(
     let reason = match sender.peer {
         _ if arrival.socket.is_none() && arrival.sock.is_lost() => Reason::NoMemory,
         // Its label covers no sequence numbers. With it and a SYN that it has seen, an attacker would have a connection.
-        _ if is_kernels && incoming.establishes() => Reason::NotBound,
+        _ if is_kernel_reply && incoming.establishes() => Reason::NotBound,
         Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => {
             Reason::NotBound
         }
@@ -232,7 +240,7 @@ fn judge(
 /// The management sends without labels, so that no key or policy can cut it off. On its own node it is recognized by its
 /// socket. It may reach any socket there, such as a resolver's, and it answers those who may connect to the default zone.
 #[inline(always)]
-fn excuse(
+fn apply_local_exemptions(
     arrival: &Arrival<'_>,
     sender: &Sender,
     decision: Decision,
@@ -246,16 +254,19 @@ fn excuse(
     if incoming.is_from_users_tun() && tasks::current(held) == owner {
         return Decision::PERMIT;
     }
-    let is_managements = || {
+    let is_from_management = || {
         incoming
             .local_sender()
             .is_some_and(|key| sockets::owner_at(key, held) == ScId::MANAGEMENT)
     };
     match arrival.policy.filter(|_| {
-        decision.reason != Reason::NoMemory && sender.fault.is_none() && is_managements()
+        decision.reason != Reason::NoMemory && sender.fault.is_none() && is_from_management()
     }) {
         None => decision,
-        Some(_) if arrival.standing != Standing::Stream(Role::Active) || owner == ScId::DEFAULT => {
+        Some(_)
+            if arrival.socket_role != SocketRole::Stream(Role::Active)
+                || owner == ScId::DEFAULT =>
+        {
             Decision::PERMIT
         }
         Some(policy) => {
@@ -302,9 +313,15 @@ fn update_udp_state<'a>(
 
 /// Moves a connection on by a segment that is allowed. Returns false if it is bound to another peer.
 #[inline(always)]
-fn take(stream: Option<Stream<'_>>, sender: &Sender, packet: &Packet<'_>, generation: u64) -> bool {
+fn update_tcp_state(
+    stream: Option<Stream<'_>>,
+    sender: &Sender,
+    packet: &Packet<'_>,
+    generation: u64,
+) -> bool {
     if let Some(label) = &sender.label {
-        return take_segment(stream, label, packet, packet.is_listening(), generation).is_ok();
+        return record_labelled_segment(stream, label, packet, packet.is_listening(), generation)
+            .is_ok();
     }
     if let Some((connection, state)) = stream.filter(|_| !packet.is_listening() && !packet.is_syn())
     {
@@ -386,7 +403,7 @@ fn is_stray(
 
 /// Records a packet's flow, if that is due.
 #[inline(always)]
-fn count(
+fn record_flow(
     arrival: &Arrival<'_>,
     sender: &Sender,
     (decision, ruled): (Decision, &Flow),
@@ -397,12 +414,12 @@ fn count(
         sender.verified(),
         sockets::owner_of(arrival.socket),
     );
-    let reply = match arrival.standing {
-        Standing::Stream(role) => flows::is_client(role, packet.ports().rotate_left(16)),
+    let reply = match arrival.socket_role {
+        SocketRole::Stream(role) => flows::is_client(role, packet.ports().rotate_left(16)),
         _ => arrival.is_answer(),
     };
     let attempt = |detail| {
-        flows::attempt(
+        flows::is_new_attempt(
             [source.scid, owner],
             packet.source().0,
             packet.ports(),
@@ -410,7 +427,9 @@ fn count(
         )
     };
     let is_new = match flow {
-        Some(flow) => flows::datagram(flow, true, source.scid, decision.reason.number()),
+        Some(flow) => {
+            flows::is_new_datagram_flow(flow, true, source.scid, decision.reason.number())
+        }
         None if packet.is_first() => attempt(packet.seq()),
         // The server's node records a connection as still active.
         None if packet.protocol() == TCP && decision.permit => arrival
@@ -453,7 +472,7 @@ fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, adm
 }
 
 /// Carries out the decision on a packet for a socket of this ScID. If the policy says so, its sender learns of a denial.
-pub(super) fn report(
+pub(super) fn enforce_on_packet(
     decision: Decision,
     sender: &Sender,
     scid: ScId,
@@ -466,9 +485,9 @@ pub(super) fn report(
         _ => (decision, sender.peer),
     };
     let is_connection = packet.protocol() == TCP && !packet.is_raw();
-    let verdict = carry_out(
+    let verdict = enforce(
         decision,
-        &Question::of_packet(
+        &AuditContext::of_packet(
             HOOK,
             [source, nodes::local(scid)],
             flow,
@@ -491,15 +510,17 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
     let Receiver {
         socket,
         stream,
-        standing,
+        socket_role,
         ..
     } = Receiver::of(sock, packet, held);
     let (zone, sender) = (
         sockets::owner_of(socket),
         Sender::of(packet, stream, held, || None),
     );
-    let is_answer =
-        matches!(standing, Standing::Client | Standing::Stream(Role::Active)) && !packet.to_group();
+    let is_answer = matches!(
+        socket_role,
+        SocketRole::Client | SocketRole::Stream(Role::Active)
+    ) && !packet.to_group();
     let is_proven =
         sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
     // Any user can bind the port that NAT shows as 53.
@@ -517,24 +538,26 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
 
 /// May a datagram in a UDP socket's queue be read, as things now are? Its label is verified again: it may have arrived under
 /// a policy that accepted anything. Any context; the caller logs and counts.
-pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
+pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let (generation, policy) = (state::generation(), policy::get(held));
     let Receiver {
-        socket, standing, ..
+        socket,
+        socket_role,
+        ..
     } = Receiver::of(sock, packet, held);
     let arrival = Arrival {
         sock,
         socket,
-        standing,
+        socket_role,
         packet,
         policy: policy.as_ref(),
         generation,
         held,
     };
-    is_open(generation)
+    allows_all(generation)
         || sockets::owner_of(socket).is_exempt()
         || arrival
-            .rule(&Sender::of(packet, None, held, || None))
+            .evaluate(&Sender::of(packet, None, held, || None))
             .decision
             .permit
 }

@@ -17,7 +17,7 @@ use crate::sys::sync::ptrmap::Held;
 
 /// Whether a connection's segment without any IP option may arrive. Counts it.
 #[inline(always)]
-pub(crate) fn segment_arrives(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+pub(crate) fn may_receive_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     match sockets::peek_tcp(sock, held).and_then(|tcp| {
         tcp.connection
             .allowed_bare(state::generation(), policy::handshake)
@@ -31,7 +31,7 @@ pub(crate) fn segment_arrives(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 
 /// Whether a connection's segment leaves without a label: its receiver has that already, or is no node. Counts it.
 #[inline(always)]
-pub(crate) fn segment_leaves(sock: SockRef<'_>, held: &Held<'_>) -> bool {
+pub(crate) fn may_send_unlabelled(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
         let state = tcp.connection.state();
         if state.is_bare() && policy::handshake() {
@@ -44,7 +44,7 @@ pub(crate) fn segment_leaves(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 
 /// Whether a datagram with at most a label may arrive. `headers` are those of IP and UDP.
 #[inline(always)]
-pub(crate) fn datagram_arrives(
+pub(crate) fn check_incoming_datagram(
     sock: SockRef<'_>,
     headers: &[u8],
     route: Route<'_>,
@@ -62,7 +62,7 @@ pub(crate) fn datagram_arrives(
             {
                 Known::Outside
             }
-            _ => other_arrives(udp, headers, route, held),
+            _ => check_other_datagram(udp, headers, route, held),
         };
     };
     let (ends, label) = Ends::of_labelled_datagram(headers);
@@ -71,12 +71,12 @@ pub(crate) fn datagram_arrives(
         .may_arrive(state::generation(), Datagram::V4(ends), label)
     {
         true => Known::Labelled,
-        false => further_arrives(udp, headers, route, held),
+        false => check_further_flow4(udp, headers, route, held),
     }
 }
 
 #[inline(always)]
-fn has_arrived(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bool {
+fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bool {
     let Some(flow) = flow else {
         return false;
     };
@@ -88,36 +88,36 @@ fn has_arrived(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bo
 }
 
 #[inline(never)]
-fn further_arrives(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
+fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
     let (ends, label) = Ends::of_labelled_datagram(headers);
     let flow = udp::candidate(udp, ends.tuple().source(true), held);
-    match has_arrived(flow, Datagram::V4(ends), label) {
+    match is_cached_arrival(flow, Datagram::V4(ends), label) {
         true => Known::Labelled,
-        false => admit::datagram::<true, 48>(udp, headers, flow, route, held),
+        false => admit::accept_datagram::<true, 48>(udp, headers, flow, route, held),
     }
 }
 
 #[inline(never)]
-fn other_arrives(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
+fn check_other_datagram(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
     if let Some(headers) = Tuple::labelled_datagram6(headers) {
         let (tuple, next, label) = Tuple::of_labelled_datagram6(headers);
         let flow = udp::find(udp, tuple.source(false), held);
-        return match has_arrived(flow, Datagram::V6(tuple, next), label) {
+        return match is_cached_arrival(flow, Datagram::V6(tuple, next), label) {
             true => Known::Labelled,
-            false => admit::datagram::<false, 72>(udp, headers, flow, route, held),
+            false => admit::accept_datagram::<false, 72>(udp, headers, flow, route, held),
         };
     }
     let is_known = match (
         Ends::of_plain_datagram(headers),
         headers.first().map(|first| first >> 4),
     ) {
-        (Some(ends), _) => has_arrived(
+        (Some(ends), _) => is_cached_arrival(
             udp::find(udp, ends.tuple().source(true), held),
             Datagram::V4(ends),
             NO_LABEL,
         ),
         (None, Some(6)) => Tuple::of_plain_datagram6(headers).is_some_and(|tuple| {
-            has_arrived(
+            is_cached_arrival(
                 udp::find(udp, tuple.source(false), held),
                 Datagram::V6(tuple, UDP),
                 NO_LABEL,
@@ -144,7 +144,7 @@ fn insert<const IPV4: bool>(buffer: &mut [u8], label: LabelWords) -> Known {
 
 /// Inserts the label of an IPv4 datagram without options, if it has one. The buffer has room at its tail.
 #[inline(always)]
-pub(crate) fn datagram_leaves4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
+pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     #[inline(never)]
     fn further(udp: &Udp, buffer: &mut [u8], ends: Ends, held: &Held<'_>) -> Known {
         let flow = udp::candidate(udp, ends.tuple().destination(true), held);
@@ -168,7 +168,7 @@ pub(crate) fn datagram_leaves4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held
 
 /// The same over IPv6.
 #[inline(always)]
-pub(crate) fn datagram_leaves6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
+pub(crate) fn label_datagram6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     let (Some(udp), Some(tuple)) = (
         sockets::peek_udp(sock, held).filter(|udp| !udp.is_lent()),
         Tuple::of_plain_datagram6(buffer),

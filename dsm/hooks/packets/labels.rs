@@ -9,7 +9,7 @@ use crate::engine::packet::rewrite::{self, Room};
 use crate::engine::packet::{Headers, LabelWords, FIXED4, FIXED6, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Label, ScId, Start};
-use crate::hooks::is_open;
+use crate::hooks::allows_all;
 use crate::hooks::processes::contexts;
 use crate::state::nodes::{self, Node};
 use crate::state::sockets::{self, Socket, Tcp, Udp};
@@ -71,7 +71,7 @@ pub(super) fn of_owners_datagram(
 ) -> Option<LabelWords> {
     let node =
         nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(udp))?;
-    if !is_open(generation) {
+    if !allows_all(generation) {
         contexts::uses_port(udp, UDP, headers.source().1, held);
     }
     Some(seal::words(
@@ -85,11 +85,11 @@ pub(super) fn of_owners_datagram(
 pub(super) fn labelling(
     tcp: &Tcp,
     headers: &Headers<'_>,
-    is_listeners: bool,
-    is_again: impl FnOnce() -> bool,
+    is_listener_syn_ack: bool,
+    needs_label_again: impl FnOnce() -> bool,
     peer_start: impl FnOnce() -> Option<u32>,
 ) -> (State, Labelling) {
-    match (is_listeners, policy::handshake()) {
+    match (is_listener_syn_ack, policy::handshake()) {
         (true, true) => (
             State::default(),
             Labelling::Label(Some(Start {
@@ -98,9 +98,10 @@ pub(super) fn labelling(
             })),
         ),
         (true, false) => (State::default(), Labelling::Label(None)),
-        (false, by_handshake) => tcp
-            .connection
-            .send(headers, by_handshake, is_again, peer_start),
+        (false, by_handshake) => {
+            tcp.connection
+                .send(headers, by_handshake, needs_label_again, peer_start)
+        }
     }
 }
 
@@ -144,7 +145,7 @@ pub(crate) fn insert<const IPV4: bool>(
     sock: SockRef<'_>,
     buffer: &mut [u8],
     total: usize,
-    is_listeners: bool,
+    is_listener_syn_ack: bool,
     peer_start: u32,
     held: &Held<'_>,
 ) -> Option<()> {
@@ -159,12 +160,16 @@ pub(crate) fn insert<const IPV4: bool>(
     let headers = &Headers::new(IPV4, ip, TCP, transport);
     let node =
         nodes::get(headers.daddr(), held).filter(|node| node.tx().is_some() && is_ordinary(tcp))?;
-    let (state, Labelling::Label(start)) =
-        labelling(tcp, headers, is_listeners, || false, || Some(peer_start))
-    else {
+    let (state, Labelling::Label(start)) = labelling(
+        tcp,
+        headers,
+        is_listener_syn_ack,
+        || false,
+        || Some(peer_start),
+    ) else {
         return None;
     };
-    if headers.is_first() && !is_open(generation) {
+    if headers.is_first() && !allows_all(generation) {
         contexts::uses_port(tcp, TCP, headers.source().1, held);
     }
     let label = of_segment(

@@ -5,7 +5,7 @@
 //! The MAC covers both, so that a label cannot be replayed to another port. The label is therefore verified against the
 //! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
 
-use super::egress::{self, in_transit, Way};
+use super::egress::{self, enforce_in_transit, FlowKind};
 use super::{flows, seal};
 use crate::counters::{self, Event};
 use crate::engine::flow::tcp::opening_start;
@@ -13,7 +13,7 @@ use crate::engine::host::HostId;
 use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Mode, Reason};
-use crate::hooks::{decide, is_open, refuse};
+use crate::hooks::{allows_all, decide, refuse};
 use crate::state::translations::Translation;
 use crate::state::{self, fetching, nodes, policy, transport};
 use crate::sys::packet::Packet;
@@ -25,7 +25,7 @@ const HOOK: &str = "transit";
 
 /// Decides what becomes of the label of a translated packet.
 #[inline(always)]
-pub(crate) fn translated(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+pub(crate) fn reseal(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     if transit.is_in_user_namespace()
         && transit.before().daddr != packet.daddr()
         && nodes::get(packet.daddr(), held).is_some()
@@ -111,7 +111,9 @@ fn evaluate(
         let is_checked = !transit.is_reply() && (packet.protocol() != TCP || packet.is_first());
         return match transit.is_delivered() {
             true => Fate::Keep,
-            false if is_checked && verifies(&before) => leaves_cluster(&found.label, &before, held),
+            false if is_checked && verifies(&before) => {
+                check_leaving_cluster(&found.label, &before, held)
+            }
             false => Fate::Remove,
         };
     };
@@ -204,17 +206,18 @@ fn key_of<'a>(
 
 /// Checks a packet that was sent to a node's address and now goes outside. The rule names the address that the program used.
 #[cold]
-fn leaves_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
-    if label.scid.is_exempt() || is_open(state::generation()) {
+fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
+    if label.scid.is_exempt() || allows_all(state::generation()) {
         return Fate::Remove;
     }
-    let (source, way) = (label.sender(), Way::of(flow.protocol, false, None));
-    let decision = egress::decision(source, way, flow, &mut HostId::default(), held);
+    let (source, kind) = (label.sender(), FlowKind::of(flow.protocol, false, None));
+    let decision = egress::evaluate(source, kind, flow, &mut HostId::default(), held);
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
         // Its sender took the destination for a node, and has not counted it.
-        flows::record_attempt(&egress::packets(source, way, flow), decision, held);
+        flows::record_attempt(&egress::flow_record(source, kind, flow), decision, held);
     }
-    egress::enforce(decision, source, way, flow, HOOK, held).map_or(Fate::Drop, |()| Fate::Remove)
+    egress::record_and_enforce(decision, source, kind, flow, HOOK, held)
+        .map_or(Fate::Drop, |()| Fate::Remove)
 }
 
 /// Whether this node may pass another node's packet on to a third, under its own SnID: it can speak for no other.
@@ -235,7 +238,7 @@ fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
         })
     };
     matches!(
-        in_transit(decision, label.sender(), nodes::own(), (flow, false), held),
+        enforce_in_transit(decision, label.sender(), nodes::own(), (flow, false), held),
         Fate::Keep
     )
 }

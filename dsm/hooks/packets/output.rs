@@ -15,7 +15,7 @@ use crate::sys::skb::{Skb, Verdict};
 use crate::sys::sync::ptrmap::Held;
 
 /// Who answers for a packet.
-enum Speaker<'a> {
+enum Origin<'a> {
     /// Nobody: it is not labelled.
     Nobody,
     /// The kernel, as for a reset or an acknowledgement in TIME_WAIT.
@@ -30,7 +30,11 @@ enum Speaker<'a> {
 
 /// See above.
 #[inline(always)]
-pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>) -> Verdict {
+pub(crate) fn label_outgoing<'a>(
+    out: &Outgoing<'a>,
+    skb: &mut Skb<'a>,
+    held: &Held<'_>,
+) -> Verdict {
     let ipv4 = skb.is_ipv4();
     let packet = match skb.packet() {
         Ok(packet) => packet,
@@ -47,17 +51,17 @@ pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>)
         out,
         reserved,
     };
-    let departure = match speaker(&leaving) {
-        Speaker::Nobody => return Verdict::Accept,
-        Speaker::Raw(sock) => protocols::departure(sock, &packet, held)
-            .unwrap_or_else(|| raw::leaves(sock, &packet, held)),
-        Speaker::Other(sock) => match protocols::departure(sock, &packet, held) {
+    let departure = match find_origin(&leaving) {
+        Origin::Nobody => return Verdict::Accept,
+        Origin::Raw(sock) => protocols::check_outgoing(sock, &packet, held)
+            .unwrap_or_else(|| raw::check_outgoing(sock, &packet, held)),
+        Origin::Other(sock) => match protocols::check_outgoing(sock, &packet, held) {
             Some(Departure::Refuse) => Departure::Refuse,
             _ => return Verdict::Accept,
         },
-        Speaker::Kernel if leaving.is_deceiving() => Departure::Drop,
-        Speaker::Kernel => departure::plain(&packet, (ScId::KERNEL, 0), held),
-        Speaker::Socket(sock) => departure::departure(sock, &leaving, held),
+        Origin::Kernel if leaving.has_forbidden_headers() => Departure::Drop,
+        Origin::Kernel => departure::label_stateless(&packet, (ScId::KERNEL, 0), held),
+        Origin::Socket(sock) => departure::check_outgoing(sock, &leaving, held),
     };
     let (ip_len, protocol) = (packet.ip_len(), packet.protocol());
     match departure {
@@ -83,39 +87,39 @@ pub(crate) fn output<'a>(out: &Outgoing<'a>, skb: &mut Skb<'a>, held: &Held<'_>)
 }
 
 #[inline(always)]
-fn speaker<'a>(
+fn find_origin<'a>(
     Leaving {
         packet,
         out,
         reserved,
     }: &Leaving<'_, 'a>,
-) -> Speaker<'a> {
+) -> Origin<'a> {
     let (ipv4, protocol) = (packet.is_ipv4(), packet.protocol());
-    let or_kernel = |sock: Option<SockRef<'a>>| sock.map_or(Speaker::Kernel, Speaker::Socket);
+    let or_kernel = |sock: Option<SockRef<'a>>| sock.map_or(Origin::Kernel, Origin::Socket);
     match out.sender() {
-        Sender::Raw if ipv4 => out.sock().map_or(Speaker::Nobody, Speaker::Raw),
-        Sender::Other => out.sock().map_or(Speaker::Nobody, Speaker::Other),
-        _ if !is_labelled(packet) => Speaker::Nobody,
+        Sender::Raw if ipv4 => out.sock().map_or(Origin::Nobody, Origin::Raw),
+        Sender::Other => out.sock().map_or(Origin::Nobody, Origin::Other),
+        _ if !is_labelled(packet) => Origin::Nobody,
         // The kernel answers a stray segment in the name of the socket that it came to (orig_sk of ip_send_unicast_reply).
         // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and an attacker
         // who provokes it could reuse the label on another connection. IPv6 sends these from a control socket.
         Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => {
-            Speaker::Kernel
+            Origin::Kernel
         }
         Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => {
             or_kernel(out.sock())
         }
         // A tunnel makes datagrams of anything, but only a TCP socket can be asked about a segment: tc can rewrite a header.
         Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
-        Sender::TimeWait => Speaker::Kernel,
-        Sender::Control if protocol != UDP => Speaker::Kernel,
+        Sender::TimeWait => Origin::Kernel,
+        Sender::Control if protocol != UDP => Origin::Kernel,
         // Without a socket, only a packet from another namespace has a label already.
-        Sender::None if protocol != TCP || *reserved => Speaker::Nobody,
-        Sender::None if !ipv4 && packet.is_syn() => Speaker::Nobody,
+        Sender::None if protocol != TCP || *reserved => Origin::Nobody,
+        Sender::None if !ipv4 && packet.is_syn() => Origin::Nobody,
         // Under a SYN flood, a SYN-ACK has no socket.
         Sender::None if packet.is_syn_ack() => or_kernel(out.find_listener(packet.tuple())),
-        Sender::None => Speaker::Kernel,
-        Sender::Raw | Sender::Udp | Sender::Mptcp | Sender::Control => Speaker::Nobody,
+        Sender::None => Origin::Kernel,
+        Sender::Raw | Sender::Udp | Sender::Mptcp | Sender::Control => Origin::Nobody,
     }
 }
 

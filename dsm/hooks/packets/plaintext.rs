@@ -3,7 +3,7 @@
 //! Denies traffic between nodes outside the tunnel, if the policy requires encryption. The manager's routes put it into the
 //! tunnel; this check holds when they are missing. Any context; RCU is held.
 
-use super::{egress::in_transit, seal};
+use super::{egress::enforce_in_transit, seal};
 use crate::engine::flow::udp::Side;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Peer, Policy, Reason, ScId};
@@ -32,7 +32,7 @@ pub(crate) fn is_exempt_datagram(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 }
 
 /// Checks a packet that this node sends or forwards, and that enters or leaves it outside the tunnel.
-pub(crate) fn passes(
+pub(crate) fn check_transit(
     sock: Option<SockRef<'_>>,
     packet: &Packet<'_>,
     transit: &Transit<'_>,
@@ -85,7 +85,7 @@ pub(crate) fn passes(
     let is_reply = sock
         .and_then(|sock| sockets::udp(sock, held))
         .is_some_and(|udp| Pair::of(udp, packet.destination(), held).side == Some(Side::Server));
-    in_transit(
+    enforce_in_transit(
         policy.refuse(Reason::Plaintext),
         source,
         to.unwrap_or(own),

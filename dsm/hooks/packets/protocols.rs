@@ -5,7 +5,7 @@
 //!
 //! Any context; nothing is cached.
 
-use super::departure::{is_deceiving, Departure};
+use super::departure::{has_forbidden_headers, Departure};
 use super::flows::{self, Packets};
 use crate::counters::{self, Event};
 use crate::engine::outside::Address;
@@ -13,7 +13,7 @@ use crate::engine::protocols::{is_nameable, Far, Opener, SCTP, VRRP};
 use crate::engine::{
     Class, Decision, Peer, Policy, Reason, ScId, SocketPermission, SystemPermission,
 };
-use crate::hooks::{carry_out, decide, is_open, refuse, Object, Question, Verdict};
+use crate::hooks::{allows_all, decide, enforce, refuse, AuditContext, Object, Verdict};
 use crate::state::{self, nodes, policy, sockets};
 use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
@@ -71,7 +71,11 @@ impl Kind {
 
 /// Whether a zone may have such a socket without `create_unmediated`. `net_admin` can forge frames in other ways too, so an
 /// announcer adds nothing to it.
-pub(in crate::hooks) fn covers(policy: Option<&Policy<'_>>, zone: ScId, kind: Kind) -> bool {
+pub(in crate::hooks) fn rules_allow_socket(
+    policy: Option<&Policy<'_>>,
+    zone: ScId,
+    kind: Kind,
+) -> bool {
     let own = nodes::own();
     policy.is_some_and(|policy| {
         let has = |protocol| is_by_rule(policy.protocol_socket(zone, own, protocol));
@@ -99,7 +103,7 @@ struct Endpoint<'a> {
 }
 
 /// The decision on one of its packets.
-struct Judged {
+struct Evaluation {
     decision: Decision,
     ends: [Peer; 2],
     permission: &'static str,
@@ -112,7 +116,7 @@ impl<'a> Endpoint<'a> {
         };
         // A clone whose owner could not be kept is in no zone that a rule names.
         let zone = sockets::owner(sock, held).unwrap_or(ScId::OUTSIDE);
-        (zone.0 > ScId::DEFAULT.0 && !is_open(state::generation())).then(|| Self {
+        (zone.0 > ScId::DEFAULT.0 && !allows_all(state::generation())).then(|| Self {
             policy: policy::get(held),
             zone,
             protocol,
@@ -129,7 +133,7 @@ impl<'a> Endpoint<'a> {
     }
 
     /// `None` if it is not restricted, and no rule for its protocol allows the packet.
-    fn judge(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Judged> {
+    fn evaluate(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Evaluation> {
         let address = if leaves {
             packet.daddr()
         } else {
@@ -161,7 +165,7 @@ impl<'a> Endpoint<'a> {
                 policy.protocol_packet(self.zone, nodes::own(), self.protocol, far, opener)
             }),
         };
-        (is_by_rule(decision) || self.is_restricted()).then(|| Judged {
+        (is_by_rule(decision) || self.is_restricted()).then(|| Evaluation {
             decision,
             ends: if leaves {
                 [nodes::local(self.zone), other]
@@ -185,7 +189,7 @@ impl<'a> Endpoint<'a> {
             _ if packet.protocol() != self.protocol || packet.is_fragment() => {
                 Some(Reason::NoLabel)
             }
-            _ if packet.is_source_routed() || has_extensions && is_deceiving(packet) => {
+            _ if packet.is_source_routed() || has_extensions && has_forbidden_headers(packet) => {
                 Some(Reason::SourceRoute)
             }
             _ => None,
@@ -193,11 +197,11 @@ impl<'a> Endpoint<'a> {
     }
 }
 
-impl Judged {
-    fn carry_out(&self, packet: &Packet<'_>, hook: &'static str, held: &Held<'_>) -> Verdict {
+impl Evaluation {
+    fn enforce(&self, packet: &Packet<'_>, hook: &'static str, held: &Held<'_>) -> Verdict {
         let ([source, target], flow) = (self.ends, packet.flow());
         flows::record_attempt(
-            &Packets::on_their_way(
+            &Packets::in_transit(
                 self.ends,
                 self.decision,
                 &flow,
@@ -206,7 +210,7 @@ impl Judged {
             self.decision,
             held,
         );
-        let question = Question {
+        let context = AuditContext {
             class: Class::Network,
             permission: self.permission,
             hook,
@@ -214,20 +218,20 @@ impl Judged {
             target,
             object: Object::Flow(&flow),
         };
-        carry_out(self.decision, &question)
+        enforce(self.decision, &context)
     }
 }
 
 /// What becomes of a socket's packet; `None` if no rule for a protocol applies.
 #[inline(never)]
-pub(super) fn departure(
+pub(super) fn check_outgoing(
     sock: SockRef<'_>,
     packet: &Packet<'_>,
     held: &Held<'_>,
 ) -> Option<Departure> {
     let verdict = Endpoint::of(sock, held)?
-        .judge(packet, true, held)?
-        .carry_out(packet, "local_out", held);
+        .evaluate(packet, true, held)?
+        .enforce(packet, "local_out", held);
     if verdict.is_err() {
         counters::add(Event::OutRefused);
     }
@@ -242,19 +246,27 @@ pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
 
 /// May a socket receive a packet? `None` if no rule for a protocol applies.
 #[inline(never)]
-pub(crate) fn arrival(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Verdict> {
+pub(crate) fn check_incoming(
+    sock: SockRef<'_>,
+    packet: &Packet<'_>,
+    held: &Held<'_>,
+) -> Option<Verdict> {
     Some(
         Endpoint::of(sock, held)?
-            .judge(packet, false, held)?
-            .carry_out(packet, "socket_sock_rcv_skb", held),
+            .evaluate(packet, false, held)?
+            .enforce(packet, "socket_sock_rcv_skb", held),
     )
 }
 
 /// The same for a packet in its queue. Nothing is logged.
-pub(super) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<bool> {
+pub(super) fn may_read_queued(
+    sock: SockRef<'_>,
+    packet: &Packet<'_>,
+    held: &Held<'_>,
+) -> Option<bool> {
     Some(
         Endpoint::of(sock, held)?
-            .judge(packet, false, held)?
+            .evaluate(packet, false, held)?
             .decision
             .permit,
     )

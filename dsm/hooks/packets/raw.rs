@@ -4,7 +4,7 @@
 //! is held.
 
 use super::departure::{self, Departure};
-use super::egress::{self, Way};
+use super::egress::{self, FlowKind};
 use super::flows::{self, Packets};
 use super::hosts::Host;
 use super::sender::Sender;
@@ -13,7 +13,7 @@ use crate::counters::{self, Event};
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Decision, Peer, Policy, Reason, Remote, ScId};
-use crate::hooks::{decide, is_open, refuse, Verdict};
+use crate::hooks::{allows_all, decide, refuse, Verdict};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
@@ -26,16 +26,20 @@ fn sees_all(owner: Option<ScId>) -> bool {
 
 /// May the socket receive a packet? Where labels play no part in that, it gets the packet without its label.
 #[inline(never)]
-pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>) -> Verdict {
+pub(crate) fn check_incoming(
+    sock: SockRef<'_>,
+    incoming: Incoming<'_>,
+    held: &Held<'_>,
+) -> Verdict {
     let (packet, owner) = (&incoming.packet(), sockets::owner(sock, held));
     if let Some(verdict) = sees_all(owner)
         .then_some(Ok(()))
-        .or_else(|| protocols::arrival(sock, packet, held))
+        .or_else(|| protocols::check_incoming(sock, packet, held))
     {
         incoming.hide_label();
         return verdict;
     }
-    if is_open(state::generation()) {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let (policy, mut sender) = (policy::get(held), Sender::of(packet, None, held, || None));
@@ -47,7 +51,7 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>
         sender.fault = Some(Reason::Plaintext);
     }
     let (decision, flow, scid) = (
-        judge(policy.as_ref(), packet, &sender, owner, held),
+        evaluate_policy(policy.as_ref(), packet, &sender, owner, held),
         &packet.flow(),
         owner.unwrap_or(ScId::DEFAULT),
     );
@@ -72,11 +76,11 @@ pub(crate) fn arrives(sock: SockRef<'_>, incoming: Incoming<'_>, held: &Held<'_>
             held,
         );
     }
-    incoming::report(decision, &sender, scid, (packet, flow), &incoming, held)
+    incoming::enforce_on_packet(decision, &sender, scid, (packet, flow), &incoming, held)
 }
 
 /// The decision on a packet. `owner`: `None` if that could not be kept.
-fn judge(
+fn evaluate_policy(
     policy: Option<&Policy<'_>>,
     packet: &Packet<'_>,
     sender: &Sender,
@@ -99,7 +103,7 @@ fn judge(
                 remembered: HostId::NONE,
             };
             host.decide(policy, held, &|policy| {
-                rules::datagram(policy, packet, source, nodes::local(owner), &remote)
+                rules::decide_datagram(policy, packet, source, nodes::local(owner), &remote)
             })
             .0
         }),
@@ -107,10 +111,10 @@ fn judge(
 }
 
 /// As [`incoming::may_stay`].
-pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
+pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let owner = sockets::owner(sock, held);
     let by_label = || {
-        judge(
+        evaluate_policy(
             policy::get(held).as_ref(),
             packet,
             &Sender::of(packet, None, held, || None),
@@ -119,19 +123,19 @@ pub(crate) fn may_stay(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) 
         )
         .permit
     };
-    is_open(state::generation())
+    allows_all(state::generation())
         || sees_all(owner)
-        || protocols::may_stay(sock, packet, held).unwrap_or_else(by_label)
+        || protocols::may_read_queued(sock, packet, held).unwrap_or_else(by_label)
 }
 
 /// What the socket sends is labelled as its zone's, whatever its header says. Its destination is only known here: the header
 /// may name another one than the call.
 #[inline(never)]
-pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
+pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
     let (generation, running) = (state::generation(), tasks::current(held));
     // They are never cloned, so one without an entry is the default zone's.
     let (owner, speaker) = match sockets::other(sock.key(), held) {
-        Some(other) => (other.owner, other.speaker(running)),
+        Some(other) => (other.owner, other.sending_zone(running)),
         None => (
             ScId::DEFAULT,
             Some(if running == ScId::KERNEL {
@@ -142,7 +146,7 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
         ),
     };
     let scid = speaker.unwrap_or(owner);
-    let is_checked = scid.0 > ScId::DEFAULT.0 && !is_open(generation);
+    let is_checked = scid.0 > ScId::DEFAULT.0 && !allows_all(generation);
     let fault = match packet {
         _ if speaker.is_none() => Some(Reason::NoPermission),
         // A part of a packet has no label of its own: it could become a part of another zone's.
@@ -150,20 +154,20 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
         _ if is_checked && packet.is_source_routed() => Some(Reason::SourceRoute),
         _ => None,
     };
-    if fault.is_some_and(|reason| departure::is_refused(reason, scid, packet, generation)) {
+    if fault.is_some_and(|reason| departure::must_drop(reason, scid, packet, generation)) {
         return Departure::Drop;
     }
-    let way = if packet.leaves_to_group() {
-        Way::Group
+    let kind = if packet.leaves_to_group() {
+        FlowKind::Group
     } else {
-        Way::Datagram
+        FlowKind::Datagram
     };
-    let is_outside = way == Way::Group || nodes::get(packet.daddr(), held).is_none();
+    let is_outside = kind == FlowKind::Group || nodes::get(packet.daddr(), held).is_none();
     if is_checked
         && is_outside
         && egress::check(
             scid,
-            way,
+            kind,
             &packet.flow(),
             HostId::NONE,
             departure::HOOK,
@@ -176,6 +180,6 @@ pub(super) fn leaves(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) ->
     }
     match scid.is_exempt() || packet.is_fragment() {
         true => Departure::Bare,
-        false => departure::plain(packet, (scid, 0), held),
+        false => departure::label_stateless(packet, (scid, 0), held),
     }
 }

@@ -21,7 +21,7 @@ use crate::sys::sync::ptrmap::Held;
 /// The line for a zone's packets to a socket. `port` is as [`Sender::port`]. There is none if the
 /// verdict is not the same for all clients.
 #[inline(always)]
-pub(super) fn service(
+pub(super) fn service_key(
     generation: u64,
     kind: Kind,
     (source, port): (Peer, u16),
@@ -50,7 +50,7 @@ pub(super) fn service(
 
 /// What a TCP or UDP socket is to a packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum SocketRole {
     /// An end of a connection.
     Stream(Role),
     /// It has sent to the datagram's sender first.
@@ -65,7 +65,7 @@ pub(super) enum Standing {
 pub(super) struct Arrival<'a> {
     pub(super) sock: SockRef<'a>,
     pub(super) socket: Option<&'a Socket>,
-    pub(super) standing: Standing,
+    pub(super) socket_role: SocketRole,
     pub(super) packet: &'a Packet<'a>,
     pub(super) policy: Option<&'a Policy<'a>>,
     pub(super) generation: u64,
@@ -102,8 +102,10 @@ impl Arrival<'_> {
 
     /// Whether it is a datagram that answers one of its socket.
     pub(super) fn is_answer(&self) -> bool {
-        matches!(self.standing, Standing::Client | Standing::GroupsClient)
-            && !self.packet.to_group()
+        matches!(
+            self.socket_role,
+            SocketRole::Client | SocketRole::GroupsClient
+        ) && !self.packet.to_group()
     }
 
     /// The same, under a policy that tells replies from requests.
@@ -115,7 +117,7 @@ impl Arrival<'_> {
     }
 
     /// What the rules say. For Docker's resolver, those for port 53 decide, and where there is none, those for its real port.
-    pub(super) fn rule(&self, sender: &Sender) -> Ruling {
+    pub(super) fn evaluate(&self, sender: &Sender) -> Ruling {
         let (packet, own_port) = (self.packet, self.own_port());
         let ruling = |decision| Ruling {
             decision,
@@ -150,18 +152,18 @@ impl Arrival<'_> {
                 ..remote
             })
         };
-        let Some(resolved) = resolved.map(|remote| self.ask(sender, &remote).0) else {
+        let Some(resolved) = resolved.map(|remote| self.query_policy(sender, &remote).0) else {
             let by_name = self
                 .policy
                 .filter(|policy| policy.meta().has_host_names() && sender.peer == Peer::OUTSIDE);
             return by_name
-                .and_then(|policy| self.ask_by_name(policy, sender, &remote))
-                .unwrap_or_else(|| self.ask_once(sender, &remote));
+                .and_then(|policy| self.query_by_host_name(policy, sender, &remote))
+                .unwrap_or_else(|| self.query_cached(sender, &remote));
         };
         match resolved.decision.reason {
             Reason::NoPermission => Ruling {
                 own_port: resolved.own_port,
-                ..self.ask(sender, &remote).0
+                ..self.query_policy(sender, &remote).0
             },
             _ => resolved,
         }
@@ -169,9 +171,14 @@ impl Arrival<'_> {
 
     /// As [`Self::ask`], for a packet from outside, if a pattern of its address allows it.
     #[inline(never)]
-    fn ask_by_name(&self, policy: &Policy<'_>, sender: &Sender, remote: &Remote) -> Option<Ruling> {
-        let remembered = match self.standing {
-            Standing::Stream(Role::Passive) | Standing::Server => return None,
+    fn query_by_host_name(
+        &self,
+        policy: &Policy<'_>,
+        sender: &Sender,
+        remote: &Remote,
+    ) -> Option<Ruling> {
+        let remembered = match self.socket_role {
+            SocketRole::Stream(Role::Passive) | SocketRole::Server => return None,
             _ if self.packet.protocol() == TCP => {
                 sockets::tcp(self.sock, self.held).map(|tcp| tcp.connection.host())
             }
@@ -189,7 +196,7 @@ impl Arrival<'_> {
                     policy: Some(policy),
                     ..*self
                 }
-                .ask(sender, remote)
+                .query_policy(sender, remote)
                 .0,
             )
             .filter(|it| !it.decision.is_refusal())
@@ -198,17 +205,17 @@ impl Arrival<'_> {
     }
 
     /// As [`Self::ask`], unless the service has a permit.
-    fn ask_once(&self, sender: &Sender, remote: &Remote) -> Ruling {
-        let kind = match self.standing {
+    fn query_cached(&self, sender: &Sender, remote: &Remote) -> Ruling {
+        let kind = match self.socket_role {
             _ if sender.peer == Peer::OUTSIDE || self.packet.to_group() => None,
-            Standing::Stream(Role::Passive) => Some(Kind::ToListener),
-            Standing::Stream(Role::Active) => Some(Kind::ToConnector),
-            Standing::Client => Some(Kind::Reply),
-            Standing::Server => Some(Kind::Request),
-            Standing::Stream(Role::Unknown) | Standing::GroupsClient => None,
+            SocketRole::Stream(Role::Passive) => Some(Kind::ToListener),
+            SocketRole::Stream(Role::Active) => Some(Kind::ToConnector),
+            SocketRole::Client => Some(Kind::Reply),
+            SocketRole::Server => Some(Kind::Request),
+            SocketRole::Stream(Role::Unknown) | SocketRole::GroupsClient => None,
         };
         let line = |(kind, socket)| {
-            service(
+            service_key(
                 self.generation,
                 kind,
                 (sender.peer, sender.port),
@@ -226,7 +233,7 @@ impl Arrival<'_> {
                 service,
             };
         }
-        let (ruling, is_for_all) = self.ask(sender, remote);
+        let (ruling, is_for_all) = self.query_policy(sender, remote);
         if let Some((service, policy)) = service
             .zip(self.policy)
             .filter(|_| is_for_all && ruling.decision.permit)
@@ -239,7 +246,7 @@ impl Arrival<'_> {
     }
 
     /// Asks the policy. Also returns whether the answer is the same at every port of the client.
-    fn ask(&self, sender: &Sender, remote: &Remote) -> (Ruling, bool) {
+    fn query_policy(&self, sender: &Sender, remote: &Remote) -> (Ruling, bool) {
         let (source, targets, packet) = (sender.peer, self.targets(), self.packet);
         let ruling = |decision, is_reply| Ruling {
             decision,
@@ -248,10 +255,12 @@ impl Arrival<'_> {
             service: None,
         };
         let alone = |source| {
-            reach(self.policy, source, targets, |policy, target| {
-                match self.standing {
-                    Standing::Stream(role) => connection(policy, role, source, target, remote),
-                    _ => datagram(policy, packet, source, target, remote),
+            check_reach(self.policy, source, targets, |policy, target| {
+                match self.socket_role {
+                    SocketRole::Stream(role) => {
+                        decide_connection(policy, role, source, target, remote)
+                    }
+                    _ => decide_datagram(policy, packet, source, target, remote),
                 }
             })
         };
@@ -262,8 +271,8 @@ impl Arrival<'_> {
         let Some(meta) = self.policy.map(Policy::meta) else {
             return (ruling(alone(source), false), false);
         };
-        if self.standing == Standing::Client && self.is_reply() && source != Peer::OUTSIDE {
-            let decision = reach(self.policy, source, targets, |policy, client| {
+        if self.socket_role == SocketRole::Client && self.is_reply() && source != Peer::OUTSIDE {
+            let decision = check_reach(self.policy, source, targets, |policy, client| {
                 policy.network_replies(source, client, remote.port)
             });
             if decision.is_by_right() {
@@ -273,23 +282,23 @@ impl Arrival<'_> {
         let mut decision = alone(source);
         let is_reply = !decision.is_by_right() && self.is_reply();
         if is_reply {
-            decision = reach(self.policy, source, targets, |policy, target| {
+            decision = check_reach(self.policy, source, targets, |policy, target| {
                 policy.network_reply(source, target, remote)
             });
         }
         // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
-        let is_servers = self.standing == Standing::Stream(Role::Active)
+        let is_servers = self.socket_role == SocketRole::Stream(Role::Active)
             && source != Peer::OUTSIDE
             && meta.has_requests();
         decision.audit &=
             !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
-        let is_for_all = match self.standing {
+        let is_for_all = match self.socket_role {
             // Permissive mode lets the replies to a request that it has logged pass silently.
-            Standing::Client => {
+            SocketRole::Client => {
                 !meta.has_port_rules()
                     || !meta.names_client_ports() && decision.is_refusal() && !decision.audit
             }
-            Standing::Server => !meta.names_client_ports(),
+            SocketRole::Server => !meta.names_client_ports(),
             _ => true,
         };
         (ruling(decision, is_reply), is_for_all)
@@ -297,7 +306,7 @@ impl Arrival<'_> {
 }
 
 /// May a sender reach a socket of one ScID, owned by a process of another or the same? `ask` asks the policy for each.
-pub(in crate::hooks) fn reach(
+pub(in crate::hooks) fn check_reach(
     policy: Option<&Policy<'_>>,
     source: Peer,
     [scid, owner]: [ScId; 2],
@@ -326,7 +335,7 @@ pub(in crate::hooks) fn reach(
 }
 
 /// The decision on a datagram, or on what a raw socket receives.
-pub(super) fn datagram(
+pub(super) fn decide_datagram(
     policy: &Policy<'_>,
     packet: &Packet<'_>,
     source: Peer,
@@ -344,7 +353,7 @@ pub(super) fn datagram(
 }
 
 /// The decision on the connection of a segment from `source`, whose receiver has this role.
-pub(in crate::hooks) fn connection(
+pub(in crate::hooks) fn decide_connection(
     policy: &Policy<'_>,
     role: Role,
     source: Peer,

@@ -106,7 +106,7 @@ impl Sender {
             .filter(|_| !packet.is_listening())?;
         Some(Self {
             peer,
-            fault: moved(state, packet.saddr(), peer, held),
+            fault: check_peer_address(state, packet.saddr(), peer, held),
             port: state.peer_port(),
             ..Self::OUTSIDE
         })
@@ -122,7 +122,7 @@ impl Sender {
 }
 
 /// Whether the address of a connection's peer is another node's by now, or nobody's.
-pub(in crate::hooks) fn moved(
+pub(in crate::hooks) fn check_peer_address(
     state: State,
     address: IpAddr,
     peer: Peer,

@@ -11,10 +11,14 @@ use crate::sys::transit::{has_fetched, Fate, Passage, Wait};
 
 /// See above.
 #[inline(always)]
-pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_>) -> Verdict {
+pub(crate) fn check_transit<'a>(
+    passage: &Passage<'a>,
+    mut skb: Skb<'a>,
+    held: &Held<'_>,
+) -> Verdict {
     let mut has_waited = false;
     if has_fetched() {
-        match wait(passage, &mut skb, held) {
+        match check_wait(passage, &mut skb, held) {
             Wait::No => {}
             Wait::Over => has_waited = true,
             Wait::For(snid) => match passage.hold(skb, snid) {
@@ -36,13 +40,13 @@ pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_
     let has_label = packet.has_label(label_option());
     let mut fate = Fate::Keep;
     if transit.entered_in_plaintext() || transit.leaves_in_plaintext() {
-        fate = plaintext::passes(passage.sock(), &packet, &transit, held);
+        fate = plaintext::check_transit(passage.sock(), &packet, &transit, held);
     }
     if matches!(fate, Fate::Keep) && !packet.is_fragment() {
         if has_label && (has_waited || transit.is_translated()) {
-            fate = nat::translated(&packet, &transit, held);
+            fate = nat::reseal(&packet, &transit, held);
         } else if !has_label && transit.opens() {
-            fate = super::unmapped::forwarded(&packet, &transit, held);
+            fate = super::unmapped::check_forwarded(&packet, &transit, held);
         }
     }
     match fate {
@@ -56,7 +60,7 @@ pub(crate) fn passes<'a>(passage: &Passage<'a>, mut skb: Skb<'a>, held: &Held<'_
 }
 
 #[inline(never)]
-fn wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
+fn check_wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
     let Some(packet) = skb
         .packet()
         .ok()
@@ -66,6 +70,6 @@ fn wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
     };
     match passage.of(&packet) {
         transit if transit.is_delivered() => Wait::No,
-        transit => hold::leaving(&packet, &transit, held),
+        transit => hold::check_wait(&packet, &transit, held),
     }
 }

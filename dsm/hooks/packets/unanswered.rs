@@ -33,7 +33,7 @@ pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
         nodes::local(ScId::KERNEL),
     );
     let is_new = || {
-        flows::attempt(
+        flows::is_new_attempt(
             [source.scid, target.scid],
             packet.source().0,
             packet.ports(),

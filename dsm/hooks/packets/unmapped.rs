@@ -3,7 +3,7 @@
 //! Packets between nodes on an address that is not in the node map. They count as `outside`, but must not bypass a rule
 //! that denies their sender. Any context; RCU is held.
 
-use super::egress::in_transit;
+use super::egress::enforce_in_transit;
 use crate::audit;
 use crate::counters::{self, Event};
 use crate::engine::packet::{TCP, UDP};
@@ -24,7 +24,7 @@ static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Counts each such packet, and logs one in each period.
 #[cold]
-fn note(address: IpAddr, peer: IpAddr) {
+fn log_unmapped(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
     let period = audit::seconds() / PERIOD;
     if LOGGED.load(Ordering::Relaxed) != period && LOGGED.swap(period, Ordering::Relaxed) != period
@@ -43,7 +43,7 @@ pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let unmapped = |own, peer| {
         let unmapped = nodes::is_unmapped(own, held);
         if unmapped {
-            note(own, peer);
+            log_unmapped(own, peer);
         }
         unmapped
     };
@@ -65,7 +65,7 @@ pub(super) fn with_reason(decision: Decision) -> Decision {
 /// The zone that has sent an unlabelled packet, if one did because it took the destination for outside. It is an error
 /// if a zone may have, and nobody can tell which.
 #[inline(never)]
-pub(super) fn sender(
+pub(super) fn find_sending_zone(
     packet: &Packet<'_>,
     held: &Held<'_>,
     incoming: &Incoming<'_>,
@@ -85,7 +85,7 @@ pub(super) fn sender(
             && networks::owner(Kind::Private, destination, held).is_some()
     };
     if hides_zone(source, destination, held) && !is_checked() {
-        note(destination, source);
+        log_unmapped(destination, source);
         return Err(Reason::UnknownNode);
     }
     Ok(None)
@@ -106,7 +106,7 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
 /// Checks an unlabelled packet that opens a flow, and that this node forwards or translates. Its receiver does not see
 /// the address that the sender used.
 #[inline(never)]
-pub(super) fn forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     let Some(policy) = policy::get(held).filter(|policy| policy.meta().has_zone_denies()) else {
         return Fate::Keep;
     };
@@ -120,8 +120,8 @@ pub(super) fn forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<
     {
         return Fate::Keep;
     }
-    note(flow.daddr, flow.saddr);
-    in_transit(
+    log_unmapped(flow.daddr, flow.saddr);
+    enforce_in_transit(
         policy.refuse(Reason::UnknownNode),
         Peer::OUTSIDE,
         own,

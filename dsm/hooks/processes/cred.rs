@@ -8,7 +8,7 @@
 //! them, copies of lent ones to the zone that lent them. Process context; making them may sleep.
 
 use crate::engine::{Class, Reason, ScId};
-use crate::hooks::{carry_out, is_open, refuse, Object, Question, Verdict};
+use crate::hooks::{allows_all, enforce, refuse, AuditContext, Object, Verdict};
 use crate::state::owners::CREDS;
 use crate::state::{self, policy, tasks};
 use crate::sys::net::Sleeper;
@@ -69,22 +69,22 @@ pub(crate) fn ended(cred: CredRef<'_>) {
 
 /// May the process act with credentials that were registered with its ring? Not with another zone's.
 pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
-    if is_open(state::generation()) {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let (current, owner) = ptrmap::read(|held| (tasks::current(held), owner(cred, held)));
     if current.is_exempt() || owner == current {
         return Ok(());
     }
-    let question = Question::local(
+    let context = AuditContext::local(
         Class::Process,
         "use_credentials",
         "uring_override_creds",
         [current, owner],
         Object::None,
     );
-    carry_out(
+    enforce(
         policy::with(|policy, _| refuse(policy, Reason::NoPermission)),
-        &question,
+        &context,
     )
 }

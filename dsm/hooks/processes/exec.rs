@@ -12,7 +12,9 @@ use super::{containers, programs};
 use crate::engine::instance::MAX_PATH;
 use crate::engine::{xattr, Class, Decision, Policy, Reason, ScId, SystemPermission, Transition};
 use crate::hooks::sockets::identity;
-use crate::hooks::{carry_out, files, recorded, refuse, Object, Question, Refused, Verdict};
+use crate::hooks::{
+    enforce, files, record_rule_use, refuse, AuditContext, Object, Refused, Verdict,
+};
 use crate::state::launch::{self, Launch};
 use crate::state::{followed, nodes, owners, policy, tasks};
 use crate::sys::container::Containment;
@@ -86,13 +88,13 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     {
         transition.decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
     }
-    conclude(transition.decision, (parent, target), HOOK)?;
+    enforce_decision(transition.decision, (parent, target), HOOK)?;
     if transition.scid == ScId::MANAGEMENT && !programs::keeps_management(&program.image()) {
         transition.scid = ScId::DEFAULT;
     }
     let verified = programs::may_execute(transition.scid, &program.image());
     if !verified.is_by_right() {
-        conclude_for(
+        enforce_decision_on(
             verified,
             (parent, transition.scid),
             HOOK,
@@ -126,7 +128,7 @@ fn container_zone(
     let zone = containers::classify(task, inside);
     if zone.is_none() {
         let decision = policy::with(|policy, _| refuse(policy, Reason::UnclassifiedContainer));
-        conclude(decision, (ScId::DEFAULT, ScId::DEFAULT), HOOK)?;
+        enforce_decision(decision, (ScId::DEFAULT, ScId::DEFAULT), HOOK)?;
     }
     Ok(zone.filter(|zone| *zone != ScId::DEFAULT))
 }
@@ -198,24 +200,24 @@ fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
         policy.transition(parent, binary)
     };
     Transition {
-        decision: recorded(policy, transition.decision),
+        decision: record_rule_use(policy, transition.decision),
         ..transition
     }
 }
 
-fn conclude(decision: Decision, ends: (ScId, ScId), hook: &'static str) -> Verdict {
-    conclude_for(decision, ends, hook, Object::None)
+fn enforce_decision(decision: Decision, ends: (ScId, ScId), hook: &'static str) -> Verdict {
+    enforce_decision_on(decision, ends, hook, Object::None)
 }
 
-fn conclude_for(
+fn enforce_decision_on(
     decision: Decision,
     (from, to): (ScId, ScId),
     hook: &'static str,
     object: Object<'_>,
 ) -> Verdict {
-    carry_out(
+    enforce(
         decision,
-        &Question::local(Class::Transition, "execute", hook, [from, to], object),
+        &AuditContext::local(Class::Transition, "execute", hook, [from, to], object),
     )
 }
 
@@ -254,7 +256,7 @@ pub(crate) fn executed(image: &Image<'_>) {
     }
     let may_keep = || {
         let decision = policy::with(|policy, _| refuse(policy, Reason::UnsafeExec));
-        conclude(decision, (from, to), "bprm_committed_creds")
+        enforce_decision(decision, (from, to), "bprm_committed_creds")
     };
     if task::is_measured() && may_keep().is_err() {
         task::end();

@@ -11,7 +11,9 @@
 use super::cred;
 use crate::engine::machine::Capability;
 use crate::engine::{decide, Class, Decision, ScId, SystemPermission, Told};
-use crate::hooks::{carry_out, is_open, recorded, unless_told, Object, Question, Verdict};
+use crate::hooks::{
+    allows_all, enforce, record_rule_use, suppress_repeats, AuditContext, Object, Verdict,
+};
 use crate::state::{self, nodes, policy, tasks};
 use crate::sys::params;
 use crate::sys::sync::ptrmap;
@@ -19,11 +21,11 @@ use crate::sys::task::CredRef;
 
 /// May whoever acts use it?
 pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdict {
-    if is_open(state::generation()) {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let subject = ptrmap::read(tasks::current);
-    conclude(decide(subject, permission), subject, permission, hook)
+    enforce_decision(decide(subject, permission), subject, permission, hook)
 }
 
 /// May a confined zone change it otherwise than by opening a file? Under `files="audit"`, a denial `is_logged_only`.
@@ -35,18 +37,18 @@ pub(in crate::hooks) fn change(
 ) -> Verdict {
     let mut decision = decide(zone, permission);
     decision.permit |= is_logged_only;
-    conclude(decision, zone, permission, hook)
+    enforce_decision(decision, zone, permission, hook)
 }
 
 /// May these credentials' capability be used for it? `quiet`: nobody has asked to, the kernel wonders
 /// what he may. It asks aloud, too, in the course of calls that go on without, so a refusal is counted
 /// each time, but told once in a while.
 pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool) -> Verdict {
-    if is_open(state::generation()) {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let subject = ptrmap::read(|held| cred::actor(cred, held));
-    static TOLD: Told<256> = Told::new();
+    static REPORTED: Told<256> = Told::new();
     let (permission, mut decision) = match capability {
         Capability::Of(permission) => (permission, decide(subject, permission)),
         Capability::Chroot => (SystemPermission::SysAdmin, decide_chroot(subject)),
@@ -55,8 +57,8 @@ pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool)
         decision.audit = false;
     }
     let what = u32::from(permission.bit());
-    let decision = unless_told(decision, &TOLD, (subject, what));
-    conclude(decision, subject, permission, "capable")
+    let decision = suppress_repeats(decision, &REPORTED, (subject, what));
+    enforce_decision(decision, subject, permission, "capable")
 }
 
 fn decide(subject: ScId, permission: SystemPermission) -> Decision {
@@ -65,19 +67,19 @@ fn decide(subject: ScId, permission: SystemPermission) -> Decision {
     }
     let own = nodes::own();
     policy::with(|policy, _| match policy {
-        Some(policy) => recorded(policy, policy.system(subject, own, permission)),
+        Some(policy) => record_rule_use(policy, policy.system(subject, own, permission)),
         None => decide::system_without_policy(params::enrolled(), subject),
     })
 }
 
 fn decide_chroot(subject: ScId) -> Decision {
     policy::with(|policy, _| match policy {
-        Some(policy) => recorded(policy, policy.chroot(subject, nodes::own())),
+        Some(policy) => record_rule_use(policy, policy.chroot(subject, nodes::own())),
         None => decide::system_without_policy(params::enrolled(), subject),
     })
 }
 
-fn conclude(
+fn enforce_decision(
     decision: Decision,
     subject: ScId,
     permission: SystemPermission,
@@ -86,9 +88,9 @@ fn conclude(
     if decision.is_by_right() {
         return Ok(());
     }
-    carry_out(
+    enforce(
         decision,
-        &Question::local(
+        &AuditContext::local(
             Class::System,
             permission.name(),
             hook,

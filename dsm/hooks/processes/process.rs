@@ -11,8 +11,8 @@
 use super::{containers, workload};
 use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
 use crate::hooks::{
-    carry_out, carry_out_to, is_open, recorded, refuse, unless_told, Object, Question, Refused,
-    Verdict,
+    allows_all, enforce, enforce_with, record_rule_use, refuse, suppress_repeats, AuditContext,
+    Object, Refused, Verdict,
 };
 use crate::state::{self, files, nodes, owners, policy, tasks};
 use crate::sys::files::root_of_superuser;
@@ -35,7 +35,7 @@ pub(in crate::hooks) fn access(
     permission: ProcessPermission,
     hook: &'static str,
 ) -> Verdict {
-    conclude(decide(ends, permission), ends, permission, hook)
+    enforce_decision(decide(ends, permission), ends, permission, hook)
 }
 
 pub(in crate::hooks) fn decide(
@@ -43,7 +43,7 @@ pub(in crate::hooks) fn decide(
     permission: ProcessPermission,
 ) -> Decision {
     policy::with(|policy, _| match policy {
-        Some(policy) => recorded(
+        Some(policy) => record_rule_use(
             policy,
             policy.process(subject, nodes::own(), target, permission),
         ),
@@ -53,30 +53,30 @@ pub(in crate::hooks) fn decide(
 
 /// Refuses what would be done to something whose owner could not be kept.
 #[cold]
-pub(in crate::hooks) fn lost(
+pub(in crate::hooks) fn deny_unknown_owner(
     subject: ScId,
     permission: ProcessPermission,
     hook: &'static str,
 ) -> Verdict {
     let decision = policy::with(|policy, _| refuse(policy, Reason::NoMemory));
-    conclude(decision, (subject, ScId::DEFAULT), permission, hook)
+    enforce_decision(decision, (subject, ScId::DEFAULT), permission, hook)
 }
 
-fn conclude(
+fn enforce_decision(
     decision: Decision,
     ends: (ScId, ScId),
     permission: ProcessPermission,
     hook: &'static str,
 ) -> Verdict {
-    carry_out(decision, &question(ends, permission, hook))
+    enforce(decision, &audit_context(ends, permission, hook))
 }
 
-pub(in crate::hooks) fn question(
+pub(in crate::hooks) fn audit_context(
     (subject, target): (ScId, ScId),
     permission: ProcessPermission,
     hook: &'static str,
-) -> Question<'static> {
-    Question::local(
+) -> AuditContext<'static> {
+    AuditContext::local(
         Class::Process,
         permission.name(),
         hook,
@@ -87,7 +87,7 @@ pub(in crate::hooks) fn question(
 
 /// May the running process send the task a signal, or know that it could?
 pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
-    if is_open(state::generation()) || task::is_init() {
+    if allows_all(state::generation()) || task::is_init() {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
@@ -103,12 +103,12 @@ pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
     if decision.reason == Reason::NoPermission && containers::manages(ends, target) {
         return Ok(());
     }
-    conclude(decision, ends, ProcessPermission::Signal, "task_kill")
+    enforce_decision(decision, ends, ProcessPermission::Signal, "task_kill")
 }
 
 /// May the running process say how often and where the task runs, what it is called, or when it is to
 /// be ended for its memory?
-pub(crate) fn pace(target: TaskRef<'_>, hook: &'static str) -> Verdict {
+pub(crate) fn set_scheduling(target: TaskRef<'_>, hook: &'static str) -> Verdict {
     control(target, ProcessPermission::Signal, hook)
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn limit(target: TaskRef<'_>) -> Verdict {
 }
 
 fn control(target: TaskRef<'_>, permission: ProcessPermission, hook: &'static str) -> Verdict {
-    if is_open(state::generation()) || task::is_init() {
+    if allows_all(state::generation()) || task::is_init() {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
@@ -131,14 +131,14 @@ fn control(target: TaskRef<'_>, permission: ProcessPermission, hook: &'static st
 }
 
 /// The running process says who is to be told by a signal when a file is ready.
-pub(crate) fn owns(file: usize) {
+pub(crate) fn set_signal_owner(file: usize) {
     owners::FILES.set(file, ptrmap::read(tasks::current));
 }
 
 /// The file is ready. May the task be told, for whoever asked for that? Nobody is at hand to be
 /// told of a refusal: it may happen in an interrupt.
-pub(crate) fn ready(file: usize, target: TaskRef<'_>) -> Verdict {
-    if is_open(state::generation()) {
+pub(crate) fn send_io_signal(file: usize, target: TaskRef<'_>) -> Verdict {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let (owner, target) = ptrmap::read(|held| (owners::FILES.get(file, held), scid(target, held)));
@@ -146,7 +146,7 @@ pub(crate) fn ready(file: usize, target: TaskRef<'_>) -> Verdict {
         Some(owner) => {
             let mut decision = decide((owner, target), ProcessPermission::Signal);
             decision.audit = false;
-            conclude(
+            enforce_decision(
                 decision,
                 (owner, target),
                 ProcessPermission::Signal,
@@ -159,8 +159,8 @@ pub(crate) fn ready(file: usize, target: TaskRef<'_>) -> Verdict {
 
 /// May the running process look into the task?
 pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdict {
-    static TOLD: Told<1024> = Told::new();
-    if is_open(state::generation()) || task::is_init() {
+    static REPORTED: Told<1024> = Told::new();
+    if allows_all(state::generation()) || task::is_init() {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
@@ -179,11 +179,11 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
         Look::Reading if ends.0 == ScId::DEFAULT && lacks_rule => decision.audit = false,
         Look::Reading => {
             let (subject, target) = ends;
-            decision = unless_told(decision, &TOLD, (subject, target.0));
+            decision = suppress_repeats(decision, &REPORTED, (subject, target.0));
         }
         Look::Attaching => {}
     }
-    conclude(
+    enforce_decision(
         decision,
         ends,
         ProcessPermission::Trace,
@@ -206,11 +206,11 @@ fn administers((subject, target): (ScId, ScId)) -> bool {
 /// The running process asks its parent to trace it. May that one? The kernel holds its lock of all tasks,
 /// without which no process group is signalled: who wants a signal for each event must not be told here.
 pub(crate) fn traced_by(tracer: TaskRef<'_>) -> Verdict {
-    if is_open(state::generation()) {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (scid(tracer, held), tasks::current(held)));
     let permission = ProcessPermission::Trace;
-    let question = question(ends, permission, "ptrace_traceme");
-    carry_out_to(decide(ends, permission), &question, false)
+    let context = audit_context(ends, permission, "ptrace_traceme");
+    enforce_with(decide(ends, permission), &context, false)
 }

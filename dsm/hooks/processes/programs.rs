@@ -5,7 +5,7 @@
 //! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context; sleeps.
 
 use crate::engine::{Decision, Policy, Reason, ScId};
-use crate::hooks::recorded;
+use crate::hooks::record_rule_use;
 use crate::refusal::Refusal;
 use crate::state::{policy, program_signer, tasks};
 use crate::sys::measure::{self, Digest};
@@ -67,7 +67,7 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     policy::with(|policy, _| {
         let refusal = |policy: &Policy<'_>| {
             let rule = policy.programs(zone)?.rule;
-            Some(recorded(
+            Some(record_rule_use(
                 policy,
                 Decision {
                     rule,

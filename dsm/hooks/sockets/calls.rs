@@ -11,10 +11,10 @@ use crate::engine::flow::udp::{Event, Side};
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::{Flow, Reason, Remote, ScId, SocketPermission};
-use crate::hooks::packets::egress::{self, Way};
+use crate::hooks::packets::egress::{self, FlowKind};
 use crate::hooks::packets::hosts::Host;
 use crate::hooks::processes::contexts;
-use crate::hooks::{carry_out, decide, is_open, refuse, Question, Refused, Verdict};
+use crate::hooks::{allows_all, decide, enforce, refuse, AuditContext, Refused, Verdict};
 use crate::state::sockets::{self, Socket, Tcp, Udp, Use};
 use crate::state::udp::{self, Pair};
 use crate::state::verdicts::Service;
@@ -26,7 +26,7 @@ use core::sync::atomic::{fence, Ordering};
 
 /// Asks the policy whether a zone may do something with a socket of a ScID, and adds a plain grant to the zone's mask.
 #[inline(never)]
-pub(super) fn ask(
+pub(super) fn check_permission(
     generation: u64,
     [subject, target]: [ScId; 2],
     permission: SocketPermission,
@@ -41,9 +41,9 @@ pub(super) fn ask(
     if decision.is_by_right() {
         Service::of_calls(generation, subject, target).grant(permission.bit());
     }
-    carry_out(
+    enforce(
         decision,
-        &Question::of_call(hook, [subject, target], permission, flow),
+        &AuditContext::of_call(hook, [subject, target], permission, flow),
     )
 }
 
@@ -112,7 +112,7 @@ impl Call<'_> {
         port: u16,
         is_known: bool,
     ) -> Result<Grant, Refused> {
-        if is_open(self.generation) || self.socket.is_some_and(Socket::is_kernel) {
+        if allows_all(self.generation) || self.socket.is_some_and(Socket::is_kernel) {
             return Ok(Grant::Unchecked);
         }
         self.record_user(permission);
@@ -143,13 +143,13 @@ impl Call<'_> {
             policy::get(self.held),
         );
         if self.socket.is_none() && sock.is_lost() {
-            let question = Question::of_call(
+            let context = AuditContext::of_call(
                 self.hook,
                 [self.subject, ScId::DEFAULT],
                 permission,
                 Some(&flow),
             );
-            return carry_out(refuse(policy.as_ref(), Reason::NoMemory), &question)
+            return enforce(refuse(policy.as_ref(), Reason::NoMemory), &context)
                 .map(|()| Grant::Once);
         }
         if self.subject != ScId::DEFAULT && sock.is_kernels() {
@@ -164,7 +164,8 @@ impl Call<'_> {
         {
             return Ok(Grant::Once);
         }
-        ask(self.generation, ends, permission, self.hook, Some(&flow)).map(|()| Grant::Cached)
+        check_permission(self.generation, ends, permission, self.hook, Some(&flow))
+            .map(|()| Grant::Cached)
     }
 
     /// Checks the call's destination too, if that is outside. `is_peer`: that is the other end of the socket's connection.
@@ -179,7 +180,7 @@ impl Call<'_> {
             Destination::Ip(address)
                 if grant != Grant::Unchecked && nodes::get(address, self.held).is_none() =>
             {
-                self.leave(grant, side, is_peer)
+                self.check_outside_destination(grant, side, is_peer)
             }
             _ => Ok(grant),
         }
@@ -203,21 +204,26 @@ impl Call<'_> {
             address,
             remembered: self.pattern(false),
         };
-        let (way, remote) = (
-            Way::of(view.protocol(), view.to_group(), side),
+        let (kind, remote) = (
+            FlowKind::of(view.protocol(), view.to_group(), side),
             Remote {
                 address,
                 port,
                 own_port: view.local_port(),
             },
         );
-        (egress::lacks_name(host, way, &remote, self.held)
+        (egress::needs_host_name(host, kind, &remote, self.held)
             && nodes::get(address.to_ip(), self.held).is_none())
         .then_some(host)
     }
 
     #[inline(never)]
-    fn leave(&self, grant: Grant, side: Option<Side>, is_peer: bool) -> Result<Grant, Refused> {
+    fn check_outside_destination(
+        &self,
+        grant: Grant,
+        side: Option<Side>,
+        is_peer: bool,
+    ) -> Result<Grant, Refused> {
         let view = self.view;
         // The address may be a service's, which NAT turns into a node's. The packet is checked instead.
         if transit::has_nat() && !view.to_group() {
@@ -248,7 +254,7 @@ impl Call<'_> {
         };
         egress::check(
             self.subject,
-            Way::of(flow.protocol, view.to_group(), side),
+            FlowKind::of(flow.protocol, view.to_group(), side),
             &flow,
             pattern,
             self.hook,
@@ -320,7 +326,7 @@ impl Call<'_> {
         let (view, is_known) = (self.view, self.is_known(Use::Send));
         let pair = view
             .peer()
-            .filter(|_| !is_open(self.generation))
+            .filter(|_| !allows_all(self.generation))
             .map(|peer| Pair::of(udp, peer, self.held));
         let is_cached = |flow: &&sockets::Flow| {
             is_known && flow.may_send(self.generation, view.local_port(), view.to_group())

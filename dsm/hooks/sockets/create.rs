@@ -5,7 +5,7 @@
 use super::calls;
 use crate::engine::{Flow, ScId, SocketPermission};
 use crate::hooks::packets::protocols::{self, Kind};
-use crate::hooks::{decide, is_open, Refused, Verdict, NO_FLOW};
+use crate::hooks::{allows_all, decide, Refused, Verdict, NO_FLOW};
 use crate::state::{self, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap;
@@ -29,7 +29,7 @@ pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdi
     const HOOK: &str = "socket_create";
     let generation = state::generation();
     match (family, kind, protocol) {
-        _ if kern || is_open(generation) => return Ok(()),
+        _ if kern || allows_all(generation) => return Ok(()),
         (AF_UNIX | AF_NETLINK | AF_ALG, _, _) => return Ok(()),
         (AF_INET | AF_INET6, SOCK_STREAM, 0 | IPPROTO_TCP | IPPROTO_MPTCP)
         | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP)
@@ -39,14 +39,14 @@ pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdi
     let ends = [ptrmap::read(tasks::current); 2];
     match calls::is_granted(generation, ends, SocketPermission::Create) {
         true => Ok(()),
-        false => calls::ask(generation, ends, SocketPermission::Create, HOOK, None),
+        false => calls::check_permission(generation, ends, SocketPermission::Create, HOOK, None),
     }
 }
 
 /// The zone of the running process, and the generation, if it needs a permission for what cannot be labelled.
 fn restricted() -> Option<(ScId, u64)> {
     let (generation, subject) = (state::generation(), ptrmap::read(tasks::current));
-    (subject.0 > ScId::DEFAULT.0 && !is_open(generation)).then_some((subject, generation))
+    (subject.0 > ScId::DEFAULT.0 && !allows_all(generation)).then_some((subject, generation))
 }
 
 /// May the process create or use a socket whose traffic cannot be labelled? Asked with each call: the policy may have
@@ -54,12 +54,12 @@ fn restricted() -> Option<(ScId, u64)> {
 pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
     let needs_permission = |(subject, generation): &(ScId, u64)| {
         !calls::is_granted(*generation, [*subject; 2], UNMEDIATED)
-            && !policy::with(|policy, _| protocols::covers(policy, *subject, kind))
+            && !policy::with(|policy, _| protocols::rules_allow_socket(policy, *subject, kind))
     };
     restricted()
         .filter(needs_permission)
         .map_or(Ok(()), |(subject, generation)| {
-            calls::ask(
+            calls::check_permission(
                 generation,
                 [subject; 2],
                 UNMEDIATED,
@@ -95,7 +95,8 @@ pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
     match restricted() {
         None => Ok(true),
         Some((subject, generation)) if more => {
-            calls::ask(generation, [subject; 2], UNMEDIATED, "socket_recvmsg", None).map(|()| true)
+            calls::check_permission(generation, [subject; 2], UNMEDIATED, "socket_recvmsg", None)
+                .map(|()| true)
         }
         Some((subject, _)) => Ok(policy::with(|policy, _| {
             decide(policy, subject, |policy| {

@@ -6,7 +6,7 @@
 use crate::engine::identity::WORKLOAD_SOCKET;
 use crate::engine::{Decision, ProcessPermission, Reason, ScId};
 use crate::hooks::processes::process;
-use crate::hooks::{carry_out, Verdict};
+use crate::hooks::{enforce, Verdict};
 use crate::state::{sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::revoke::{self, Holders};
@@ -28,8 +28,8 @@ pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
         return Ok(());
     }
     let ends = (subject, owner.unwrap_or(ScId::DEFAULT));
-    let question = process::question(ends, ProcessPermission::UseFd, "unix_stream_connect");
-    carry_out(Decision::refused(Reason::NoPermission, 0), &question)
+    let context = process::audit_context(ends, ProcessPermission::UseFd, "unix_stream_connect");
+    enforce(Decision::refused(Reason::NoPermission, 0), &context)
 }
 
 /// Shuts down the connections that a process has made in an earlier zone. Sleeps.

@@ -28,7 +28,7 @@ use core::sync::atomic::{fence, Ordering};
 use kernel::prelude::*;
 
 /// Ends the connections that may not go on as things now are, and takes the datagrams back that may not be read.
-pub(crate) fn what_is_forbidden() {
+pub(crate) fn revoke_forbidden() {
     let mut sweep = Sweep::begin();
     let mut withdrawn: u64 = 0;
     let mut any_ended = false;
@@ -40,7 +40,7 @@ pub(crate) fn what_is_forbidden() {
     ptrmap::wait_for_readers();
     sockets::sweep::for_each(|sock, is_stream| {
         if is_stream {
-            any_ended |= end(&mut sweep, sock, None);
+            any_ended |= abort_if_forbidden(&mut sweep, sock, None);
             return;
         }
         let taken = sock.withdraw();
@@ -50,7 +50,7 @@ pub(crate) fn what_is_forbidden() {
         }
     });
     drop(one);
-    settle(sweep, any_ended);
+    finish(sweep, any_ended);
     if withdrawn > 0 {
         pr_notice!("dropped {withdrawn} unread datagrams that are no longer permitted\n");
     }
@@ -61,8 +61,8 @@ pub(crate) fn each_second() {
     if policy::with(|policy, _| policy.is_none()) {
         return;
     }
-    if policy::take_time() {
-        what_is_forbidden();
+    if policy::refresh_clock() {
+        revoke_forbidden();
     }
     let now = clock::tick();
     udp::age(now);
@@ -78,14 +78,14 @@ pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     let mut sweep = Sweep::begin();
     let mut any_ended = false;
     revoke::for_each_socket(task, Holders::One, |sock| {
-        any_ended |= end(&mut sweep, sock, Some(scid));
+        any_ended |= abort_if_forbidden(&mut sweep, sock, Some(scid));
     });
-    settle(sweep, any_ended);
+    finish(sweep, any_ended);
 }
 
 /// Ends the connection of a socket if it may not go on, used by this ScID or else by those that last used it. What
 /// lies in its queue is not read any more. Whether it was ended just now.
-fn end(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
+fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
     let ended = ptrmap::read(|held| {
         let Some(tcp) = sockets::tcp(sock.sock(), held) else {
             return false;
@@ -94,7 +94,7 @@ fn end(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
         // Of a connection that is older than the module, nothing is known until its peer shows a label.
         let is_known =
             user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
-        let is_forbidden = |at| !may_go_on((tcp, state), &at, user, held);
+        let is_forbidden = |at| !may_continue((tcp, state), &at, user, held);
         let ended = is_known
             && revoke::established(&sock).is_some_and(is_forbidden)
             && tcp.connection.end(state);
@@ -112,7 +112,7 @@ fn end(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
 }
 
 /// Waits until what was ended stays so.
-fn settle(sweep: Sweep, any_ended: bool) {
+fn finish(sweep: Sweep, any_ended: bool) {
     if any_ended {
         // Whoever was about to cache that it may receive has removed that by now.
         ptrmap::wait_for_readers();
@@ -124,7 +124,7 @@ fn settle(sweep: Sweep, any_ended: bool) {
 }
 
 /// Whether a connection may go on.
-fn may_go_on(
+fn may_continue(
     (tcp, state): (&Tcp, State),
     at: &Established,
     user: Option<ScId>,
@@ -150,7 +150,9 @@ fn may_go_on(
         return false;
     }
     let source = match (tcp.connection.peer(), nodes::get(at.remote, held)) {
-        (Some(peer), _) if sender::moved(state, at.remote, peer, held).is_none() => peer,
+        (Some(peer), _) if sender::check_peer_address(state, at.remote, peer, held).is_none() => {
+            peer
+        }
         // The node is expelled, or has another address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
         // From behind NAT a node is outside.
@@ -170,8 +172,8 @@ fn may_go_on(
         own_port,
     };
     let ask = |policy: Option<&Policy<'_>>| {
-        rules::reach(policy, source, [scid, owner], |policy, target| {
-            rules::connection(policy, state.role(), source, target, &remote)
+        rules::check_reach(policy, source, [scid, owner], |policy, target| {
+            rules::decide_connection(policy, state.role(), source, target, &remote)
         })
     };
     let Some(policy) =

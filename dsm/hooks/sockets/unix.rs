@@ -10,7 +10,7 @@
 use super::identity;
 use crate::engine::{Decision, ProcessPermission, ScId};
 use crate::hooks::processes::{process, workload};
-use crate::hooks::{carry_out, is_open, recorded, Object, Question, Refused, Verdict};
+use crate::hooks::{allows_all, enforce, record_rule_use, AuditContext, Object, Refused, Verdict};
 use crate::state::{self, files, nodes, policy, sockets, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Context, Held};
@@ -20,14 +20,14 @@ use core::sync::atomic::Ordering;
 
 /// Asks whether the running process may do something to the owner of a socket, which is not known
 /// where it could not be kept.
-fn ask(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) -> Verdict {
-    if is_open(state::generation()) {
+fn check_owner(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) -> Verdict {
+    if allows_all(state::generation()) {
         return Ok(());
     }
     let subject = ptrmap::read(tasks::current);
     match target {
         Some(target) => process::access((subject, target), permission, hook),
-        None => process::lost(subject, permission, hook),
+        None => process::deny_unknown_owner(subject, permission, hook),
     }
 }
 
@@ -67,11 +67,13 @@ impl Access {
         let path = name.as_bytes();
         let decision = policy::with(|policy, _| {
             policy.map(|policy| match target == ScId::DEFAULT && is_activated() {
-                true => recorded(
+                true => record_rule_use(
                     policy,
                     policy.unix_activated(subject, own, permission, path),
                 ),
-                false => recorded(policy, policy.unix(subject, own, target, permission, path)),
+                false => {
+                    record_rule_use(policy, policy.unix(subject, own, target, permission, path))
+                }
             })
         });
         Self {
@@ -82,37 +84,37 @@ impl Access {
         }
     }
 
-    fn conclude(&self, hook: &'static str) -> Verdict {
+    fn enforce_decision(&self, hook: &'static str) -> Verdict {
         if self.decision.is_by_right() {
             return Ok(());
         }
-        let question = Question {
+        let context = AuditContext {
             object: Object::Path(self.name.as_bytes()),
-            ..process::question(self.ends, self.permission, hook)
+            ..process::audit_context(self.ends, self.permission, hook)
         };
-        carry_out(self.decision, &question)
+        enforce(self.decision, &context)
     }
 }
 
 /// As [`ask`], of an AF_UNIX socket, whose name counts too.
-fn ask_by_name(
+fn check_owner_and_name(
     (server, owner): (SockRef<'_>, Option<ScId>),
     permission: ProcessPermission,
     hook: &'static str,
 ) -> Verdict {
-    let (Some(owner), false) = (owner, is_open(state::generation())) else {
-        return ask(owner, permission, hook);
+    let (Some(owner), false) = (owner, allows_all(state::generation())) else {
+        return check_owner(owner, permission, hook);
     };
     let subject = ptrmap::read(tasks::current);
     let is_activated = || permission == ProcessPermission::UnixConnect && server.init_listens();
-    Access::check((subject, owner), permission, server, is_activated).conclude(hook)
+    Access::check((subject, owner), permission, server, is_activated).enforce_decision(hook)
 }
 
 /// May the process connect to a socket that waits for connections? The other end of the connection
 /// is then whose that one is.
 pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(listener, held));
-    ask_by_name(
+    check_owner_and_name(
         (listener, owner),
         ProcessPermission::UnixConnect,
         "unix_stream_connect",
@@ -126,7 +128,12 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
 
 /// Whether [`go_on`] is known to allow a task to send. `peer` is the address of the other end.
 #[inline(always)]
-pub(crate) fn may_go_on(own: SockRef<'_>, peer: usize, task: TaskRef<'_>, held: &Held<'_>) -> bool {
+pub(crate) fn is_send_cached(
+    own: SockRef<'_>,
+    peer: usize,
+    task: TaskRef<'_>,
+    held: &Held<'_>,
+) -> bool {
     match sockets::other(own.key(), held) {
         Some(own) => {
             own.allowed.load(Ordering::Relaxed) == state::generation()
@@ -139,9 +146,13 @@ pub(crate) fn may_go_on(own: SockRef<'_>, peer: usize, task: TaskRef<'_>, held: 
 /// May the process go on sending over a connection to a peer? One of the two zones may connect to the
 /// other. A socket that the process has from somebody else is whoever's it was: what is inherited or
 /// handed over has been asked about there.
-pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> Verdict {
+pub(crate) fn check_send_on_connection(
+    own: SockRef<'_>,
+    peer: SockRef<'_>,
+    hook: &'static str,
+) -> Verdict {
     let generation = state::generation();
-    if is_open(generation) {
+    if allows_all(generation) {
         return Ok(());
     }
     let (subject, ours, theirs) = ptrmap::read(|held| {
@@ -153,7 +164,7 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
     });
     if let Some((ours, theirs)) = ours.filter(|ours| *ours == subject).zip(theirs) {
         if theirs != ours {
-            either([(own, ours), (peer, theirs)], hook)?;
+            check_either_direction([(own, ours), (peer, theirs)], hook)?;
         }
         // A connection keeps its peer, and both ends keep their zones.
         ptrmap::read(|held| {
@@ -166,7 +177,7 @@ pub(crate) fn go_on(own: SockRef<'_>, peer: SockRef<'_>, hook: &'static str) -> 
 
 /// May the owner of either end of a connection connect to the other end? Which one did is not recorded.
 #[inline(never)] // The names take room on the stack.
-fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
+fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
         let permission = ProcessPermission::UnixConnect;
         Access::check((subject, target), permission, server, || {
@@ -190,7 +201,7 @@ fn either([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict 
     } else {
         second
     };
-    access.conclude(hook)
+    access.enforce_decision(hook)
 }
 
 /// May the process send datagrams to a socket?
@@ -199,7 +210,7 @@ pub(crate) fn send(from: SockRef<'_>, to: SockRef<'_>) -> Verdict {
     if to.is_connected_to(from) && owner.is_some_and(|client| is_reply(from, client)) {
         return Ok(());
     }
-    ask_by_name((to, owner), ProcessPermission::UnixSend, "unix_may_send")
+    check_owner_and_name((to, owner), ProcessPermission::UnixSend, "unix_may_send")
 }
 
 /// Whether the running process owns a server's socket, to whose name a rule lets the client's zone send.
@@ -217,15 +228,15 @@ fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
 /// May the process send a message to a netlink socket, which is not the kernel's?
 pub(crate) fn message(to: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(to, held));
-    ask(owner, ProcessPermission::UnixSend, "socket_sock_rcv_skb")
+    check_owner(owner, ProcessPermission::UnixSend, "socket_sock_rcv_skb")
 }
 
 /// May the process have a socket that another one hands to it, or that it takes from another one?
 /// PID 1 holds sockets for the services of all workloads, and those of socket units under any policy.
-pub(crate) fn take(sock: SockRef<'_>) -> Verdict {
+pub(crate) fn receive_socket(sock: SockRef<'_>) -> Verdict {
     if task::is_init() && (workload::assign_unit_socket(sock) || workload::are_selected()) {
         return Ok(());
     }
     let owner = ptrmap::read(|held| sockets::owner(sock, held));
-    ask(owner, ProcessPermission::UseFd, "file_receive")
+    check_owner(owner, ProcessPermission::UseFd, "file_receive")
 }

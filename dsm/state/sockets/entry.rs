@@ -277,12 +277,12 @@ impl Socket {
 
     /// As [`Borrowers::speaker`].
     #[inline(always)]
-    pub(crate) fn speaker(
+    pub(crate) fn sending_zone(
         &self,
         running: impl FnOnce() -> ScId,
         may: impl FnOnce(ScId) -> bool,
     ) -> Option<ScId> {
-        self.borrowers.speaker(self.creator(), running, may)
+        self.borrowers.sending_zone(self.creator(), running, may)
     }
 
     /// Whether its connection has been recorded in this period.

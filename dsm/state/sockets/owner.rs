@@ -44,7 +44,7 @@ impl Borrowers {
     /// The zone that a datagram is sent for, while a process of `running` runs. `None` if nobody knows: a packet that was
     /// queued to a filter in user space goes on in the filter's process. `may`: whether one of many may still send.
     #[inline(always)]
-    pub(super) fn speaker(
+    pub(super) fn sending_zone(
         &self,
         owner: ScId,
         running: impl FnOnce() -> ScId,
@@ -92,7 +92,8 @@ impl Other {
     }
 
     /// The zone that its packet is sent for, while a process of `running` runs; `None` if nobody knows.
-    pub(crate) fn speaker(&self, running: ScId) -> Option<ScId> {
-        self.borrowers.speaker(self.owner, || running, |_| true)
+    pub(crate) fn sending_zone(&self, running: ScId) -> Option<ScId> {
+        self.borrowers
+            .sending_zone(self.owner, || running, |_| true)
     }
 }
