@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process of a zone read or change a file? Corresponds to `security_file_open()`, and to the `security_inode_*()`
-//! hooks of all operations that change a file or a directory.
+//! Decides whether a zone's process may read or change a file. Corresponds to
+//! `security_file_open()`, and to the `security_inode_*()` hooks of all operations that change a
+//! file or a directory.
 //!
-//! Process context. The caller may hold locks of files, and a check sleeps only if PID 1's mounts have changed. Without a
-//! policy, and for `default` and the management, everything goes ahead.
+//! Process context. The caller may hold file locks, and a check sleeps only if PID 1's mounts have
+//! changed. Everything is allowed without a policy, and for `default` and the management zone.
 
 mod check;
 pub(crate) mod deputies;
@@ -22,11 +23,12 @@ use crate::sys::sync::ptrmap::{self, Held};
 use check::{check_in_zone, is_checked, record, Check};
 use object::{Unchecked, Use};
 
-/// Why a link or a rename does not go ahead.
+/// The reason why a hard link or a rename fails.
 pub(crate) enum Obstacle {
-    /// The policy denies it.
+    /// The policy denies the link or rename.
     Denied,
-    /// The two names are in places that a file cannot pass between, as if they were on two file systems.
+    /// A file may not move between these two places. The caller gets the same error as for two file
+    /// systems.
     Crossing,
 }
 
@@ -39,21 +41,22 @@ impl From<Refused> for Obstacle {
 /// What an operation does to an existing file.
 #[derive(Clone, Copy)]
 pub(crate) enum Change {
-    /// It changes its data, size or times.
+    /// Changes the file's data, size or times.
     Content,
-    /// It changes its owner, mode or other attributes.
+    /// Changes the file's owner, mode or other attributes.
     Attributes,
-    /// It makes it a set-id program, or gives it capabilities.
+    /// Makes the file a set-id program, or gives it capabilities.
     SetId,
-    /// It creates or deletes a btrfs snapshot in this directory, which is a copy of files from elsewhere.
+    /// Creates or deletes a btrfs snapshot in the directory. A snapshot exposes copies of files
+    /// from elsewhere.
     Snapshot,
-    /// It sends a command to a device.
+    /// Sends a command (ioctl) to a device.
     Command,
-    /// It removes it.
+    /// Removes the file.
     Removal,
 }
 
-/// What is about to be created.
+/// The kind of file that is about to be created.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Creation {
     /// A file, directory, pipe or socket.
@@ -66,7 +69,8 @@ pub(crate) enum Creation {
     Device,
 }
 
-/// Whether the position alone shows that a zone may open an ordinary file. Does not sleep.
+/// The fast path of `open`: whether a regular file's position alone shows that the zone may open
+/// it. Does not sleep.
 #[inline(always)]
 pub(crate) fn is_known_open(
     zone: ScId,
@@ -88,13 +92,14 @@ pub(crate) fn is_known_open(
     true
 }
 
-/// May the process open a file?
+/// Decides whether the process may open a file for reading or writing.
 pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
     check_in_zone(file, "file_open", |check| {
         if sys::opens_by_handle() {
             check.deny_if_confined(file, "handle")?;
         }
-        // A descriptor that is open for neither still takes commands.
+        // A descriptor that is open for neither reading nor writing can still send commands to a
+        // device.
         let usage = if writes && !reads {
             Use::Content
         } else {
@@ -105,7 +110,8 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
             if writes { Access::Write } else { Access::Read },
             usage,
         )?;
-        // Root's writes leave the set-id bits in place.
+        // The kernel keeps the set-id bits when root writes, so this would create a new set-id
+        // program.
         match writes && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
             true => check.allow_only_as_copy(file, "set_id"),
             false => Ok(()),
@@ -113,8 +119,9 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
     })
 }
 
-/// May the process read or clear the kernel's log? It takes the rule for the device that does the same.
-#[inline(never)] // The path takes room on the stack.
+/// Decides whether the process may read or clear the kernel log. The rule for `/dev/kmsg` applies,
+/// because that device gives the same access.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(crate) fn use_log(access: Access) -> Verdict {
     const LOG: &[u8] = b"/dev/kmsg";
     ptrmap::read(|held| {
@@ -135,7 +142,7 @@ pub(crate) fn use_log(access: Access) -> Verdict {
     })
 }
 
-/// May the process change a file?
+/// Decides whether the process may change or remove an existing file.
 pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Verdict {
     check_in_zone(file, hook, |check| match change {
         Change::Content => check.change(file, Use::Content),
@@ -151,7 +158,7 @@ pub(crate) fn change(file: Dentry<'_>, change: Change, hook: &'static str) -> Ve
     })
 }
 
-/// May the process create a file of this name?
+/// Decides whether the process may create a file with this name.
 pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -> Verdict {
     check_in_zone(name, hook, |check| {
         match creation {
@@ -165,8 +172,9 @@ pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -
     })
 }
 
-/// A zone that made a link on a listed path would choose its own grant, and on the way to a home directory its keys.
-#[inline(never)] // The position takes room on the stack.
+/// Denies a confined zone a symbolic link on a path that the policy lists or that leads to an
+/// account's SSH keys. With it, the zone could redirect its own grant, or choose the keys.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
     match check
         .locate(name, &mut Room::new())
@@ -177,7 +185,8 @@ fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
     }
 }
 
-/// A zone that took a link away would end the protection of its target.
+/// Denies a confined zone the removal of a symbolic link through which a rule protects the link's
+/// target.
 #[inline(always)]
 fn refuse_removing_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
     match file.is_link() && is_protecting_link(check, file) {
@@ -186,15 +195,18 @@ fn refuse_removing_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
     }
 }
 
-#[inline(never)] // The position takes room on the stack.
+/// Whether a rule reaches its target through this symbolic link, so that the zone must not remove
+/// the link.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn is_protecting_link(check: &Check<'_>, link: Dentry<'_>) -> bool {
     check
         .locate(link, &mut Room::new())
         .is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
 }
 
-/// Rules know a device in a sandbox's own file system only by its name.
-#[inline(never)] // The position takes room on the stack.
+/// Denies a confined zone a new name for a device in a sandbox's own file system, because rules
+/// identify such a device only by its name.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn refuse_renaming_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
     match check
         .locate(device, &mut Room::new())
@@ -205,7 +217,7 @@ fn refuse_renaming_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
     }
 }
 
-/// May the process give a file a second name?
+/// Decides whether the process may create a hard link to a file.
 pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     check_in_zone(file, "inode_link", |check| {
         check.change(name, Use::Attributes)?;
@@ -218,7 +230,8 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
             return refused.map_err(|_| Obstacle::Crossing);
         }
         match file.inode(check.held) {
-            // An unnamed file gets its mode without a hook.
+            // Check set-id bits here, because an unnamed file (O_TMPFILE) gets its mode without a
+            // hook.
             Some(inode) if inode.is_set_id() => check.allow_only_as_copy(name, "set_id")?,
             Some(inode) if inode.is_link() => refuse_link_on_a_path(check, name)?,
             Some(inode) if inode.is_device() => refuse_renaming_device(check, file)?,
@@ -228,19 +241,20 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     })
 }
 
-#[inline(never)] // The positions take room on the stack.
+#[inline(never)] // Keeps the position buffers out of the caller's stack frame.
 fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
     let (mut first, mut second) = (Room::new(), Room::new());
     let ends = check
         .locate(file, &mut first)
         .zip(check.locate(name, &mut second));
-    // The check of a file without a position denies it where that matters.
+    // A file without a known position passes here. Its access check denies it where necessary.
     ends.is_none_or(|(from, to)| {
         check.private_only || check.tree().may_link(check.zone, &from, &to)
     })
 }
 
-/// May the process give a file another name, in place of the file that has it, if any? An exchange is checked both ways.
+/// Decides whether the process may rename a file, which may replace another. An exchange is checked
+/// in both directions.
 pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
     check_in_zone(file, "inode_rename", |check| {
         check.change(file, Use::Attributes)?;
@@ -257,7 +271,8 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
             inspect_end(check, file, is_directory, false)?,
             inspect_end(check, name, is_directory, true)?,
         );
-        // A file would arrive in a shared place without a creator, or stay open to it elsewhere. `mv` copies instead.
+        // Moving a file into a shared directory would leave it without a recorded creator, and
+        // moving it out would keep its creator's access. With this error, `mv` copies instead.
         if from_shared != to_shared && !check.tree().refuse(check.mode()).decision.permit {
             return Err(Obstacle::Crossing);
         }
@@ -268,9 +283,9 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
     })
 }
 
-/// Refuses to move a directory from or to a place above a closed path, or to one above an account's `.ssh`. Returns whether
-/// the name is in a shared place.
-#[inline(never)] // The position takes room on the stack.
+/// Checks one end of a rename. Denies moving a directory from or to a place above a protected path,
+/// or to a place above an account's `.ssh`. Returns whether the name is in a shared directory.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn inspect_end(
     check: &Check<'_>,
     name: Dentry<'_>,

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the module says to each question of the kernel's: one file per family of hooks. A hook
-//! looks up who asks and about what, has the engine decide, and carries the decision out here;
-//! it never reads kernel memory itself and knows no errno.
+//! The checks behind the kernel's hooks, for packets, sockets, processes and files. A hook looks up
+//! the subject and the object, gets a decision from the engine, and enforces it. Hooks never read
+//! kernel memory, and do not choose a denial's errno.
 #![forbid(unsafe_code)]
 
 pub(crate) mod files;
@@ -22,13 +22,13 @@ use core::net::{IpAddr, Ipv4Addr};
 use core::sync::atomic::{AtomicU64, Ordering};
 use processes::contexts;
 
-/// It does not go ahead.
+/// The error of a hook that denies an operation.
 pub(crate) struct Refused;
 
-/// What a hook answers.
+/// A hook's result: the operation is allowed or denied.
 pub(crate) type Verdict = core::result::Result<(), Refused>;
 
-/// A question, for the audit.
+/// Describes a checked operation for the audit log: who did what to whom, and in which hook.
 struct AuditContext<'a> {
     class: Class,
     permission: &'static str,
@@ -39,7 +39,7 @@ struct AuditContext<'a> {
 }
 
 impl<'a> AuditContext<'a> {
-    /// May one ScID of this node do this to another, or to itself?
+    /// Describes an operation between two ScIDs of this node, which may be the same.
     fn local(
         class: Class,
         permission: &'static str,
@@ -58,7 +58,7 @@ impl<'a> AuditContext<'a> {
         }
     }
 
-    /// May a packet pass from one end to the other?
+    /// Describes the delivery of a packet from a source to a target.
     fn of_packet(
         hook: &'static str,
         [source, target]: [Peer; 2],
@@ -83,7 +83,7 @@ impl<'a> AuditContext<'a> {
         }
     }
 
-    /// May a process of one ScID do this with a socket of another or the same?
+    /// Describes a system call on a socket. `ends` holds the ScIDs of the process and the socket.
     fn of_call(
         hook: &'static str,
         ends: [ScId; 2],
@@ -100,24 +100,25 @@ impl<'a> AuditContext<'a> {
     }
 }
 
-/// What a question is about, beside its two zones.
+/// The object that an audit event names in addition to the two zones.
 #[derive(Clone, Copy)]
 enum Object<'a> {
     None,
-    /// A packet, or a call on a TCP or UDP socket.
+    /// The addresses and ports of a packet, or of a call on a TCP or UDP socket.
     Flow(&'a Flow),
     /// The name of an AF_UNIX socket.
     Path(&'a [u8]),
-    /// The path of a file. The audit has a class of its own for it.
+    /// The path of a file. Its event gets the audit class `file`.
     File(&'a [u8]),
 }
 
-/// Carries a decision out: counts and logs a refusal, and says whether it goes ahead.
+/// Enforces a decision: counts and logs a denial, and returns whether the operation may proceed.
 fn enforce(decision: Decision, context: &AuditContext<'_>) -> Verdict {
     enforce_with(decision, context, true)
 }
 
-/// The same. Where locks are held that waking a listener for events needs (`!heard`), it only goes to the kernel's log.
+/// Enforces a decision like [`enforce`]. With `may_notify` false, a denial goes only to the kernel
+/// log, because the caller holds locks that waking a netlink listener would take.
 fn enforce_with(decision: Decision, context: &AuditContext<'_>, may_notify: bool) -> Verdict {
     if decision.audit {
         report_denial(decision, context, may_notify);
@@ -125,7 +126,7 @@ fn enforce_with(decision: Decision, context: &AuditContext<'_>, may_notify: bool
     decision.permit.then_some(()).ok_or(Refused)
 }
 
-/// The flow of a denial that has none.
+/// All-zero addresses and ports, for a denial that involves no network flow.
 const NO_FLOW: Flow = {
     let nowhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     Flow {
@@ -137,10 +138,11 @@ const NO_FLOW: Flow = {
     }
 };
 
+/// Counts a denial, and passes it to the audit with the current process.
 #[cold]
 fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
-    // The process of a packet was recorded at its call.
+    // Network denials skip this: their process was recorded at its system call.
     if may_notify && context.class != Class::Network {
         ptrmap::read(|held| contexts::process(tasks::current(held), held));
     }
@@ -183,12 +185,12 @@ fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: boo
     });
 }
 
-/// Seconds after which the same refusal is told again.
+/// Seconds after which a repeated denial is logged again.
 const PERIOD: u64 = 600;
 
-/// A refusal of a kind that comes again and again in the course of calls that nobody means ill by: it is
-/// counted each time, but told to nobody if the same one has been told lately. In another policy it is
-/// told anew.
+/// Clears the audit flag of a denial that was already logged recently, but still counts it. This is
+/// for denials that harmless programs cause all the time. After a policy change, each is logged
+/// again.
 #[inline]
 fn suppress_repeats<const SLOTS: usize>(
     mut decision: Decision,
@@ -206,8 +208,8 @@ fn suppress_repeats<const SLOTS: usize>(
     decision
 }
 
-/// Has the policy decide; without one, all goes ahead, or on an enrolled node nothing but the
-/// management's.
+/// Evaluates `ask` against the policy, and records the rule that decided. Without a policy,
+/// everything is allowed, except that an enrolled node allows only the management zone.
 fn decide(
     policy: Option<&Policy<'_>>,
     subject: ScId,
@@ -219,7 +221,7 @@ fn decide(
     }
 }
 
-/// Records the rule of a decision as used.
+/// Records that the rule behind a decision was used, and returns the decision.
 #[inline(always)]
 fn record_rule_use(policy: &Policy<'_>, decision: Decision) -> Decision {
     if decision.rule != 0 {
@@ -228,7 +230,8 @@ fn record_rule_use(policy: &Policy<'_>, decision: Decision) -> Decision {
     decision
 }
 
-/// A refusal that no rule decided on.
+/// Returns a denial that comes from a built-in check rather than a rule. Permissive mode only logs
+/// it, and a node that has no policy and is not enrolled allows the operation.
 fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
     match policy {
         Some(policy) => policy.refuse(reason),
@@ -237,11 +240,12 @@ fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
     }
 }
 
-/// What is known of a generation: its number twice, plus one if nothing is refused in it, because
-/// there is no policy and none is due.
+/// Caches the result of [`allows_all`]: the generation shifted left by one, with the lowest bit set
+/// if everything is allowed in that generation.
 static ALLOWS_ALL: AtomicU64 = AtomicU64::new(0);
 
-/// Whether nothing is refused now. One comparison or two, once the generation is known.
+/// Whether everything is allowed, because the node has no policy and is not enrolled. After the
+/// first call in a generation, this costs one or two comparisons.
 #[inline(always)]
 fn allows_all(generation: u64) -> bool {
     let known = ALLOWS_ALL.load(Ordering::Relaxed);
@@ -255,7 +259,7 @@ fn allows_all(generation: u64) -> bool {
 #[cold]
 fn refresh_allows_all(generation: u64) -> bool {
     let open = policy::mode() == Mode::NoPolicy;
-    // Only if nothing has changed since the generation was read is the mode that generation's.
+    // Cache the mode only if the generation is unchanged. Otherwise it may be a later one's.
     if state::generation() == generation {
         ALLOWS_ALL.store(generation << 1 | u64::from(open), Ordering::Relaxed);
     }

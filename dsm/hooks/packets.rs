@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Checks and labels of packets that arrive, leave or pass through the node.
+//!
+//! docs/internals/packet-path.md follows a SYN and a datagram through these modules.
 
 pub(crate) mod admit;
 mod departure;

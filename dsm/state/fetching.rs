@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The keys that the manager has to fetch, in a cluster that is too large for all keys in advance (docs/operate/large-clusters.md).
+//! Tracks the keys that the manager must fetch on demand, in a cluster that is too large to
+//! distribute all keys in advance (docs/operate/large-clusters.md).
 //!
-//! A packet to a node without a key gets a provisional label, under this node's key to itself and an epoch that no node
-//! accepts. It is held behind routing until the key is there, and then sealed again like a translated packet. Any context.
+//! A packet to a node without a key gets a provisional label, with this node's key to itself and an
+//! epoch that no node accepts. It is held after routing until the key arrives, and is then resealed
+//! like a packet after NAT. Any context.
 
 use super::nodes::{self, Node};
 use super::snid_set::SnIdSet;
@@ -13,20 +15,24 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-/// Flips the epoch of a provisional label. The two valid epochs are consecutive.
+/// XORed into the epoch of a provisional label. The result is never valid, because the two valid
+/// epochs are consecutive.
 const PROVISIONAL: u8 = 0x80;
 
-/// The nodes that a packet was sent to, and that have no key yet.
+/// The nodes that packets were sent to, but for which this node has no key yet.
 static WANTED: SnIdSet = SnIdSet::empty();
-/// The nodes whose packets are held. One that is not ready in time leaves this set and stays wanted, so it delays traffic once.
+/// The nodes for which packets are being held. After a timeout a node leaves this set but stays in
+/// `WANTED`, so it delays traffic only once.
 static AWAITED: SnIdSet = SnIdSet::empty();
-/// Whether the manager has not been asked for some wanted node.
+/// Whether `WANTED` has a node that has not been reported to the manager yet.
 static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 
-/// The epoch and key of a provisional label, if a zone's packets to this node need one.
+/// Returns the epoch and key for a provisional label, if a zone's packets to this node must wait
+/// for its key.
 ///
-/// Probes never do, because their result ends the wait. Nor do the kernel's resets and errors: they answer a contact or a
-/// management connection, which would make a server's node a contact of all others.
+/// Probes never wait, because their result is what ends the wait. Nor do the kernel's resets and
+/// errors: they also answer management connections, so a server's node would fetch the keys of all
+/// others.
 #[inline(always)]
 pub(crate) fn provisional<'a>(
     node: &Node,
@@ -52,7 +58,7 @@ fn provisional_if_awaited<'a>(
     Some((epoch ^ PROVISIONAL, key))
 }
 
-/// The key of a label, if it is a provisional one of this node.
+/// Returns the key that verifies a label, if it is one of this node's provisional labels.
 #[inline]
 pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&'a [u8; 16]> {
     if !transit::has_fetched() || label.snid != nodes::own() {
@@ -61,7 +67,8 @@ pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&
     nodes::by_id(label.snid, held)?.rx(label.epoch ^ PROVISIONAL)
 }
 
-/// Notes a packet to a node. Returns whether it has to be held, which only one with a genuine label does.
+/// Whether a packet to a node must be held until the node's key arrives. Marks a missing key as
+/// wanted. Only a packet with a genuine label has either effect.
 pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool {
     let snid = node.snid();
     let is_new = transit::is_fetching()
@@ -72,7 +79,8 @@ pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool 
         return false;
     }
     if is_new {
-        // In this order, so that another CPU does not take the node for one that has timed out.
+        // Set `AWAITED` first. Otherwise another CPU could take the node for one that has timed
+        // out.
         AWAITED.set(snid, true);
         WANTED.set(snid, true);
         HAS_NEWS.store(true, Ordering::Release);
@@ -80,7 +88,8 @@ pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool 
     true
 }
 
-/// Call before a node gets a key. If it is the first, packets wait for the path, also if the other node has asked for the contact.
+/// Must be called before a node's key is installed. If it is the first key, packets are held until
+/// the path is verified, even if the other node requested the contact.
 pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
     if transit::is_fetching()
         && snid != nodes::own()
@@ -90,27 +99,29 @@ pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
     }
 }
 
-/// Whether packets to a node are held.
+/// Whether packets to a node are being held until its key and path are ready.
 pub(crate) fn is_awaited(snid: SnId) -> bool {
     AWAITED.contains(snid)
 }
 
-/// Ends the wait for a node if its key and its path are ready, or if a packet has waited too long.
+/// Stops holding packets for a node if its key and path are ready, or if a packet has waited too
+/// long.
 pub(crate) fn refresh(snid: SnId, is_overdue: bool, held: &Held<'_>) {
     let is_ready = |node: &Node| node.tx().is_some() && transport::is_settled(snid);
     if AWAITED.contains(snid) && (is_overdue || nodes::by_id(snid, held).is_none_or(is_ready)) {
         AWAITED.set(snid, false);
-        // Sockets have cached provisional labels.
+        // Invalidate the provisional labels that sockets have cached.
         super::changed();
     }
 }
 
-/// Whether a node has become wanted since the last call.
+/// Whether another node's key has become wanted since the last call.
 pub(crate) fn take_news() -> bool {
     HAS_NEWS.swap(false, Ordering::Acquire)
 }
 
-/// Fills `list` with the nodes that still lack a key, and forgets the others. Returns how many it has written.
+/// Fills `list` with the wanted nodes that still lack a key, and removes the others from `WANTED`.
+/// Returns the number of entries written.
 pub(crate) fn wanted(list: &mut [u16], held: &Held<'_>) -> usize {
     let lacking = WANTED.iter().filter(|snid| {
         let lacks = transit::is_fetching()

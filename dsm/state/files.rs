@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The file rules of the active policy, and where they lie in PID 1's file systems (docs/internals/files.md).
+//! Holds the active policy's file rules, mapped onto PID 1's mounts (docs/internals/files.md).
 //!
-//! The module reads PID 1's mounts itself, so the rules hold without a manager. A new mount makes the [`View`] stale
-//! before any process can reach it, and the next zone that accesses a file renews the view first. A successor derives all of
-//! this from the policy, except for the last trusted targets of links.
+//! The module reads PID 1's mounts itself, so the rules hold without a manager. A new mount makes
+//! the [`View`] stale before any process can reach it, and the next zone that accesses a file first
+//! renews the view. A replacement module rebuilds all this from the policy, and imports only the
+//! last trusted targets of symbolic links.
 
 pub(crate) mod lookup;
 
@@ -27,44 +28,49 @@ use kernel::prelude::*;
 use kernel::sync::Arc;
 use lookup::{inspect, Targets};
 
-/// How long a directory may be at either end of its rename, in nanoseconds. No hook reports the end.
+/// For how many nanoseconds a renamed directory counts as being at both its old and its new path.
+/// No hook reports when a rename has finished.
 const MOVE_TIME: u64 = 60_000_000_000;
-/// Bytes of the records of such directories, beyond which the earlier ones are dropped.
+/// The size limit, in bytes, for the records of renamed directories. Beyond it, the older records
+/// are dropped.
 const MAX_MOVES: usize = 8192;
 
-/// What a policy says about files.
+/// The file rules of one policy.
 pub(crate) struct Rules {
     pub(crate) tree: Tree<Heap>,
-    /// The version of the policy.
+    /// The version of the policy that these file rules come from.
     pub(crate) version: u64,
-    /// The listed paths, each followed by a zero byte.
+    /// The paths that the policy lists, each followed by a zero byte.
     paths: KVVec<u8>,
 }
 
-/// The rules, and PID 1's mounts at one moment.
+/// The file rules, combined with a snapshot of PID 1's mounts.
 pub(crate) struct View {
     pub(crate) rules: Arc<Rules>,
     pub(crate) places: Places<Heap>,
-    /// The records of the rules that have lost their files.
+    /// The records of the rules whose paths can no longer be followed to their files.
     lapses: KVVec<u8>,
     /// The value of [`MOUNT_CHANGES`] before the mounts were read.
     changes: u64,
 }
 
-/// What the next view is made of.
+/// The inputs from which the next view of the file rules is built.
 struct Source {
     rules: Arc<Rules>,
-    /// Reports changes to the mounts.
+    /// Keeps PID 1's mount table open, so that the kernel reports changes to it.
     _watch: Table,
 }
 
 struct State {
     source: Option<Source>,
-    /// The records of the listed paths and the home directories. Changing them also takes [`lock::LINKS`].
+    /// The resolved links of the policy's paths and of the home directories. Changing them also
+    /// needs [`lock::LINKS`].
     links: KVVec<u8>,
-    /// The records of the directories above mounts' roots that were renamed lately, and the time of the last.
+    /// The records of recently renamed directories that lie above a mount's root, and the time of
+    /// the last such rename.
     moves: (KVVec<u8>, u64),
-    /// Earlier views. The worker frees them, so that no process waits for a grace period.
+    /// Replaced views. The worker frees them, so that no process has to wait for an RCU grace
+    /// period.
     retired: KVec<Retired<View>>,
 }
 
@@ -80,21 +86,24 @@ static STATE: Guarded<lock::FILES, State> = Guarded::new(
 static TARGETS: Guarded<lock::LINKS, Targets> = Guarded::new(&lock::LINKS, Targets::new());
 static VIEW: RcuCell<View> = RcuCell::empty();
 static MOUNT_CHANGES: AtomicU64 = AtomicU64::new(0);
-/// Counts the events after which a listed path may lead through another symbolic link.
+/// Counts the events after which a path in the policy may resolve through a different symbolic
+/// link.
 static LINK_CHANGES: AtomicU64 = AtomicU64::new(0);
-/// Its value before the published links were resolved.
+/// The value of [`LINK_CHANGES`] just before the published links were resolved.
 static LINKS_RESOLVED: AtomicU64 = AtomicU64::new(0);
-/// Its value before the worker's last turn. An event is counted before it happens, so only the worker's delay outlasts it.
+/// The value of [`LINK_CHANGES`] just before the worker last ran. A change is counted before it
+/// happens, so only the worker, which runs after a delay, is sure to have seen its result.
 static LINKS_SETTLED: AtomicU64 = AtomicU64::new(0);
 
 impl View {
-    /// Whether the mounts are still those that it was made of.
+    /// Whether PID 1's mounts are unchanged since this view was built.
     #[inline(always)]
     pub(crate) fn is_current(&self) -> bool {
         self.changes == MOUNT_CHANGES.load(Ordering::Acquire)
     }
 
-    /// Where a file is; `None` if the kernel does not know its directory.
+    /// Returns a file's position in its file system; `None` if the kernel does not know its
+    /// directory.
     pub(crate) fn locate<'r>(
         &'r self,
         file: Dentry<'_>,
@@ -108,8 +117,8 @@ impl View {
         )
     }
 
-    /// Whether a listed path may lead through a link that this view does not know: one that is being replaced, or one on a
-    /// server.
+    /// Whether a path in the policy may pass through a link that this view has not resolved: links
+    /// are changing, or this one is on a network file system.
     #[inline(always)]
     pub(crate) fn may_lack(&self, link: Dentry<'_>) -> bool {
         !self.rules.paths.is_empty()
@@ -118,14 +127,14 @@ impl View {
     }
 }
 
-/// The latest view; `None` without a policy. Any context.
+/// Returns the latest view of the file rules; `None` without a policy. Any context.
 #[inline(always)]
 pub(crate) fn view<'a>(held: &'a Held<'_>) -> Option<&'a View> {
     VIEW.get(held)
 }
 
 /// Calls `f` with the path of a file, if PID 1 can reach it in the latest view. Does not sleep.
-#[inline(never)] // The path takes room on the stack.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(crate) fn with_path<R>(
     file: Dentry<'_>,
     held: &Held<'_>,
@@ -135,13 +144,13 @@ pub(crate) fn with_path<R>(
     write_path(view(held)?, file, &mut path, held).then(|| f(path.as_bytes()))
 }
 
-#[inline(never)] // So does the position.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn write_path(view: &View, file: Dentry<'_>, path: &mut PathBuf, held: &Held<'_>) -> bool {
     view.locate(file, &mut Room::new(), held)
         .is_some_and(|at| at.write_path(path))
 }
 
-/// Makes the file rules of a policy the active ones, or changes nothing. Sleeps.
+/// Activates a policy's file rules. On failure, the previous rules stay active. Sleeps.
 pub(crate) fn activate(policy: &Policy<'_>) -> Result {
     let mut paths = KVVec::new();
     for entry in policy.files().filter(|entry| !entry.path.is_empty()) {
@@ -168,7 +177,7 @@ fn append(to: &mut KVVec<u8>, record: Record<'_>) -> Result {
     Ok(())
 }
 
-/// Resolves the links in the listed paths, and publishes a view with them.
+/// Resolves the symbolic links in the policy's paths, and publishes a new view with the result.
 fn resolve(rules: Arc<Rules>, targets: &Targets) -> Result {
     let changes = LINK_CHANGES.load(Ordering::Acquire);
     let mut earlier = KVVec::new();
@@ -193,13 +202,13 @@ fn resolve(rules: Arc<Rules>, targets: &Targets) -> Result {
     Ok(())
 }
 
-/// Calls `f` with paths on the heap.
+/// Calls `f` with `N` path buffers, which are on the heap to save stack space.
 fn with_scratch<const N: usize>(f: impl FnOnce(&mut [PathBuf; N]) -> Result) -> Result {
     f((&mut *scratch(N)?).try_into().map_err(|_| EINVAL)?)
 }
 
-/// Paths on the heap. Sleeps.
-#[inline(never)] // The first takes room on the stack.
+/// Allocates `count` path buffers on the heap. Sleeps.
+#[inline(never)] // Keeps the template path buffer out of the caller's stack frame.
 pub(crate) fn scratch(count: usize) -> Result<KVVec<PathBuf>> {
     Heap::filled(count, PathBuf::ROOT).ok_or(ENOMEM)
 }
@@ -213,7 +222,8 @@ fn read_links(rules: &Rules, targets: &Targets, earlier: &[u8]) -> Result<KVVec<
         .then(|| task::with_init(|init| Table::of_file(init, ACCOUNTS))?.read())
     {
         Some(Err(error)) if error == ENOENT => Some(KVVec::new()),
-        // A zone's root can make the open fail, with a lease.
+        // Keep the earlier records if the accounts cannot be read. Root in a zone can make the open
+        // fail by holding a lease on the file.
         Some(Err(_)) if records(earlier).any(|it| is_key(&it)) => {
             records(earlier)
                 .filter(is_key)
@@ -256,7 +266,7 @@ fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
     Ok(layers)
 }
 
-/// Makes a view of the present mounts. It takes no lock of any file.
+/// Builds a view of the rules on PID 1's current mounts. Takes no file lock.
 fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<View>, Table)> {
     let mut watch = task::with_init(|init| Table::open(init, true))?;
     let changes = MOUNT_CHANGES.load(Ordering::Acquire);
@@ -282,7 +292,8 @@ fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<V
     ))
 }
 
-/// Copies as many records of the rules that have lost their files as fit, and returns their length. Any context.
+/// Copies the records of rules that cannot be followed to their files into `buffer`, as many as
+/// fit. Returns the number of bytes. Any context.
 pub(crate) fn lapses(buffer: &mut [u8]) -> usize {
     VIEW.with(|view| {
         let lapses = view.map_or(&[][..], |view| &view.lapses);
@@ -303,14 +314,14 @@ pub(crate) fn lapses(buffer: &mut [u8]) -> usize {
 impl State {
     fn publish(&mut self, view: Option<KBox<View>>) {
         if let Some(old) = VIEW.swap(view) {
-            // Without memory it is freed here.
+            // If memory is short, the old view is freed here instead of by the worker.
             let _ = self.retired.push(old, GFP_KERNEL);
         }
     }
 }
 
-/// Renews the view if the mounts have changed. Afterwards it has every mount that the caller has reached. The caller may
-/// hold locks of files. Sleeps.
+/// Rebuilds the view if the mounts have changed, so that it includes every mount that the caller
+/// has reached. The caller may hold file locks. Sleeps.
 #[cold]
 pub(crate) fn renew(_inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
@@ -330,13 +341,14 @@ pub(crate) fn renew(_inside: &Sleeper) -> Result {
     Ok(())
 }
 
-/// PID 1's mounts are changing. Any context.
+/// Marks the view as stale, because PID 1's mounts are changing. Any context.
 pub(crate) fn mounts_changed() {
     MOUNT_CHANGES.fetch_add(1, Ordering::AcqRel);
     links_changed();
 }
 
-/// A directory above the root of a mount is about to be renamed. The caller may hold locks of files. Sleeps.
+/// Records that a directory above a mount's root is about to be renamed, and marks the view as
+/// stale. The caller may hold file locks. Sleeps.
 pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
     if state.moves.0.len() > MAX_MOVES {
@@ -348,7 +360,9 @@ pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     Ok(())
 }
 
-/// A process follows a link on a listed path that is not [seen](lookup::is_seen). It holds no lock of a file. Sleeps.
+/// Stores the target of a link that a process follows on a listed path, and resolves the paths
+/// again, unless the link is already [known](lookup::is_seen). The caller holds no file lock.
+/// Sleeps.
 pub(crate) fn learn(version: u64, target: &[u8], _inside: &Sleeper) {
     let mut targets = TARGETS.lock();
     if !lookup::is_seen(version) && targets.add(version, target).is_ok() {
@@ -356,14 +370,15 @@ pub(crate) fn learn(version: u64, target: &[u8], _inside: &Sleeper) {
     }
 }
 
-/// A listed path may now lead through another symbolic link. Any context.
+/// Schedules the policy's paths to be resolved again, because a symbolic link on one may have
+/// changed. Any context.
 pub(crate) fn links_changed() {
     LINK_CHANGES.fetch_add(1, Ordering::Release);
     mounts::update_soon();
 }
 
-/// Resolves the links again if they may have changed, as when systemd has just linked a unit's state directory. The caller
-/// holds no lock of a file. Sleeps.
+/// Resolves the policy's paths now if a link may have changed, as when systemd has just linked a
+/// unit's state directory. The caller holds no file lock. Sleeps.
 pub(crate) fn settle_links(_inside: &Sleeper) {
     if LINKS_RESOLVED.load(Ordering::Acquire) != LINK_CHANGES.load(Ordering::Acquire) {
         resolve_again(&TARGETS.lock());
@@ -384,7 +399,7 @@ fn resolve_again(targets: &Targets) {
     }
 }
 
-/// The worker's turn: renews everything, and frees earlier views. Sleeps.
+/// The background worker: rebuilds the view of links and mounts, and frees replaced views. Sleeps.
 pub(crate) fn update() {
     let changes = LINK_CHANGES.load(Ordering::Acquire);
     let mut state = STATE.lock();
@@ -402,17 +417,18 @@ fn free_retired() {
     Retired::free_all(retired);
 }
 
-/// Passes the links on, before the policy.
+/// Exports the resolved links for a module replacement. They must precede the policy.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LINKS, &[], &STATE.lock().links);
 }
 
-/// Takes them. The policy that follows is resolved with them.
+/// Imports the previous module's resolved links. The policy, which follows, is resolved with them.
 pub(crate) fn import(links: &[u8]) -> Result {
     Ok(STATE.lock().links.extend_from_slice(links, GFP_KERNEL)?)
 }
 
-/// Drops the rules, and stops watching the mounts. No hook runs any more. Sleeps.
+/// Drops the file rules and stops watching the mounts. Called at unload, after all hooks have
+/// stopped. Sleeps.
 pub(crate) fn exit() {
     let mut targets = TARGETS.lock();
     targets.clear();

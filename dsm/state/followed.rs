@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The names in the targets of the zones' symbolic links that a task has followed in its current system call.
+//! Remembers the names in the targets of the zone-made symbolic links that a task has followed
+//! during its current system call.
 //!
-//! A zone's link may stay within its own paths, and yet lead on through a link of root's. The kernel does not tell a hook
-//! how a look-up came to a link, but that link's name must have been in the earlier target. This is not passed to a
-//! successor, because it matters for one call only.
+//! A zone's link may stay within the zone's own paths, and yet lead on through one of root's links.
+//! The kernel does not tell a hook how a lookup reached a link, but that link's name must have
+//! appeared in the earlier target. A replacement module does not import this, because it matters
+//! for one call only.
 
 use crate::engine::files::components;
 use crate::engine::instance::Name;
@@ -15,10 +17,11 @@ use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// The signature of a call, and a Bloom filter of names. Only the task itself uses its entry.
+/// For each task, a signature of its system call and a Bloom filter of the names in the link
+/// targets. Only the task itself uses its entry.
 static TASKS: PtrMap<[AtomicU64; 2], { 1 << 6 }> = PtrMap::new(Size::Others);
 
-/// Frees the table; no hook runs any more.
+/// Frees the table of followed links. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     TASKS.destroy();
 }
@@ -45,7 +48,7 @@ fn names() -> u64 {
     }
 }
 
-/// The running task follows a link with this target. Sleeps.
+/// Records that the running task follows a zone's link with this target. Sleeps.
 pub(crate) fn add(target: &[u8]) -> Result {
     let entry = [
         call_signature(),
@@ -56,12 +59,13 @@ pub(crate) fn add(target: &[u8]) -> Result {
     })
 }
 
-/// Whether such a link may have led the running task to this name.
+/// Whether this name may have appeared in the target of a zone's link that the task followed in the
+/// current system call.
 pub(crate) fn has(name: &[u8]) -> bool {
     names() & bits(name) == bits(name)
 }
 
-/// A task is no more. Any context.
+/// Removes the entry of a task that is being freed. Any context.
 #[inline]
 pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());

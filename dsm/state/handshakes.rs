@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Passes the label of the segment that ends a handshake on to the socket that the kernel then makes, in the same softirq.
+//! Carries the label of a TCP handshake's last segment over to the socket that the kernel then
+//! creates in the same softirq.
 
 use crate::engine::counting::Lane;
 use crate::engine::flow::tcp::Verified;
@@ -12,14 +13,14 @@ use crate::sys::sync::seqcell::SeqCell;
 
 const LINES: usize = 1 << 9;
 
-/// One for each processor.
+/// The label of the last handshake that each CPU has completed.
 static ENDED: [Lane<SeqCell<9>>; LINES] = [const { Lane(SeqCell::new()) }; LINES];
 
-/// A handshake.
+/// Identifies one TCP handshake.
 pub(crate) struct Handshake {
-    /// Its addresses and ports, as the client's packets have them.
+    /// The connection's addresses and ports, as they appear in the client's packets.
     pub(crate) tuple: Tuple,
-    /// The initial sequence numbers: ours, and the client's.
+    /// The initial sequence numbers: the server's, then the client's.
     pub(crate) starts: [u32; 2],
 }
 
@@ -46,11 +47,12 @@ impl Handshake {
 
     #[inline(always)]
     fn line() -> &'static SeqCell<9> {
-        // The index is below the table's length.
+        // Cannot panic: the index is reduced modulo the table's length.
         &ENDED[count::processor() % LINES].0
     }
 
-    /// A segment with this label may end it. `generation` is that of its verdict, or 0 if that must not be cached.
+    /// Saves the label of a segment that may complete this handshake. `generation` is that of its
+    /// verdict, or 0 if the verdict must not be cached.
     #[inline(always)]
     pub(crate) fn set_label(&self, verified: &Verified, generation: u64) {
         let Label {
@@ -72,7 +74,8 @@ impl Handshake {
         );
     }
 
-    /// That label and generation. Rules do not name a client's port, so it has none.
+    /// Returns the label and generation that were saved for this handshake. The label has no port,
+    /// because rules do not name a client's port.
     #[inline(always)]
     pub(crate) fn label(&self) -> Option<(Verified, u64)> {
         let [word, mac, generation] = Self::line().behind(&self.key())?;

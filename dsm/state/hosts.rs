@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The addresses that the zones' host names have resolved to. Only the manager adds and removes them, so they stay while
-//! it is stopped. No change here invalidates a cached verdict: none denies, and an open flow outlives its address.
+//! The addresses that host names have resolved to, for each zone. Only the manager adds and removes
+//! them, so they remain while it is stopped. A change invalidates no cached verdict: an entry never
+//! causes a denial, and an open flow outlives its address.
 
 use super::records;
 use crate::engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
@@ -14,12 +15,13 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{self, Prepared, RcuMap, Writer};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// An address of a zone.
+/// The key of the host table: an address, and the ScID of the zone that resolved it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Key(Address, u32);
 
 impl rcu::Key for Key {
-    /// It is keyed, because the owner of a name chooses the addresses.
+    /// Uses a keyed hash, because the owner of a DNS name chooses the addresses and could force
+    /// collisions.
     #[inline(always)]
     fn hash(self) -> u32 {
         let Self(Address(high, low), zone) = self;
@@ -30,11 +32,11 @@ impl rcu::Key for Key {
 type Patterns = [HostId; MAX_PATTERNS];
 
 static KNOWN: RcuMap<Key, Patterns> = RcuMap::empty();
-/// `None` until the first address.
+/// The write side of the host table; `None` until the first address is added.
 static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> =
     Guarded::new(&lock::HOSTS, None);
 
-/// The zone's patterns that an address has matched. Any context.
+/// Returns the host-name patterns through which a zone has resolved this address. Any context.
 #[inline(always)]
 pub(crate) fn patterns<'a>(
     zone: ScId,
@@ -49,7 +51,7 @@ pub(crate) fn patterns<'a>(
         .take_while(|it| *it != HostId::NONE)
 }
 
-/// `hosts-set`.
+/// Handles the netlink command `hosts-set`: adds, replaces or removes resolved addresses.
 pub(crate) fn set(bytes: &[u8]) -> Result<(), Refusal> {
     const LEN: usize = 8 * KnownHost::WORDS;
     if bytes.len() % LEN != 0 {
@@ -72,7 +74,7 @@ pub(crate) fn set(bytes: &[u8]) -> Result<(), Refusal> {
     )
 }
 
-/// Adds, replaces or removes all entries in their order, or none.
+/// Applies changes to the host table in order. On an error, none of them is applied.
 fn apply(entries: impl Iterator<Item = KnownHost>) -> Result<(), Refusal> {
     let mut writer = WRITER.lock();
     let writer = match &mut *writer {
@@ -117,14 +119,14 @@ fn for_each(mut f: impl FnMut(&[u64]) -> Result) -> Result {
         .map_or(Ok(()), |writer| writer.try_for_each(each))
 }
 
-/// `hosts-get`.
+/// Handles the netlink command `hosts-get`: lists all resolved addresses.
 pub(crate) fn list() -> Result<KVVec<u64>> {
     let mut reply = KVVec::new();
     for_each(|words| records::push(&mut reply, engine::records::kind::HOST, [words, &[]]))?;
     Ok(reply)
 }
 
-/// Passes the entries on.
+/// Exports the resolved addresses for a module replacement.
 pub(crate) fn export(sink: &mut Sink) -> Result {
     for_each(|words| {
         sink.put(kind::HOST, words, &[]);
@@ -132,12 +134,12 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
     })
 }
 
-/// Takes one.
+/// Imports one resolved address from the previous module.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     apply(core::iter::once(KnownHost::decode(record.first())))
 }
 
-/// Frees the table; for unloading.
+/// Frees the host table at unload.
 pub(crate) fn clear() {
     *WRITER.lock() = None;
 }

@@ -1,49 +1,48 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Keys by epoch: of each kind the two that are valid during a change. Pure book-keeping; who may
-//! change them is asked before, who uses them reads copies made by `nodes`.
+//! Stores label keys by epoch, two at a time so that both are valid during a key rotation. Callers
+//! check who may change them. The packet path reads the copies that `nodes` makes.
 
 use crate::refusal::Refusal;
 use crate::sys::secret::Secret;
 
-/// A key and the epoch that it is of.
+/// A label key and its epoch.
 pub(crate) struct Key {
-    /// The whole epoch; a label carries its low eight bits.
+    /// The full epoch number. A label carries only its low eight bits.
     pub(crate) epoch: u32,
-    /// The key.
+    /// The secret key material.
     pub(crate) secret: Secret,
 }
 
-/// At most two keys, of epochs that a label can tell apart.
+/// At most two keys, whose epochs differ in the eight bits that a label carries.
 pub(crate) struct Keys([Option<Key>; 2]);
 
 impl Keys {
-    /// None.
+    /// Returns an empty set of keys.
     pub(crate) const fn none() -> Self {
         Self([None, None])
     }
 
-    /// The keys that there are.
+    /// Iterates over the keys that are present.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Key> {
         self.0.iter().flatten()
     }
 
-    /// The key of an epoch.
+    /// Returns the key of this epoch, if it is present.
     pub(crate) fn of(&self, epoch: u32) -> Option<&Key> {
         self.iter().find(|key| key.epoch == epoch)
     }
 
-    /// The key to use while `active` is the epoch to use: of that epoch, or else the newest, so
-    /// that a change of keys that has come half-way does not silence anybody.
+    /// Returns the key of the `active` epoch, or else the newest key, so that a half-finished
+    /// rotation does not stop traffic.
     pub(crate) fn best(&self, active: Option<u32>) -> Option<&Key> {
         active
             .and_then(|epoch| self.of(epoch))
             .or_else(|| self.iter().max_by_key(|key| key.epoch))
     }
 
-    /// Where the key of an epoch goes: in place of its predecessor of the same epoch, into a free
-    /// place, or in place of the older one that is not `active`. `attr` is told on if it goes
-    /// nowhere.
+    /// Chooses the slot for an epoch's key: that of the same epoch, a free one, or that of the
+    /// older key unless it is `active`. An error names the netlink attribute `attr`.
     fn place(&self, epoch: u32, active: Option<u32>, attr: u16) -> Result<usize, Refusal> {
         if epoch == 0 {
             return Err(Refusal::EpochZero { attr });
@@ -77,7 +76,7 @@ impl Keys {
         }
     }
 
-    /// Sets the key of an epoch; see `place`.
+    /// Stores a key in the slot that [`Self::place`] chooses.
     pub(crate) fn set(&mut self, key: Key, active: Option<u32>, attr: u16) -> Result<(), Refusal> {
         let place = self.place(key.epoch, active, attr)?;
         if let Some(to) = self.0.get_mut(place) {
@@ -86,7 +85,7 @@ impl Keys {
         Ok(())
     }
 
-    /// A second owner of the same keys.
+    /// Returns a copy of these keys.
     pub(crate) fn duplicate(&self) -> Self {
         Self([&self.0[0], &self.0[1]].map(|key| {
             key.as_ref().map(|key| Key {
@@ -97,16 +96,16 @@ impl Keys {
     }
 }
 
-/// This node's own receive secrets and the epoch that it stamps with.
+/// This node's receive secrets, and the epoch with which it labels packets.
 pub(crate) struct Ring {
-    /// Receive secrets.
+    /// The secrets from which the keys for incoming labels are derived.
     pub(crate) secrets: Keys,
-    /// Epoch to stamp with; none before the first activation.
+    /// The epoch for outgoing labels; `None` until one is activated.
     pub(crate) active: Option<u32>,
 }
 
 impl Ring {
-    /// No keys.
+    /// Returns a key ring without secrets or an active epoch.
     pub(crate) const fn none() -> Self {
         Self {
             secrets: Keys::none(),

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which processes of the default zone PID 1 is starting, or has started in a sandbox.
+//! Tracks the processes in the default zone that PID 1 is starting, or has started in a sandbox.
 //!
-//! A sandbox can steer the program that runs in it, so a sandboxed process may not enter a zone, unless the node's
-//! systemd built the sandbox. A parent's pid cannot prove that, because orphans are adopted by PID 1. So children of
-//! PID 1 are marked when they are created.
+//! Whoever builds a sandbox can control the program inside it, so a sandboxed process may enter a
+//! zone only if the node's systemd built the sandbox. The parent's PID cannot prove that, because
+//! PID 1 adopts orphans. Children of PID 1 are therefore marked when they are created.
 
 use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, PtrMap};
@@ -13,21 +13,22 @@ use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// How a process came from PID 1.
+/// The stage of a process that PID 1 has started.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Launch {
-    /// It still runs systemd's own code, and prepares a unit's command or socket.
+    /// The process still runs systemd's own code, and prepares a unit's command or socket.
     Launcher,
-    /// It runs a unit's command, in the sandbox that systemd built and no other.
+    /// The process runs a unit's command in the sandbox that systemd built, and has added no other.
     Service,
 }
 
-/// Stands for [`Launch::Launcher`]; any other value is the [`task::sandbox`] that systemd built.
+/// The table value for [`Launch::Launcher`]. Any other value identifies the [`task::sandbox`] that
+/// systemd built.
 const LAUNCHER: u64 = u64::MAX;
 
 static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Others);
 
-/// Frees the table; no hook runs any more.
+/// Frees the table of PID 1's children. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     TASKS.destroy();
 }
@@ -38,7 +39,8 @@ fn mark() -> Option<u64> {
     ptrmap::read(|held| Some(TASKS.get(task.key(), held)?.load(Ordering::Relaxed)))
 }
 
-/// How the running process came from PID 1, if it did.
+/// Returns the launch stage of the running process, if PID 1 started it and its sandbox is
+/// unchanged.
 #[inline]
 pub(crate) fn current() -> Option<Launch> {
     match mark()? {
@@ -47,12 +49,13 @@ pub(crate) fn current() -> Option<Launch> {
     }
 }
 
-/// Whether the running process is PID 1 or one of its launchers.
+/// Whether the running process is PID 1, or a child that still runs systemd's own code.
 pub(crate) fn is_service_manager() -> bool {
     task::is_init() || mark() == Some(LAUNCHER)
 }
 
-/// The running process creates a task. Sleeps.
+/// Marks a new task as a launcher if PID 1 creates it, and otherwise copies its parent's mark.
+/// Sleeps.
 #[inline]
 pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     match task::is_init().then_some(LAUNCHER).or_else(mark) {
@@ -61,8 +64,9 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     }
 }
 
-/// The running task, a launcher, has executed a unit's command and is still in the default zone. Its sandbox stays
-/// trusted, if it has one: the command may be a script that goes on to execute the labelled program.
+/// Ends the launcher stage of a task that has executed a unit's command and stays in the default
+/// zone. Its sandbox remains trusted, because the command may be a script that then executes the
+/// labelled program.
 pub(crate) fn leave(task: TaskRef<'_>) {
     if !task::is_sandboxed() {
         return forget(task);
@@ -74,13 +78,13 @@ pub(crate) fn leave(task: TaskRef<'_>) {
     });
 }
 
-/// It no longer matters where a task came from. Any context.
+/// Removes a task's launch mark. Any context.
 #[inline]
 pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());
 }
 
-/// The table, for a successor.
+/// The table of launch marks, for export to a replacement module.
 pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for AtomicU64 {

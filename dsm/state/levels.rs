@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which flows are recorded. During a change, a flow may get a mix of the old and the new levels; no verdict depends on them.
+//! The recording levels, which select the flows that are recorded. During a change, a flow may see
+//! a mix of old and new levels; no verdict depends on them.
 
 use crate::engine::records::{Level, MAX_ZONE_LEVELS};
 use crate::engine::ScId;
@@ -10,10 +11,12 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
 
 static DEFAULT: AtomicU32 = AtomicU32::new(Level::Flows as u32);
-/// `ScID << 32 | level`, up to the first zero.
+/// The zones that have their own recording level, each as `ScID << 32 | level`. A zero ends the
+/// list.
 static ZONES: [AtomicU64; MAX_ZONE_LEVELS] = [const { AtomicU64::new(0) }; MAX_ZONE_LEVELS];
 
-/// The level of a flow: the highest of its ends that have one, or else the node's. Any context.
+/// Returns a flow's recording level: the higher of its two zones' own levels, or the node's if
+/// neither has one. Any context.
 #[inline]
 pub(crate) fn of(ends: [ScId; 2]) -> Level {
     let zones = ZONES.iter().map(|zone| zone.load(Ordering::Relaxed));
@@ -25,13 +28,14 @@ pub(crate) fn of(ends: [ScId; 2]) -> Level {
     Level::from_number(level).unwrap_or(Level::Flows)
 }
 
-/// Whether no flow is recorded at all.
+/// Whether flow recording is off for the node and for every zone.
 #[inline]
 pub(crate) fn is_off() -> bool {
     DEFAULT.load(Ordering::Relaxed) == Level::Off as u32 && ZONES[0].load(Ordering::Relaxed) == 0
 }
 
-/// Replaces all levels. `zones` holds pairs of a ScID and its level. Process context; sleeps.
+/// Replaces the node's and the zones' recording levels. `zones` holds pairs of a ScID and its
+/// level. Process context; sleeps.
 pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     let pairs = zones.chunks_exact(8).map(|pair| {
         let number = |bytes: Option<&[u8; 4]>| bytes.copied().map_or(0, u32::from_ne_bytes);
@@ -53,12 +57,12 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     for zone in &ZONES {
         zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
     }
-    // Cached verdicts say whether their flows are counted.
+    // Invalidate the cached verdicts, because they also store whether their flows are recorded.
     super::changed();
     Ok(())
 }
 
-/// Passes them on: the node's level, and then the zones'.
+/// Exports the node's recording level, and then the zones', for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     let words: [u64; MAX_ZONE_LEVELS + 1] =
         core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {
@@ -68,7 +72,7 @@ pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LEVELS, &words, &[]);
 }
 
-/// Takes them.
+/// Imports the previous module's recording levels.
 pub(crate) fn import(record: &Record<'_>) {
     let [level] = record.first();
     DEFAULT.store(level as u32, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the module knows: the policy, the nodes and their keys, the ScIDs of tasks and sockets.
-//! State is read in every hook, so reading takes no lock; nothing here decides.
+//! The module's state: the policy, the nodes and their keys, and the ScIDs of tasks and sockets.
+//! Every hook reads it, so reading takes no lock. Access decisions are made in `hooks`, not here.
 #![forbid(unsafe_code)]
 
 pub(crate) mod clock;
@@ -32,31 +32,34 @@ pub(crate) mod verdicts;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Starts at one: what a socket has never remembered carries zero.
+/// The generation counter. It starts at 1, so that a zeroed cache entry is never valid.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
-/// Rises with each change of policy, mode, node map or keys. What is remembered of a decision
-/// carries it and is worth nothing once it has risen. Read before the state that is decided on.
+/// Returns the generation, which increases with each change of policy, mode, node map or keys. A
+/// cached verdict is valid only in its own generation. Read this before the state that a decision
+/// depends on.
 #[inline(always)]
 pub(crate) fn generation() -> u64 {
     GENERATION.load(Ordering::Acquire)
 }
 
-/// Something that decisions depend on has changed. Called after the change has been published.
+/// Starts a new generation, which invalidates all cached verdicts. Call this after publishing a
+/// change that decisions depend on.
 pub(crate) fn changed() {
     GENERATION.fetch_add(1, Ordering::AcqRel);
 }
 
-/// Set when the module is about to go.
+/// Set when the module starts to unload.
 static CLOSING: AtomicBool = AtomicBool::new(false);
 
-/// Nothing is to be set up any more that outlives a hook. Waits until nobody is doing so. Sleeps.
+/// Stops hooks from setting up anything that outlives them, such as label space in sockets, and
+/// waits for those that are doing so. Sleeps.
 pub(crate) fn close() {
     CLOSING.store(true, Ordering::Release);
     crate::sys::sync::ptrmap::synchronize();
 }
 
-/// Whether the module is about to go. To be asked under RCU.
+/// Whether the module has started to unload. The caller must hold the RCU read lock.
 pub(crate) fn is_closing() -> bool {
     CLOSING.load(Ordering::Acquire)
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The networks of the node map. A lookup probes one hash table once for each prefix length in use.
+//! The IP networks in the node map. A lookup probes one hash table once for each prefix length in
+//! use.
 
 use super::snid_map::SnIdMap;
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
@@ -14,24 +15,25 @@ use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// What a network is to its node.
+/// How a network belongs to its node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It belongs to the node, on every node.
+    /// Every node of the cluster knows that the network belongs to this node.
     Routed,
-    /// It exists only inside this node, as its containers' network does.
+    /// The network exists only inside the local node, like a container bridge.
     Private,
-    /// The node reports it, and the server has not accepted it.
+    /// A node reports the network as its own, but the server has not accepted it.
     Unlisted,
 }
 
-/// The address, and the kind with the prefix length.
+/// A network's key: two words of address, and one with the kind and the prefix length.
 type Key = [u64; 3];
 
-/// The owner of each network; none for a private one.
+/// Maps each network to the node that owns it. A private network has `SnId::NONE`.
 static OWNERS: RcuMap<Key, SnId> = RcuMap::empty();
 
-/// The prefix lengths that have been used, for each kind and family. Bit n stands for the length n + 1.
+/// Bitmaps of the prefix lengths that have been used, for each kind of network and IP version. Bit
+/// n stands for the length n + 1.
 static LENGTHS: [[AtomicU64; 2]; 6] = [const { [const { AtomicU64::new(0) }; 2] }; 6];
 
 fn lengths(kind: Kind, address: Address) -> Option<&'static [AtomicU64; 2]> {
@@ -43,7 +45,8 @@ fn key(kind: Kind, address: Address, bits: u8) -> Key {
     [high, low, (kind as u64) << 8 | u64::from(bits)]
 }
 
-/// The owner of the longest prefix of this kind that contains an address. Any context.
+/// Returns the node that owns the most specific network of this kind that contains an address. Any
+/// context.
 pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId> {
     let address = Address::of(address);
     let [low, high] = lengths(kind, address)?
@@ -60,16 +63,16 @@ pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId
     None
 }
 
-/// Networks as `networks-set` passes them, checked.
+/// A validated list of networks from the netlink command `networks-set`.
 pub(crate) struct List(KVVec<(Kind, Address, u8)>);
 
 impl List {
-    /// An empty one.
+    /// Returns an empty list of networks.
     pub(crate) const fn new() -> Self {
         Self(KVVec::new())
     }
 
-    /// Adds the entries of the attribute `attr`.
+    /// Validates and appends the networks in `bytes`. An error names the netlink attribute `attr`.
     pub(crate) fn read(&mut self, kind: Kind, bytes: &[u8], attr: u16) -> Result<(), Refusal> {
         let most = match kind {
             Kind::Routed => MAX_NETWORKS,
@@ -103,7 +106,7 @@ impl List {
     }
 }
 
-/// What commands change.
+/// The write side of the network table, which netlink commands change.
 pub(super) struct Networks {
     owners: Writer<Key, SnId>,
     lists: SnIdMap<List>,
@@ -117,7 +120,8 @@ impl Networks {
         })
     }
 
-    /// Replaces the networks of a node, or the private ones. Returns whether any node has lost one.
+    /// Replaces a node's networks, or the private ones for `SnId::NONE`. Returns whether any node
+    /// has lost a network.
     pub(super) fn set(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
         let mut lost = false;
@@ -140,12 +144,13 @@ impl Networks {
         Ok(self.replace(snid, list) || lost)
     }
 
-    /// Passes on each node's networks as `networks-set` has them. A word says where the unlisted ones begin.
+    /// Exports each node's networks for a module replacement, in the format of `networks-set`. One
+    /// word gives the offset of the unlisted ones.
     pub(super) fn export(&self, sink: &mut Sink) -> Result {
         for (snid, list) in self.lists.iter() {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
             for &(kind, address, bits) in list.0.iter() {
-                // Another node may have taken it.
+                // Skip a network that another node has since taken over.
                 if self
                     .owners
                     .get(key(kind, address, bits))
@@ -174,7 +179,8 @@ impl Networks {
         self.lists.remove(snid);
     }
 
-    /// Removes the entries that are not in the new list, unless another node has taken them. Returns whether there were any.
+    /// Stores a node's new list, and removes its old networks that are not in it, unless another
+    /// node has taken them over. Returns whether any was removed.
     fn replace(&mut self, snid: SnId, new: List) -> bool {
         let Some(list) = self.lists.get_mut(snid) else {
             return false;

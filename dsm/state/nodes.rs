@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The node map: which node an address belongs to, and the keys for packets to and from it.
-//! The packet path only looks up, without lock or allocation; commands build whole new entries,
-//! and nothing becomes visible before all of a change has been allocated.
+//! The node map: which node an address belongs to, and the keys for packets to and from that node.
+//! The packet path only reads it, without locks or allocation. Commands build whole new entries,
+//! and publish nothing until every allocation for the change has succeeded.
 
 pub(crate) mod handover;
 
@@ -31,27 +31,27 @@ use kernel::{
     sync::Arc,
 };
 
-/// Node map, identity and keys; none while the module is not set up.
+/// The node map with this node's identity and keys; `None` before the module is set up.
 pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::NODES, None);
 
-/// Most nodes of a map.
+/// The most nodes that the node map can hold.
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
-/// Most addresses of a node.
+/// The most addresses that one node can have.
 pub(crate) const MOST_ADDRESSES: usize = genl::MOST_ADDRESSES;
 const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
 
-/// All of 127.0.0.0/8 stands under this one.
+/// The key under which all of 127.0.0.0/8 is looked up.
 const LOOPBACK: u32 = 0x7F00_0001;
 
-/// IPv4 addresses, in host order, to nodes: what the packet path reads.
+/// Maps IPv4 addresses, in host byte order, to nodes. The packet path reads it.
 static BY_V4: RcuMap<u32, Arc<Node>> = RcuMap::empty();
-/// IPv6 addresses to nodes.
+/// Maps IPv6 addresses to nodes.
 static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
-/// SnIDs to nodes.
+/// Maps SnIDs to nodes.
 static BY_ID: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// This node's SnID, 0 before enrolment.
 static OWN: AtomicU32 = AtomicU32::new(0);
-/// The nodes that the manager's probes have reached with labels.
+/// The nodes that the manager's labelled probes have reached.
 pub(super) static VERIFIED: SnIdSet = SnIdSet::empty();
 
 struct PairKey {
@@ -59,29 +59,30 @@ struct PairKey {
     key: Secret,
 }
 
-/// A node as the packet path sees it.
+/// A node's SnID and keys, as the packet path reads them.
 pub(crate) struct Node {
     snid: SnId,
-    // Whether the other nodes know the addresses of this entry too.
+    // Whether the other nodes also have this entry's addresses in their node maps.
     listed: bool,
     tx: Option<PairKey>,
     rx: [Option<PairKey>; 2],
 }
 
 impl Node {
-    /// Its id; none only for this node itself before enrolment.
+    /// Returns the node's SnID. It is `SnId::NONE` only for the local node before enrolment.
     #[inline]
     pub(crate) fn snid(&self) -> SnId {
         self.snid
     }
 
-    /// Key epoch (as a label carries it) and pair key to stamp packets to it with.
+    /// Returns the key for labelling packets to this node, with the eight bits of its epoch that a
+    /// label carries.
     #[inline]
     pub(crate) fn tx(&self) -> Option<(u8, &[u8; 16])> {
         self.tx.as_ref().map(|tx| (tx.epoch, tx.key.bytes()))
     }
 
-    /// Pair key to verify its packets of a key epoch with.
+    /// Returns the key that verifies this node's labels of an epoch.
     #[inline]
     pub(crate) fn rx(&self, epoch: u8) -> Option<&[u8; 16]> {
         self.rx
@@ -116,7 +117,8 @@ fn exact<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     .map(|node| &**node)
 }
 
-/// The node of an address. This node's own addresses, its private networks and loopback belong to itself. Any context.
+/// Returns the node that owns an address. The local node owns its interface addresses, its private
+/// networks and loopback. Any context.
 #[inline(always)]
 pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     exact(address, held).or_else(|| by_network(address, held))
@@ -129,25 +131,26 @@ fn by_network<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     by_id(routed.or_else(private)?, held)
 }
 
-/// A node of the map, or this one. Any context.
+/// Looks up a node, which may be the local one, by its SnID. Any context.
 #[inline]
 pub(crate) fn by_id<'a>(snid: SnId, held: &'a Held<'_>) -> Option<&'a Node> {
     BY_ID.get(snid.get(), held).map(|node| &**node)
 }
 
-/// Whether every node knows an address, and so labels its packets to it. Any context.
+/// Whether an address is in every node's map, so that all nodes label their packets to it. Any
+/// context.
 pub(crate) fn is_listed(address: IpAddr, held: &Held<'_>) -> bool {
     exact(address, held).is_some_and(|node| node.listed)
         || networks::owner(Kind::Routed, address, held).is_some()
 }
 
-/// Whether an address is no node's. Any context.
+/// Whether an address belongs to no node. Any context.
 #[inline]
 pub(crate) fn is_unmapped(address: IpAddr, held: &Held<'_>) -> bool {
     !address.is_loopback() && get(address, held).is_none()
 }
 
-/// An entry that is allocated and not visible yet.
+/// A node map entry that is allocated, but not yet published.
 enum Entry {
     V4(Prepared<u32, Arc<Node>>),
     V6(Prepared<[u64; 2], Arc<Node>>),
@@ -163,7 +166,7 @@ impl Entry {
     }
 }
 
-/// What commands change of it.
+/// The write sides of the three lookup tables, which netlink commands change.
 struct Table {
     v4: Writer<u32, Arc<Node>>,
     v6: Writer<[u64; 2], Arc<Node>>,
@@ -194,13 +197,13 @@ impl Table {
     }
 }
 
-/// This node's SnID, none before enrolment. Any context.
+/// Returns this node's SnID, or `SnId::NONE` before enrolment. Any context.
 #[inline]
 pub(crate) fn own() -> SnId {
     SnId::node(OWN.load(Ordering::Relaxed)).unwrap_or(SnId::NONE)
 }
 
-/// This node's cluster, if it has been set. Sleeps.
+/// Returns the ID of this node's cluster, or an error if it has not been set. Sleeps.
 pub(crate) fn cluster() -> Result<[u8; 16], Refusal> {
     MAP.lock()
         .as_ref()
@@ -208,34 +211,35 @@ pub(crate) fn cluster() -> Result<[u8; 16], Refusal> {
         .ok_or(Refusal::NoCluster)
 }
 
-/// A zone on this node.
+/// Pairs a zone's ScID with this node's SnID.
 #[inline(always)]
 pub(crate) fn local(scid: ScId) -> Peer {
     Peer { scid, snid: own() }
 }
 
-/// What is known of a node beyond what packets need.
+/// A node's addresses and keys, from which commands build its entries for the packet path.
 struct Record {
     addresses: KVec<IpAddr>,
     keys: Keys,
 }
 
-/// What `node-set` asks for.
+/// The arguments of the netlink command `node-set`.
 pub(crate) struct NodeSet {
-    /// Node.
+    /// The node to add or change.
     pub(crate) snid: SnId,
-    /// All its addresses, or as before.
+    /// The node's complete list of addresses; `None` keeps the current list.
     pub(crate) addresses: Option<KVec<IpAddr>>,
-    /// A key for packets to it.
+    /// A new key for packets to the node.
     pub(crate) key: Option<Key>,
 }
 
-/// Node map, identity and keys: all that commands change. Lives in `sys::lock`.
+/// The node map with this node's identity and keys, as netlink commands change it. [`MAP`] holds
+/// the only one, under a lock.
 pub(crate) struct Map {
     table: Table,
     networks: Networks,
     nodes: SnIdMap<Record>,
-    /// Addresses of this node's interfaces, and loopback, each once.
+    /// The addresses of this node's interfaces, and loopback, without duplicates.
     local: KVec<IpAddr>,
     snid: SnId,
     cluster: Option<[u8; 16]>,
@@ -249,8 +253,9 @@ fn pair(epoch: u32, secret: &Secret, sender: SnId) -> PairKey {
     }
 }
 
-/// A node's entry: the key to it out of `keys`, those from it derived from our own secrets. Without `keys`, it is the
-/// entry for this node's addresses that are not in the map.
+/// Builds a node's entry for the packet path. Its send key comes from `keys`, and its receive keys
+/// are derived from this node's secrets. Without `keys`, builds the entry for local addresses that
+/// are not in the cluster's map.
 fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     let mut secrets = ring.secrets.iter();
     let mut rx = || secrets.next().map(|key| pair(key.epoch, &key.secret, snid));
@@ -275,7 +280,7 @@ fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     }
 }
 
-/// Entries for some addresses of one node, allocated and not visible yet.
+/// Allocates the table entries for a node's addresses and SnID, without publishing them.
 fn prepare(addresses: &[IpAddr], node: Node, into: &mut KVVec<Entry>) -> Result<(), Refusal> {
     let node = Arc::new(node, GFP_KERNEL)?;
     if !node.snid.is_none() {
@@ -290,7 +295,8 @@ fn prepare(addresses: &[IpAddr], node: Node, into: &mut KVVec<Entry>) -> Result<
     Ok(())
 }
 
-/// Whether one single node can have the address, and no other on another link.
+/// Whether an address can identify one node in the whole cluster: it is not unspecified, loopback,
+/// multicast, IPv6 link-local or IPv4-mapped.
 fn is_unicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
@@ -309,7 +315,7 @@ fn is_unicast(address: IpAddr) -> bool {
 }
 
 impl Map {
-    /// A map that knows loopback and nothing else.
+    /// Creates a node map that contains only the loopback addresses.
     pub(crate) fn new() -> Result<Self> {
         let mut map = Self {
             table: Table {
@@ -332,32 +338,33 @@ impl Map {
         Ok(map)
     }
 
-    /// The cluster, if it has been set.
+    /// Returns the cluster's ID, if it has been set.
     pub(crate) fn cluster(&self) -> Option<&[u8; 16]> {
         self.cluster.as_ref()
     }
 
-    /// Sets the cluster.
+    /// Sets the cluster's ID.
     pub(crate) fn set_cluster(&mut self, cluster: [u8; 16]) {
         self.cluster = Some(cluster);
     }
 
-    /// Nodes in the map.
+    /// Returns the number of nodes in the map.
     pub(crate) fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Wipes this node's receive secrets. What packets are judged by has copies of its own.
+    /// Wipes this node's receive secrets. The packet path keeps its own derived keys.
     pub(crate) fn forget_keys(&mut self) {
         self.ring = Ring::none();
     }
 
-    /// Epoch that is stamped with, 0 if none is.
+    /// Returns the key epoch of outgoing labels, or 0 if none is active.
     pub(crate) fn key_epoch(&self) -> u32 {
         self.ring.active.unwrap_or(0)
     }
 
-    /// Who has an address by the map: not merely by an interface of ours.
+    /// Returns the node that the cluster's map assigns an address to. An address that is only on a
+    /// local interface has none.
     fn owner(&self, address: IpAddr) -> Option<SnId> {
         let snid = self.table.get(address)?.snid;
         self.nodes
@@ -366,7 +373,7 @@ impl Map {
             .map(|_| snid)
     }
 
-    /// Entries for all addresses, as identity and keys now are.
+    /// Allocates new entries for all addresses, with this SnID and key ring.
     fn prepare_all(&self, own: SnId, ring: &Ring) -> Result<KVVec<Entry>, Refusal> {
         let mut all = KVVec::new();
         let mut mine = KVec::new();
@@ -395,7 +402,7 @@ impl Map {
         Ok(())
     }
 
-    /// Gives the node its id. Another id than before makes all keys and the map void: they were
+    /// Sets this node's SnID. A different SnID clears all keys and the node map, because they were
     /// made for the old one.
     pub(crate) fn set_snid(&mut self, snid: SnId) -> Result<(), Refusal> {
         if snid == self.snid {
@@ -424,7 +431,7 @@ impl Map {
         Ok(())
     }
 
-    /// Checks the addresses that a node is to have.
+    /// Checks that a node's new addresses are unicast, distinct, and not owned by another node.
     fn check_addresses(&self, snid: SnId, addresses: &[IpAddr]) -> Result<(), Refusal> {
         for (i, address) in addresses.iter().enumerate() {
             let shown = *address;
@@ -447,7 +454,8 @@ impl Map {
         Ok(())
     }
 
-    /// Adds a node, or changes its addresses or one of its keys; whether it has lost an address.
+    /// Adds a node, or changes its addresses or one of its keys. Returns whether the node has lost
+    /// an address.
     pub(crate) fn set_node(&mut self, request: NodeSet) -> Result<bool, Refusal> {
         let snid = request.snid;
         if request.key.is_some() && snid == self.snid {
@@ -489,7 +497,8 @@ impl Map {
         Ok(lost)
     }
 
-    /// Replaces the networks of a node, or without one the private networks. Returns whether any node has lost one.
+    /// Replaces a node's networks, or the private ones for `SnId::NONE`. Returns whether any node
+    /// has lost a network.
     pub(crate) fn set_networks(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         if !snid.is_none() && self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
@@ -497,7 +506,8 @@ impl Map {
         self.networks.set(snid, list)
     }
 
-    /// The addresses that a node loses; those that are an interface's of ours become our own.
+    /// Returns the addresses to remove when a node keeps only `stay`. One that is on a local
+    /// interface gets an entry for the local node instead.
     fn gone(
         &self,
         snid: SnId,
@@ -523,7 +533,7 @@ impl Map {
         Ok(gone)
     }
 
-    /// Takes a node and its keys out of the map.
+    /// Removes a node and its keys from the map.
     pub(crate) fn delete_node(&mut self, snid: SnId) -> Result<(), Refusal> {
         if self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
@@ -531,7 +541,7 @@ impl Map {
         let mut entries = KVVec::new();
         let gone = self.gone(snid, &[], &mut entries)?;
         if let Some(record) = self.nodes.get_mut(snid) {
-            // In its place, for what is taken out of the tree is a copy.
+            // Wipe the keys in place, because removing the record might drop only a copy of them.
             record.keys = Keys::none();
         }
         self.nodes.remove(snid);
@@ -546,7 +556,7 @@ impl Map {
         Ok(())
     }
 
-    /// The node after `after` in the order of ids.
+    /// Describes the node with the lowest SnID above `after`, for a netlink dump.
     pub(crate) fn next(&mut self, after: u32) -> Option<genl::Node> {
         let (snid, record) = self
             .nodes
@@ -571,7 +581,8 @@ impl Map {
         Some(shown)
     }
 
-    /// Sets this node's receive secret of an epoch, or the epoch to stamp with, or both.
+    /// Sets this node's receive secret for an epoch, activates that epoch for outgoing labels, or
+    /// both.
     pub(crate) fn set_key(
         &mut self,
         epoch: u32,
@@ -602,7 +613,7 @@ impl Map {
         Ok(())
     }
 
-    /// An address came to an interface of this node.
+    /// Records an address that was added to one of this node's interfaces.
     fn add_local(&mut self, address: IpAddr) -> Result<(), Refusal> {
         if self.local.contains(&address) {
             return Ok(());
@@ -617,10 +628,10 @@ impl Map {
         Ok(())
     }
 
-    /// No interface of this node has an address any more.
+    /// Forgets an address that none of this node's interfaces has any more.
     fn remove_local(&mut self, address: IpAddr) {
         if let Some(at) = self.local.iter().position(|local| *local == address) {
-            // The position is a valid one.
+            // Cannot fail: the index was just found in this list.
             let _ = self.local.remove(at);
         }
         if self.owner(address).is_none() {
@@ -635,7 +646,7 @@ impl Drop for Map {
     }
 }
 
-/// Called when an IPv4 address of an interface comes or goes.
+/// Updates the node map when an IPv4 address is added to or removed from a local interface.
 pub(crate) fn on_local_address(address: Ipv4Addr, here: bool) {
     let address = IpAddr::V4(address);
     if !is_unicast(address) {
@@ -662,7 +673,7 @@ fn note_local(map: &mut Map, address: IpAddr) {
     }
 }
 
-/// Called with all IPv6 addresses of this node's interfaces when any has come or gone.
+/// Updates the node map with the full list of local IPv6 addresses, after any of them has changed.
 pub(crate) fn on_local_addresses6(addresses: &[[u8; 16]]) {
     let mut map = MAP.lock();
     let Some(map) = map.as_mut() else {

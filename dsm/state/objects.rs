@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which zone has created a file in a shared place or a System V object, which zones an engine has given a directory, and
-//! which zone has made a file whose mark is not on its disk yet.
+//! Records three facts about files: which zone created a file in a shared directory or a System V
+//! object, which zones a container engine has mounted a directory for, and which zone made a file
+//! whose mark is not on disk yet.
 //!
-//! A file is known by a number that stays the same while the kernel drops and reads its inode, and a System V object by
-//! its address.
+//! A file is identified by a number that stays the same when the kernel evicts and rereads its
+//! inode, and a System V object by its kernel address.
 
 use crate::engine::files::Creator;
 use crate::engine::ScId;
@@ -15,14 +16,14 @@ use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// The kernel's ScID, 0, stands for none.
+/// What is recorded about one file or System V object. In its fields, ScID 0 means no zone.
 #[derive(Default)]
 struct Object {
     creator: AtomicU32,
     user: AtomicU32,
-    /// The zones whose containers were last started with it, newest first.
+    /// The zones whose containers were last started with this file mounted, newest first.
     given: [AtomicU32; 4],
-    /// The device of a file that was given.
+    /// The device of a file that was mounted into a container.
     device: AtomicU32,
     maker: AtomicU32,
 }
@@ -31,12 +32,12 @@ const BUCKETS: usize = 1 << 10;
 
 static OBJECTS: PtrMap<Object, BUCKETS> = PtrMap::new(Size::Others);
 
-/// Frees the table; no hook runs any more.
+/// Frees the table of objects. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     OBJECTS.destroy();
 }
 
-/// Changes an entry, and adds it first if there is none. Any context.
+/// Updates an object's entry, and creates the entry first if needed. Any context.
 fn change(id: u64, change: impl FnOnce(&Object)) {
     ptrmap::read(|held| {
         if OBJECTS.get(id as usize, held).is_none() {
@@ -51,7 +52,7 @@ fn change(id: u64, change: impl FnOnce(&Object)) {
     });
 }
 
-/// Who has created an object. Any context.
+/// Returns the zone that created an object, if that is recorded. Any context.
 pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
     match OBJECTS
         .get(id as usize, held)
@@ -62,7 +63,8 @@ pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
     }
 }
 
-/// Records the creator of an object that has none. Returns whether it is this zone. Any context.
+/// Records a zone as an object's creator, unless it has one. Returns whether the creator is now
+/// this zone. Any context.
 pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     let mut is_set = false;
     change(id, |object| {
@@ -78,8 +80,9 @@ pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     is_set
 }
 
-/// A running process of this user has been moved out of `default`. What `default` has created for that user now counts
-/// as older than the policy, so the process can adopt its own. Sleeps.
+/// Forgets `default` as the creator of this user's objects, after one of the user's running
+/// processes has been moved to a zone. The objects then count as older than the policy, so the
+/// process can claim its own. Sleeps.
 pub(crate) fn release_defaults(user: u32) {
     for bucket in 0..BUCKETS {
         OBJECTS.with_bucket(bucket, |_, object| {
@@ -95,9 +98,11 @@ pub(crate) fn release_defaults(user: u32) {
     }
 }
 
-/// The zones into whose containers an engine has mounted a file, or the kernel in place of none. Any context.
+/// Returns the zones into whose containers an engine has mounted a file. Unused slots hold
+/// `ScId::KERNEL`. Any context.
 pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
-    // A FUSE server chooses its inodes' numbers. Records of handover version 3 have no device.
+    // Compare the device too, because a FUSE server chooses its own inode numbers. Records from
+    // handover version 3 have device 0.
     let object = OBJECTS
         .get(inode.id as usize, held)
         .filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
@@ -109,7 +114,7 @@ pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
     })
 }
 
-/// Adds a zone to those. Any context.
+/// Records that an engine has mounted a file into a container of this zone. Any context.
 pub(crate) fn give(inode: &Inode, zone: ScId) {
     change(inode.id, |object| {
         object.device.store(inode.device, Ordering::Relaxed);
@@ -123,7 +128,8 @@ pub(crate) fn give(inode: &Inode, zone: ScId) {
     });
 }
 
-/// A file system is gone, and the next one may get its device and its inodes' numbers. Sleeps.
+/// Forgets which files of an unmounted file system were mounted into containers, because the next
+/// file system may reuse its device and inode numbers. Sleeps.
 pub(crate) fn forget_device(device: u32) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
     let choose = |key: &ptrmap::Object<'_>, object: &Object| {
@@ -132,7 +138,8 @@ pub(crate) fn forget_device(device: u32) {
     OBJECTS.pick(0..BUCKETS, choose, |key| forget(key as u64));
 }
 
-/// A confined zone makes or moves a file that could lend it another process's rights. Any context.
+/// Records that a confined zone has made or moved a link, set-id program or device node, and
+/// schedules the mark to be written to the file. Any context.
 pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) {
     if file.has_marks() {
         change(id, |object| object.maker.store(zone.0, Ordering::Relaxed));
@@ -140,7 +147,7 @@ pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) 
     }
 }
 
-/// That is now on the file's disk. Any context.
+/// Drops a file's entry once its mark is on disk, unless the entry holds other facts. Any context.
 pub(crate) fn marked(id: u64) {
     let is_unused = |object: &Object| {
         [&object.creator, &object.given[0]]
@@ -150,9 +157,11 @@ pub(crate) fn marked(id: u64) {
     OBJECTS.remove_if(id as usize, is_unused);
 }
 
-/// The confined zone that has made a file; the kernel if none has, and `None` if its file system cannot tell. Sleeps.
+/// Returns the confined zone that made a file, `ScId::KERNEL` if none did, or `None` if the file
+/// system cannot tell. Sleeps.
 pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
-    // In this order, because the record is dropped after the mark is written.
+    // Read the table before the mark on disk, because the entry is dropped after the mark is
+    // written.
     let recorded = ptrmap::read(|held| {
         Some(
             OBJECTS
@@ -167,13 +176,13 @@ pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
         .map(ScId)
 }
 
-/// An object is gone. Any context.
+/// Removes the entry of an object that no longer exists. Any context.
 #[inline]
 pub(crate) fn forget(id: u64) {
     OBJECTS.remove(id as usize);
 }
 
-/// The table, for a successor.
+/// The table of objects, for export to a replacement module.
 pub(crate) static TABLE: &dyn Table = &OBJECTS;
 
 impl Entry for Object {

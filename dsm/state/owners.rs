@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Whose something is that the kernel uses later, from wherever it is then: a file's readiness that
-//! somebody asked to be told of by signals (`F_SETOWN`), and credentials, with which the kernel acts in
-//! the name of whoever made them. What has no entry is older than the module, or the default zone's.
+//! Records the owning zone of objects that the kernel uses later in another context: files with I/O
+//! signals (`F_SETOWN`), and credentials, with which the kernel acts for their creator. An object
+//! without an entry belongs to the default zone, or is older than the module.
 
 use crate::engine::ScId;
 use crate::sys::handover::{kind, Entry, Record, Sink, Table};
@@ -11,24 +11,25 @@ use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use kernel::prelude::*;
 
-/// The zones of a kind of object, by the object's address.
+/// Maps the kernel address of an object to the zone that owns it.
 pub(crate) struct Owners<const BUCKETS: usize> {
     zones: PtrMap<AtomicU32, BUCKETS>,
-    // The object whose entry could not be allocated, or `NONE`, or `MANY`: then no missing entry means the default zone.
+    // The object whose entry could not be allocated, `NONE`, or `MANY`. With `MANY`, a missing
+    // entry no longer implies the default zone.
     lost: AtomicUsize,
-    // What the objects stand for, in the log.
+    // What log messages call these objects.
     name: &'static str,
 }
 
 const NONE: usize = 0;
 const MANY: usize = 1;
 
-/// Files, by who asked for their signals.
+/// Maps each file to the zone that requested its I/O signals.
 pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new("I/O signals (F_SETOWN)");
-/// Credentials, by who made them.
+/// Maps credentials to the zone that created them.
 pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new("credentials");
 
-/// Frees the tables; no hook runs any more.
+/// Frees both tables of owners. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     CREDS.zones.destroy();
     FILES.zones.destroy();
@@ -48,7 +49,7 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         lost == MANY || lost == object
     }
 
-    /// It is this zone's; fails if that cannot be kept.
+    /// Records a zone as an object's owner. Fails if memory is short.
     pub(crate) fn try_set(&self, object: usize, scid: ScId, context: Context) -> Result {
         let known = ptrmap::read(|held| match self.zones.get(object, held) {
             Some(zone) => {
@@ -64,7 +65,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
             .insert(object, context, || AtomicU32::new(scid.0))
     }
 
-    /// It is this zone's. Any context.
+    /// Records a zone as an object's owner. If memory is short, marks the owner as lost and logs an
+    /// error. Any context.
     pub(crate) fn set(&self, object: usize, scid: ScId) {
         if self.try_set(object, scid, Context::Atomic).is_ok() || self.is_lost(object) {
             return;
@@ -82,7 +84,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         pr_err!("out of memory: {} of {scope} may have no known zone, and be denied: restart a program that fails\n", self.name);
     }
 
-    /// Whose it is; `None` if that is not known. Any context.
+    /// Returns the zone that owns an object; `None` if the owner was lost for lack of memory. Any
+    /// context.
     pub(crate) fn get(&self, object: usize, held: &Held<'_>) -> Option<ScId> {
         match self.zones.get(object, held) {
             Some(zone) => Some(ScId(zone.load(Ordering::Relaxed))),
@@ -91,12 +94,12 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         }
     }
 
-    /// It is no more. Any context.
+    /// Removes the entry of an object that is being freed. Any context.
     #[inline]
     pub(crate) fn forget(&self, object: usize) {
         self.zones.remove(object);
         if self.lost.load(Ordering::Relaxed) == object {
-            // It fails if another entry has been lost meanwhile.
+            // The exchange fails, as it should, if another object's owner has been lost meanwhile.
             let _ = self
                 .lost
                 .compare_exchange(object, NONE, Ordering::Relaxed, Ordering::Relaxed);
@@ -104,9 +107,9 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
     }
 }
 
-/// The files' table, for a successor.
+/// The owners of files' I/O signals, for export to a replacement module.
 pub(crate) static FILE_TABLE: &dyn Table = &FILES.zones;
-/// The credentials' table, for a successor.
+/// The owners of credentials, for export to a replacement module.
 pub(crate) static CRED_TABLE: &dyn Table = &CREDS.zones;
 
 impl Entry for AtomicU32 {
@@ -120,7 +123,7 @@ impl Entry for AtomicU32 {
     }
 }
 
-/// Passes on which entries the tables have lost.
+/// Exports which objects have lost their owner, for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(
         kind::LOST_OWNERS,
@@ -129,7 +132,7 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Takes that.
+/// Imports from the previous module which objects have lost their owner.
 pub(crate) fn import(record: &Record<'_>) {
     let [files, creds] = record.first();
     FILES.lost.store(files as usize, Ordering::Relaxed);

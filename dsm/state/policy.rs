@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The policy in force. Readers ask it under RCU, without lock or allocation; a new one takes its
-//! place as a whole, after everything about it has been verified, or not at all.
+//! The active policy. Hooks read it under RCU, without locks or allocation. A new policy replaces
+//! it atomically, and only after it has been fully verified.
 
 use super::{files, nodes, signers};
 use crate::engine::{release::Release, Image, Mode, Moment, Phase, Policy, PolicyMeta, ScId, SnId};
@@ -13,18 +13,22 @@ use crate::sys::{clock, hosts, params, revoke::Stay, transit};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// What keeps the module loaded while the active policy forbids unloading.
+/// Serializes policy changes, and holds the reference that keeps the module loaded while the active
+/// policy forbids unloading.
 static INSTALL: Guarded<lock::INSTALL, Option<Stay>> = Guarded::new(&lock::INSTALL, None);
 
-/// The SnID that a release must name: the node's when unloading became forbidden, or else its first one afterwards. Root
-/// can change the node's SnID, but not this. 0 for none; written under [`INSTALL`].
+/// The SnID that a release file must name: the node's SnID when unloading became forbidden, or else
+/// its first one afterwards. Root can change the node's SnID, but not this one. 0 means none.
+/// Written under [`INSTALL`].
 static PINNED_SNID: AtomicU32 = AtomicU32::new(0);
-/// In [`PINNED_SNID`]: a predecessor has not passed it on.
+/// The value of [`PINNED_SNID`] if the previous module did not export one.
 const UNPINNED: u32 = u32::MAX;
 
+/// The active policy's image, with its metadata and epoch.
+///
 /// # Invariants
 ///
-/// `meta` is what validation learned of `image`.
+/// `meta` is the result of validating `image`.
 struct InForce {
     image: KVVec<u8>,
     meta: PolicyMeta,
@@ -32,20 +36,21 @@ struct InForce {
 }
 
 static IN_FORCE: RcuCell<InForce> = RcuCell::empty();
-/// Installations since the module was loaded. Written after the policy that it counts.
+/// The number of policies installed since the module was loaded. Written after the new policy is
+/// published.
 static EPOCH: AtomicU64 = AtomicU64::new(0);
 
-/// When it is, for the rules that hold for a time only. Taken with each policy and when the clock says so, never where a
-/// packet passes: a verdict that is remembered is as good as one of its generation.
+/// The time against which time-limited rules are evaluated. It is updated with each policy and by
+/// the timer, never on the packet path, so a cached verdict stays right for its whole generation.
 static TIME: AtomicU64 = AtomicU64::new(0);
 
-/// The phase of the node's life, by its number.
+/// The number of the node's current phase, to which rules can be limited.
 static PHASE: AtomicU32 = AtomicU32::new(Phase::Execution.number());
 
-/// Whether TCP connections are labelled by their handshakes. Not without a policy.
+/// Whether TCP connections are labelled only in their handshakes. False without a policy.
 static HANDSHAKE: AtomicBool = AtomicBool::new(false);
 
-/// Whether the label of a TCP connection is in its handshake only; otherwise it is in every segment.
+/// Whether a TCP connection is labelled only in its handshake, rather than in every segment.
 #[inline(always)]
 pub(crate) fn handshake() -> bool {
     HANDSHAKE.load(Ordering::Relaxed)
@@ -61,14 +66,14 @@ pub(crate) fn kernel_as_default() -> bool {
 
 static HAS_HOST_NAMES: AtomicBool = AtomicBool::new(false);
 
-/// Whether a rule has `names`.
+/// Whether any rule of the active policy matches hosts by name.
 #[inline(always)]
 pub(crate) fn has_host_names() -> bool {
     HAS_HOST_NAMES.load(Ordering::Relaxed)
 }
 
-/// Shows the policy in force, if there is one, and its epoch to `f`. A verdict may be kept with
-/// that epoch for as long as [`epoch`] says the same. Any context; `f` must not sleep.
+/// Calls `f` with the active policy, if any, and its epoch. A verdict remains valid while [`epoch`]
+/// returns that value. Any context; `f` must not sleep.
 #[inline]
 pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
     IN_FORCE.with(|in_force| match in_force {
@@ -80,14 +85,15 @@ pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
     })
 }
 
-/// The policy in force, if there is one. Any context.
+/// Returns the active policy, if there is one. Any context.
 #[inline(always)]
 pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     let in_force = IN_FORCE.get(held)?;
     Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
 }
 
-/// The ScID of an owner's socket on a local port: the port's label, or else the owner's.
+/// Returns the ScID under which rules see a socket: the label of its local port, or else its
+/// owner's ScID.
 #[inline(always)]
 pub(crate) fn socket_scid(
     policy: Option<&Policy<'_>>,
@@ -102,7 +108,7 @@ pub(crate) fn socket_scid(
         .map_or(owner, |(scid, _rule)| scid)
 }
 
-/// What the conditions of rules are held against.
+/// Returns the phase and time against which the conditions of rules are evaluated.
 #[inline]
 pub(crate) fn moment() -> Moment {
     Moment {
@@ -111,13 +117,13 @@ pub(crate) fn moment() -> Moment {
     }
 }
 
-/// The phase of the node's life. Any context.
+/// Returns the node's current phase, to which rules can be limited. Any context.
 #[inline]
 pub(crate) fn phase() -> Phase {
     Phase::from_number(PHASE.load(Ordering::Relaxed)).unwrap_or(Phase::Execution)
 }
 
-/// Sets it; whether it was another one. Process context.
+/// Sets the node's phase. Returns true if it has changed. Process context.
 pub(crate) fn set_phase(phase: Phase) -> bool {
     let _install = INSTALL.lock();
     let differs = PHASE.swap(phase.number(), Ordering::Relaxed) != phase.number();
@@ -128,7 +134,8 @@ pub(crate) fn set_phase(phase: Phase) -> bool {
     differs
 }
 
-/// Takes the time. Whether a rule holds no longer for that, or again, as the clock was set back. Process context.
+/// Stores the time. Returns true if a rule expired, or became valid again because the clock was set
+/// back. Process context.
 pub(crate) fn refresh_clock() -> bool {
     let _install = INSTALL.lock();
     let now = clock::now();
@@ -143,13 +150,14 @@ pub(crate) fn refresh_clock() -> bool {
     differs
 }
 
-/// The epoch of the policy in force, 0 without one. Any context.
+/// Returns the active policy's epoch, which counts installations; 0 without a policy. Any context.
 #[inline]
 pub(crate) fn epoch() -> u64 {
     EPOCH.load(Ordering::Acquire)
 }
 
-/// What this node does with a refusal now. Any context.
+/// Returns the node's mode, which says whether denials are enforced, only logged, or not made at
+/// all. Any context.
 #[inline]
 pub(crate) fn mode() -> Mode {
     with(|policy, _| match policy {
@@ -159,12 +167,13 @@ pub(crate) fn mode() -> Mode {
     })
 }
 
-/// Version of the policy in force, 0 without one and for a boot policy. Any context.
+/// Returns the active policy's version; 0 without a policy and for a boot policy. Any context.
 pub(crate) fn version() -> u64 {
     with(|policy, _| policy.map_or(0, |policy| policy.meta().version()))
 }
 
-/// Verifies an image and puts it in force; returns its version. May take seconds on a large one.
+/// Verifies a signed policy image and activates it. Returns its version. A large image may take
+/// seconds.
 pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal> {
     let signers = signers::SIGNERS.lock();
     let trusted = signers.as_ref().ok_or(Refusal::NoAnchor)?;
@@ -173,7 +182,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     if meta.enforcing() && meta.has_programs() && !crate::sys::measure::is_available() {
         return Err(Refusal::NoIma);
     }
-    // From the comparison with what is in force to the swap nobody else may install.
+    // Hold the lock from the version check to the swap, so that no other policy is installed in
+    // between.
     let mut stay = INSTALL.lock();
     if *meta.cluster() != nodes::cluster()? {
         return Err(Refusal::OtherCluster {
@@ -181,7 +191,7 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         });
     }
     let in_force = version();
-    // A boot policy has version 0, and can only be the first.
+    // A boot policy has version 0, and is accepted only as the first policy.
     let is_boot_policy = meta.version() == 0 && epoch() == 0;
     if meta.version() <= in_force && !is_boot_policy {
         return Err(Refusal::VersionNotRising {
@@ -201,7 +211,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     activate(image, meta, epoch() + 1, &mut stay)
 }
 
-/// Pins a new SnID, if the node had none. A boot policy is installed before the node gets one.
+/// Pins this SnID as the one that a release file must name, unless one is already pinned. A boot
+/// policy is installed before the node has an SnID.
 pub(crate) fn pin_first_snid(snid: SnId) {
     let _install = INSTALL.lock();
     if PINNED_SNID.load(Ordering::Relaxed) == 0 {
@@ -209,7 +220,8 @@ pub(crate) fn pin_first_snid(snid: SnId) {
     }
 }
 
-/// Verifies this node's release, and allows unloading until the next policy or replacement. The policy stays active.
+/// Verifies this node's release file, and allows unloading the module until the next policy or
+/// replacement. The policy stays active.
 pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let release = Release::parse(bytes).map_err(|error| Refusal::Release { error })?;
     let signers = signers::SIGNERS.lock();
@@ -217,7 +229,7 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let mut stay = INSTALL.lock();
     let cluster = nodes::cluster()?;
     let snid = match PINNED_SNID.load(Ordering::Relaxed) {
-        // Nothing is at stake while root can unload the module anyway.
+        // Accept the node's current SnID too while root can unload the module anyway.
         pinned if stay.is_none() && pinned != release.snid.get() => nodes::own().get(),
         UNPINNED => return Err(Refusal::SnidUnpinned),
         pinned => pinned,
@@ -225,7 +237,8 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     if snid == 0 {
         return Err(Refusal::NoSnid);
     }
-    // A boot policy has version 0, under which every old release would be valid.
+    // Use the minimum version too: a boot policy has version 0, under which every old release file
+    // would be valid.
     release
         .check(&cluster, snid, version().max(params::min_version()))
         .map_err(|error| Refusal::Release { error })?;
@@ -244,10 +257,12 @@ fn validate(image: &[u8]) -> Result<PolicyMeta, Refusal> {
     Ok(image.meta())
 }
 
-/// Passes on the phase, the pinned SnID, and the active policy with its epoch. Without one, the record has no bytes.
+/// Exports the phase, the pinned SnID, and the active policy with its epoch, for a module
+/// replacement. Without a policy, the record has no bytes.
 pub(crate) fn export(sink: &mut Sink) {
     let mut image = KVVec::new();
-    // The successor sleeps, which a reader must not. Commands are frozen, so both reads find the same policy.
+    // Copy the image, because the importing module sleeps, which an RCU reader must not. Commands
+    // are frozen, so both reads see the same policy.
     let len = IN_FORCE.with(|active| active.map_or(0, |active| active.image.len()));
     if image.resize(len, 0, GFP_KERNEL).is_err() {
         return sink.fail(ENOMEM);
@@ -269,11 +284,13 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Takes them. The predecessor has verified the signatures.
+/// Imports the previous module's phase, pinned SnID and policy. That module has already verified
+/// the signatures.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     let [phase, epoch] = record.first();
     PHASE.store(phase as u32, Ordering::Relaxed);
-    // Root may have changed the SnID under a predecessor that pins none. The node's identity has been imported before.
+    // If the previous module pinned no SnID, root may have changed it, so the current one is not
+    // trusted. The node's identity has already been imported.
     let pinned = match record.words.get(2) {
         Some(pinned) => *pinned as u32,
         None if nodes::own().is_none() => 0,
@@ -289,7 +306,8 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     activate(image, meta, epoch, &mut INSTALL.lock()).map(drop)
 }
 
-/// A successor enforces the policy, or this module has failed to load.
+/// Allows the module to be unloaded, because a replacement now enforces the policy or loading has
+/// failed.
 pub(crate) fn allow_unloading() {
     *INSTALL.lock() = None;
 }
@@ -301,22 +319,24 @@ fn activate(
     epoch: u64,
     stay: &mut Option<Stay>,
 ) -> Result<u64, Refusal> {
-    // With `hooks_only`, nothing would unregister these hooks at unload.
+    // With `hooks_only`, nothing would unregister the encryption hooks at unload, so do not
+    // register them.
     if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
     }
     let stays = !meta.unload() && !params::unload();
     if stays && stay.is_none() {
-        // None if the module is on its way out already: nothing keeps it then.
+        // This is `None` if the module is already being unloaded, which cannot be stopped.
         *stay = Stay::new();
     }
-    // INVARIANT: `meta` is of this very image, which nobody can change any more.
+    // INVARIANT: `meta` comes from validating this image, which can no longer change.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
-    // The last step that can fail.
+    // Activating the file rules is the last step that can fail.
     files::activate(&Policy::from_validated(&next.image, &next.meta))
         .map_err(|_| Refusal::NoMemory)?;
     TIME.store(clock::now(), Ordering::Relaxed);
-    // First, because the next statement waits for a grace period in which the new policy applies.
+    // Set the host-name flags first: replacing the policy waits for an RCU grace period, during
+    // which the new policy already applies.
     HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);
     hosts::watch(meta.watches_dns());
     IN_FORCE.replace(Some(next));
@@ -338,7 +358,7 @@ fn activate(
     Ok(meta.version())
 }
 
-/// Refuses a cluster that contradicts the policy in force.
+/// Rejects a cluster ID that differs from the active policy's.
 pub(crate) fn check_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
     let clash = with(|policy, _| policy.is_some_and(|policy| policy.meta().cluster() != cluster));
     if clash {
@@ -348,7 +368,7 @@ pub(crate) fn check_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
     }
 }
 
-/// Sets the node's cluster.
+/// Sets the node's cluster ID, unless the active policy names another.
 pub(crate) fn set_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
     let _install = INSTALL.lock();
     check_cluster(cluster)?;
@@ -358,7 +378,7 @@ pub(crate) fn set_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Drops the policy; for unloading, when nothing asks any more.
+/// Drops the policy. Called at unload, after all hooks have stopped.
 pub(crate) fn clear() {
     allow_unloading();
     HANDSHAKE.store(false, Ordering::Relaxed);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The key that signs programs (docs/integrations/programs.md). It is set when the module is loaded, and never changes.
+//! The public key that verifies signed programs (docs/integrations/programs.md). It is set when the
+//! module is loaded, and never changes.
 
 use crate::engine::signers::brings_certificates;
 use crate::sys::handover::{kind, Sink};
@@ -8,11 +9,11 @@ use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::{cms, errors};
 use kernel::prelude::*;
 
-/// The key, and its certificate for a successor.
+/// The program signer's key, and its certificate for export to a replacement module.
 static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> =
     Guarded::new(&lock::PROGRAMS, None);
 
-/// Sets the key from an X.509 certificate in DER.
+/// Sets the program signer's key from an X.509 certificate in DER.
 pub(crate) fn set(certificate: &[u8]) -> Result {
     let mut copy = KVec::new();
     copy.extend_from_slice(certificate, GFP_KERNEL)?;
@@ -20,9 +21,10 @@ pub(crate) fn set(certificate: &[u8]) -> Result {
     Ok(())
 }
 
-/// Verifies a detached CMS signature. Sleeps.
+/// Verifies a detached CMS signature with the program signer's key. Sleeps.
 pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
-    // The kernel would trust a certificate in the message that the key has issued.
+    // Reject a signature that includes certificates: the kernel would trust any that the key has
+    // issued.
     if brings_certificates(signature) != Some(false) {
         return Err(errors::bad_message());
     }
@@ -34,12 +36,12 @@ pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
         .verify(data, signature)
 }
 
-/// Drops the key, when no hook and no command runs any more.
+/// Drops the program signer's key. Called at unload, after all hooks and commands have stopped.
 pub(crate) fn clear() {
     *SIGNER.lock() = None;
 }
 
-/// Passes the certificate on.
+/// Exports the program signer's certificate for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     if let Some((_, certificate)) = SIGNER.lock().as_ref() {
         sink.put(kind::PROGRAM_SIGNER, &[], certificate);

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the module has counted since the manager last asked: flows, rules, ports and processes.
+//! The flows, used rules, ports and processes that the module has recorded since the manager last
+//! collected them.
 //!
-//! There are two sets of tables. Hooks add to one under the RCU read lock. [`take`] switches to the other, waits for a
-//! grace period and empties the first, so every count is either reported once or reported as lost.
+//! There are two sets of tables. Hooks add to one under the RCU read lock. [`take`] switches to the
+//! other, waits for a grace period and drains the first, so every count is either reported once or
+//! reported as lost.
 
 use crate::engine::counting::{self, BusyCounts, Counts, Lane, LANES};
 use crate::engine::outside::Address;
@@ -15,12 +17,13 @@ use crate::sys::{count, prf};
 use core::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// Seconds after which what is still active is recorded again.
+/// The length of a recording period in seconds. Flows and processes that are still active are
+/// recorded again in each period.
 const PERIOD_SECONDS: u64 = 60;
 
 type Flows = BusyCounts<4096, 6>;
 
-// Four tables of flows, so that a flood of one kind displaces no other.
+// There are four flow tables, so that a flood of one kind cannot displace the others.
 const ALLOWED: usize = 0;
 const ALLOWED_WITH_ADDRESS: usize = 1;
 const REFUSED_FROM_ZONES: usize = 2;
@@ -31,32 +34,33 @@ struct Tables {
     rules: Counts<4096, 2>,
     ports: Counts<16384, 1>,
     processes: Counts<512, { process::WORDS }>,
-    // Flows and details that had no room.
+    // The numbers of flows and of other records that were lost because a table was full.
     lost: [Lane<[AtomicU64; 2]>; LANES],
 }
 
 static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
-/// Its lowest bit selects the set that hooks add to. No [`Ticket`] is valid at 0.
+/// Counts the switches between the two sets of tables. Its lowest bit selects the set that hooks
+/// add to. It starts at 1, so that [`Ticket::NONE`] is never valid.
 static SWITCHES: AtomicU64 = AtomicU64::new(1);
 static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static PERIOD: AtomicU16 = AtomicU16::new(0);
-/// When the period began, in seconds since 1970; 0 before the first [`take`].
+/// When the current recording period began, in seconds since 1970; 0 before the first [`take`].
 static PERIOD_START: AtomicU64 = AtomicU64::new(0);
 
-/// Draws the seed of the hash; before any hook runs.
+/// Seeds the record tables' hash with random numbers. Called before any hook runs.
 pub(crate) fn init() {
     for word in &SEED {
         word.store(prf::random(), Ordering::Relaxed);
     }
 }
 
-/// The number of the current period.
+/// Returns the number of the current recording period.
 #[inline(always)]
 pub(crate) fn period() -> u16 {
     PERIOD.load(Ordering::Relaxed)
 }
 
-/// The hash of a key.
+/// Hashes a record's key with the module's random seed.
 #[inline(always)]
 pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
     counting::hash(
@@ -68,35 +72,36 @@ pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
 #[inline(always)]
 fn active<'a>(_held: &'a Held<'_>) -> (&'a Tables, u64) {
     let switches = SWITCHES.load(Ordering::Acquire);
-    // The index is below the number of sets.
+    // Cannot panic: the index is reduced modulo the number of sets.
     (&TABLES[switches as usize % 2], switches)
 }
 
-/// Where the flows of a key are counted, until the manager takes the records: the number of switches, a table and a slot.
+/// A handle to a flow record's counter, valid until the manager next collects the records. It
+/// encodes the number of switches, a table and a slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ticket(pub(super) u64);
 
 impl Ticket {
-    /// Each flow needs [`add_flow`].
+    /// No counter is known, so each flow must go through [`add_flow`].
     pub(crate) const NONE: Self = Self(0);
-    /// The flows are not recorded.
+    /// The ticket for flows that the recording level leaves out.
     pub(crate) const UNRECORDED: Self = Self(1);
 
-    /// Its counter, if it is valid. Any context.
+    /// Returns the ticket's counter; `None` if the ticket has expired. Any context.
     #[inline(always)]
     pub(crate) fn counter<'a>(self, held: &'a Held<'_>) -> Option<Counter<'a>> {
         let (tables, switches) = active(held);
-        // The index is below the number of tables.
+        // Cannot panic: the index is reduced modulo the number of tables.
         let flows = (self.0 >> 18 == switches).then(|| &tables.flows[(self.0 >> 16) as usize % 4]);
         (flows.is_some() || self == Self::UNRECORDED).then_some(Counter(flows, self.0 as u16))
     }
 }
 
-/// The count of a key that has been recorded.
+/// The counter of an existing flow record.
 pub(crate) struct Counter<'a>(Option<&'a Flows>, u16);
 
 impl Counter<'_> {
-    /// Counts a flow if it is new.
+    /// Increments the record's counter if the flow is new.
     #[inline(always)]
     pub(crate) fn add(self, is_new: Option<bool>) {
         if let (Some(flows), Some(true)) = (self.0, is_new) {
@@ -105,7 +110,8 @@ impl Counter<'_> {
     }
 }
 
-/// Records a flow, and counts it if it is new. Any context.
+/// Records a flow, and counts it if it is new. Returns a ticket for the record's counter. Any
+/// context.
 pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
     let (tables, switches) = active(held);
     let add = |table: usize, key: &FlowKey| {
@@ -122,7 +128,8 @@ pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
         ..*key
     };
     let ticket = match key.verdict {
-        // Without room for the address, the count of the zones is still right.
+        // If the table with addresses is full, record the flow without its address, so that the
+        // count between the zones stays right.
         Verdict::Allowed if key.address != plain.address => {
             add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain))
         }
@@ -136,18 +143,18 @@ pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
     })
 }
 
-/// Records that a rule has decided something. Any context.
+/// Records that a rule of this policy version was used in a decision. Any context.
 pub(crate) fn add_rule(policy_version: u64, rule: u32) {
     ptrmap::read(|held| add_detail(held, |tables| &tables.rules, &[policy_version, rule.into()]));
 }
 
-/// Records that a process uses a local port. Returns whether there was room. Any context.
+/// Records that a process uses a local port. Returns false if the table is full. Any context.
 pub(crate) fn add_port(pid: u32, protocol: u8, port: u16, held: &Held<'_>) -> bool {
     let word = u64::from(pid) << 32 | u64::from(protocol) << 16 | u64::from(port);
     add_detail(held, |tables| &tables.ports, &[word])
 }
 
-/// Records a process. Returns whether there was room. Any context.
+/// Records a process's description. Returns false if the table is full. Any context.
 pub(crate) fn add_process(words: &[u64; process::WORDS], held: &Held<'_>) -> bool {
     add_detail(held, |tables| &tables.processes, words)
 }
@@ -166,7 +173,7 @@ fn add_detail<const SLOTS: usize, const WORDS: usize>(
     is_added
 }
 
-/// Appends a record to a reply, whole or not at all.
+/// Appends a record to a netlink reply. If memory is short, appends no part of it.
 pub(crate) fn push(reply: &mut KVVec<u64>, kind: u32, [words, more]: [&[u64]; 2]) -> Result {
     let len = words.len() + more.len();
     reply.reserve(1 + len, GFP_KERNEL)?;
@@ -175,7 +182,8 @@ pub(crate) fn push(reply: &mut KVVec<u64>, kind: u32, [words, more]: [&[u64]; 2]
     Ok(reply.extend_from_slice(more, GFP_KERNEL)?)
 }
 
-/// Removes the records and returns them. `now` is in seconds. Process context; sleeps.
+/// Removes all records and returns them for the manager. Starts a new recording period if one is
+/// due. `now` is in seconds. Process context; sleeps.
 pub(crate) fn take(now: u64) -> KVVec<u64> {
     let _one = lock::RECORDS.lock();
     let start = PERIOD_START.load(Ordering::Relaxed);
@@ -183,7 +191,8 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
         PERIOD_START.store(now, Ordering::Relaxed);
         if start != 0 {
             PERIOD.fetch_add(1, Ordering::Relaxed);
-            // Whatever is still active misses the caches once, and is recorded again.
+            // Invalidate the caches, so that each active flow takes the general path once and is
+            // recorded again.
             super::changed();
         }
     }
@@ -193,7 +202,7 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
     }
     let full = SWITCHES.fetch_add(1, Ordering::AcqRel) as usize % 2;
     ptrmap::wait_for_readers();
-    // Without memory, the rest stays for a later call.
+    // If memory is short, the remaining records stay for a later call.
     let _ = TABLES.get(full).map(|tables| tables.drain(&mut reply));
     reply
 }
@@ -210,7 +219,7 @@ impl Tables {
     }
 
     fn lose(&self, is_flow: bool) {
-        // The index is below the number of lanes.
+        // Cannot panic: the index is reduced modulo the number of lanes.
         let [flows, details] = &self.lost[count::processor() % LANES].0;
         if is_flow { flows } else { details }.fetch_add(1, Ordering::Relaxed);
     }
@@ -232,7 +241,7 @@ impl Tables {
             && self.lost() == [0; 2]
     }
 
-    /// No hook may use these tables meanwhile.
+    /// Moves all records into a netlink reply. No hook may use these tables meanwhile.
     fn drain(&self, reply: &mut KVVec<u64>) -> Result {
         for table in &self.flows {
             table.drain(|key, count| push(reply, kind::FLOW, [key, &[count]]))?;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Whose policies this kernel takes. It begins with the anchor, one certificate that is taken once and stays until
-//! rmmod; each change since is a set of signers that those in force have signed. Nobody else can change it, root
-//! included, but by loading the module anew.
+//! The signers whose policies this module accepts. Trust starts from the anchor, a certificate that
+//! is set once and stays until the module is unloaded. Each later set of signers must be signed by
+//! the current one. Even root cannot change them in any other way, short of reloading the module.
 
 use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
@@ -16,41 +16,44 @@ use kernel::{
     prelude::*,
 };
 
-/// Who signs policies; none without an anchor.
+/// The current policy signers; `None` until the anchor is set.
 pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
     Guarded::new(&lock::SIGNERS, None);
 
-/// Longest certificate that is taken for an anchor.
+/// The maximum size of the anchor certificate, in bytes.
 const MOST_ANCHOR: usize = 64 << 10;
 
-/// Whether there are signers; and how often they have changed. Written under the lock, after what they tell of.
+/// Whether the anchor is set, and how often the signers have changed, for readers without the lock.
+/// Both are written under the lock, after the change itself.
 static ANCHORED: AtomicBool = AtomicBool::new(false);
 static VERSION: AtomicU64 = AtomicU64::new(0);
 
-/// The signers in force.
+/// The current set of policy signers, and how many of them must sign.
 pub(crate) struct Signers {
     keys: KVec<cms::Signer>,
     needed: usize,
     version: u64,
-    /// The image that needs no signature of theirs.
+    /// The SHA-256 of one policy image that stays valid without these signers' signatures.
     keeps: Option<[u8; 32]>,
-    /// As it came, so that giving the same one again is no fault.
+    /// The anchor certificate as it was given, so that setting the same one again is not an error.
     anchor: KVec<u8>,
-    /// The last change, for a successor; empty before the first.
+    /// The last accepted signer set, for export to a replacement module. Empty while only the
+    /// anchor signs.
     set: KVVec<u8>,
 }
 
-/// Whether there is an anchor.
+/// Whether the trust anchor for policies has been set.
 pub(crate) fn has_anchor() -> bool {
     ANCHORED.load(Ordering::Acquire)
 }
 
-/// Changes of the signers since the anchor.
+/// Returns how many times the policy signers have changed since the anchor was set.
 pub(crate) fn version() -> u64 {
     VERSION.load(Ordering::Acquire)
 }
 
-/// Takes the anchor, an X.509 certificate in DER. Another one than before is refused.
+/// Sets the trust anchor from an X.509 certificate in DER. Once it is set, a different one is
+/// rejected.
 pub(crate) fn set_anchor(der: &[u8]) -> Result<(), Refusal> {
     let mut signers = SIGNERS.lock();
     if let Some(signers) = signers.as_ref() {
@@ -88,8 +91,8 @@ fn key(certificate: &[u8]) -> Result<cms::Signer, Refusal> {
     })
 }
 
-/// Takes the next set of signers: those in force have signed it, and so have those whom it names. What either of them
-/// signed before stays in force.
+/// Installs the next set of policy signers, which both the current and the new signers must have
+/// signed. The active policy stays active.
 pub(crate) fn change(set: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let next = parse(set)?;
     let mut in_force = SIGNERS.lock();
@@ -132,7 +135,7 @@ fn keys_of(set: &SignerSet<'_>) -> Result<KVec<cms::Signer>, Refusal> {
     Ok(keys)
 }
 
-/// Passes on the anchor, and the current signers.
+/// Exports the anchor and the current signers for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     if let Some(signers) = SIGNERS.lock().as_ref() {
         sink.put(kind::ANCHOR, &[], &signers.anchor);
@@ -142,7 +145,7 @@ pub(crate) fn export(sink: &mut Sink) {
     }
 }
 
-/// Takes a set that the predecessor has verified.
+/// Imports a signer set that the previous module has verified.
 pub(crate) fn import(set: &[u8]) -> Result<(), Refusal> {
     let next = parse(set)?;
     SIGNERS
@@ -170,7 +173,7 @@ impl Signers {
         Ok(())
     }
 
-    /// Verifies the signatures over a node's release.
+    /// Verifies the signatures over a node's release file.
     pub(crate) fn verify_release(&self, release: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         signed(&self.keys, self.needed, release, signature).map_err(|refusal| match refusal {
             Refusal::SignatureWrong => Refusal::ReleaseChanged,
@@ -188,7 +191,8 @@ impl Signers {
     }
 }
 
-/// Whether enough of these signers have signed, each once. Both loops are bounded by the engine.
+/// Checks that at least `needed` distinct keys have signed the data. The engine's limits bound both
+/// loops.
 fn signed(
     keys: &[cms::Signer],
     needed: usize,
@@ -218,7 +222,7 @@ fn signed(
                 Ok(()) => {
                     known = true;
                     count += usize::from(!core::mem::replace(good, true));
-                    // A message is of one signer.
+                    // Each CMS message has one signer, so stop at the first key that verifies it.
                     break;
                 }
                 Err(error) => match -error.to_errno() {
@@ -242,7 +246,7 @@ fn signed(
     })
 }
 
-/// Forgets all of them; for unloading, when no command comes any more.
+/// Drops the anchor and all signers. Called at unload, after all commands have stopped.
 pub(crate) fn clear() {
     let signers = SIGNERS.lock().take();
     drop(signers);

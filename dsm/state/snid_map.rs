@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A map from SnIDs to values, for commands. It is a table with a pointer for each SnID up to the highest, so at most 512 KiB.
+//! A map from SnIDs to values, used only by netlink commands. It is an array with a pointer for
+//! each SnID up to the highest, so it takes at most 512 KiB.
 
 use crate::engine::SnId;
 use kernel::{alloc::AllocError, prelude::*};
@@ -60,12 +61,12 @@ impl<T> SnIdMap<T> {
         }
     }
 
-    /// The entries in ascending order.
+    /// Iterates over the entries in ascending order of SnID.
     pub(super) fn iter(&self) -> impl Iterator<Item = (SnId, &T)> {
         self.iter_from(SnId::NONE)
     }
 
-    /// The entries from `first` on, in ascending order.
+    /// Iterates over the entries from the SnID `first` on, in ascending order.
     pub(super) fn iter_from(&self, first: SnId) -> impl Iterator<Item = (SnId, &T)> {
         let slots = self.slots.iter().enumerate().skip(index(first));
         slots.filter_map(|(snid, slot)| {

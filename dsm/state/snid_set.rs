@@ -5,7 +5,7 @@
 use crate::engine::SnId;
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// One bit for each SnID.
+/// A bitmap with one bit for each SnID.
 pub(crate) struct SnIdSet(pub(super) [AtomicU64; 1 << 10]);
 
 impl SnIdSet {
@@ -27,7 +27,7 @@ impl SnIdSet {
             .is_some_and(|(word, bit)| word.load(Ordering::Acquire) & bit != 0)
     }
 
-    /// Adds or removes a node.
+    /// Adds a node to the set, or removes it.
     pub(crate) fn set(&self, snid: SnId, is_member: bool) {
         match self.bit(snid) {
             Some((word, bit)) if is_member => word.fetch_or(bit, Ordering::Release),
@@ -36,7 +36,7 @@ impl SnIdSet {
         };
     }
 
-    /// The members, in ascending order.
+    /// Iterates over the set's SnIDs in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = SnId> + '_ {
         let words = (0..)
             .zip(&self.0)

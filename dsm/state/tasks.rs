@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The ScID of each task. A task without an entry is of the default zone; the kernel itself has
-//! ScID 0. Entries are made at exec, clone or by a manager's command, and go with their task.
+//! The ScID of each task. A task without an entry is in the default zone, and the kernel itself has
+//! ScID 0. Entries are created at exec, at clone or by a manager's command, and are freed with
+//! their task.
 
 use crate::engine::ScId;
 use crate::sys::handover::{Entry, Record, Sink, Table};
@@ -13,9 +14,11 @@ use kernel::prelude::*;
 
 struct Task {
     scid: AtomicU32,
-    // What an exec under way leads to, behind what it led from; taken over when it can no longer fail.
+    // The zone change of an exec in progress, as `from << 32 | to`. It is applied once the exec can
+    // no longer fail.
     pending: AtomicU64,
-    // Whether its zone had a container selector when it entered. Later policies may not even have the zone.
+    // Whether the task's zone had a container selector when the task entered it. Later policies may
+    // not have the zone at all.
     is_container: AtomicBool,
 }
 
@@ -35,17 +38,17 @@ fn step(from: ScId, to: ScId) -> u64 {
 
 static TASKS: PtrMap<Task, { 1 << 13 }> = PtrMap::new(Size::Tasks);
 
-/// Frees the table; no hook runs any more.
+/// Frees the table of tasks. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     TASKS.destroy();
 }
 
-/// How many tasks have a ScID of their own.
+/// Returns the number of tasks that have an entry.
 pub(crate) fn count() -> u64 {
     Size::Tasks.exact()
 }
 
-/// The ScID of a task.
+/// Returns a task's ScID, which is the default zone's if the task has no entry.
 #[inline(always)]
 pub(crate) fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
     match TASKS.get(task.key(), held) {
@@ -54,7 +57,7 @@ pub(crate) fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// The ScID of whoever acts: the running task, or the kernel where none does.
+/// Returns the ScID of the running task, or the kernel's if no task is acting.
 #[inline]
 pub(crate) fn current(held: &Held<'_>) -> ScId {
     match task::current() {
@@ -63,7 +66,7 @@ pub(crate) fn current(held: &Held<'_>) -> ScId {
     }
 }
 
-/// Gives one task a ScID. A task that is to have the default and has no entry needs none.
+/// Sets one task's ScID. The default zone needs no entry, so none is created for it.
 pub(crate) fn set(task: TaskRef<'_>, scid: ScId, context: Context) -> Result {
     let store = || {
         ptrmap::read(|held| match TASKS.get(task.key(), held) {
@@ -78,13 +81,14 @@ pub(crate) fn set(task: TaskRef<'_>, scid: ScId, context: Context) -> Result {
         return Ok(());
     }
     TASKS.insert(task.key(), context, || Task::new(scid, step(scid, scid)))?;
-    // An exec of the task's may have been first.
+    // Store again, because a concurrent exec of the task may have created the entry first.
     store();
     Ok(())
 }
 
-/// Gives all threads of a process another ScID, unless somebody traces or measures it, or shares its memory: he
-/// would go on doing so. Twice, for threads that were being made meanwhile. If it fails nothing has changed. Sleeps.
+/// Sets the ScID of all threads of a process. Fails if another process traces or monitors it, or
+/// shares its memory, because that access would continue in the new zone. Makes two passes, to
+/// catch threads that are being created. On failure, nothing has changed. Sleeps.
 pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let process = Hold::on(task);
     let is_controlled_by_others = || process.is_watched() || process.is_shared();
@@ -95,7 +99,7 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let set = task::for_each_thread(task, scid)
         .and_then(|()| task::for_each_thread(task, scid))
         .and_then(|()| {
-            // Whoever was asked before to trace its child does by now.
+            // Wait for any ptrace check that saw the old ScID, so that its tracer is visible below.
             ptrmap::wait_for_readers();
             if is_controlled_by_others() {
                 Err(EBUSY)
@@ -104,13 +108,14 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
             }
         });
     if set.is_err() {
-        // Those that were set have an entry, so this needs no memory.
+        // The rollback cannot fail: every changed thread already has an entry, so it needs no
+        // memory.
         let _ = task::for_each_thread(task, before);
     }
     set
 }
 
-/// A task is being made by the running one, whose ScID it gets.
+/// Gives a new task the ScID of the running task, which creates it.
 pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     let Some(parent) = task::current() else {
         return Ok(());
@@ -124,14 +129,14 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a task, or an ancestor, entered its zone while that had a container selector.
+/// Whether a task, or an ancestor, entered its zone while the zone had a container selector.
 pub(crate) fn is_container(task: TaskRef<'_>, held: &Held<'_>) -> bool {
     TASKS
         .get(task.key(), held)
         .is_some_and(|entry| entry.is_container.load(Ordering::Relaxed))
 }
 
-/// Records that for a task that has just entered a zone.
+/// Records whether the zone that a task has just entered has a container selector.
 pub(crate) fn set_container(task: TaskRef<'_>, is_container: bool) {
     ptrmap::read(|held| {
         if let Some(entry) = TASKS.get(task.key(), held) {
@@ -140,12 +145,12 @@ pub(crate) fn set_container(task: TaskRef<'_>, is_container: bool) {
     });
 }
 
-/// A task is no more.
+/// Removes the entry of a task that is being freed.
 pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());
 }
 
-/// What the exec under way makes of the task, should it come to its end.
+/// Stores the zone change that a task's exec will make if it succeeds.
 pub(crate) fn prepare(task: TaskRef<'_>, from: ScId, to: ScId) -> Result {
     let store = |held: &Held<'_>| match TASKS.get(task.key(), held) {
         Some(entry) => {
@@ -162,8 +167,8 @@ pub(crate) fn prepare(task: TaskRef<'_>, from: ScId, to: ScId) -> Result {
     })
 }
 
-/// The exec has come to its end. What it has led from and to; who was given a ScID meanwhile keeps
-/// that, and it has led nowhere.
+/// Applies the zone change of a completed exec, and returns the old and the new ScID. If the
+/// manager has moved the task meanwhile, the task keeps that ScID, which is returned as both.
 pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
     ptrmap::read(|held| {
         let Some(entry) = TASKS.get(task.key(), held) else {
@@ -181,7 +186,7 @@ pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
     })
 }
 
-/// The table, for a successor.
+/// The table of tasks, for export to a replacement module.
 pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for Task {

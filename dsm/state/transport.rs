@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which nodes labelled packets are known to reach. Some networks drop IP options, so until a policy is enforced, a
-//! label is sent only where the manager's probes have passed.
+//! Tracks the nodes that labelled packets are known to reach. Some networks drop IP options, so
+//! until a policy is enforced, labels are sent only on paths that the manager's probes have
+//! verified.
 
 use super::nodes::{self, VERIFIED};
 use super::policy;
@@ -11,16 +12,19 @@ use crate::sys::{packet, transit};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::error::Result;
 
-/// Whether the manager verifies paths. Otherwise all count as verified.
+/// Whether the manager probes the paths to other nodes. If it does not, every path counts as
+/// verified.
 static PROBING: AtomicBool = AtomicBool::new(false);
 
-/// The caller then invalidates the cached labels.
+/// Sets whether the manager probes paths. The caller must then invalidate the cached labels.
 pub(crate) fn set_probing(probing: bool) {
-    // Release: the paths that the same command has verified must not lose their labels for a moment.
+    // Release ordering publishes the paths that the same command has verified first, so that they
+    // never lose their labels.
     PROBING.store(probing, Ordering::Release);
 }
 
-/// The caller then invalidates the cached labels.
+/// Sets whether labels are known to reach a node. The caller must then invalidate the cached
+/// labels.
 pub(crate) fn set_verified(snid: SnId, verified: bool) {
     VERIFIED.set(snid, verified);
 }
@@ -34,12 +38,13 @@ pub(crate) fn carries_labels(snid: SnId) -> bool {
         || policy::mode() == Mode::Enforcing
 }
 
-/// Whether the path to a node is ready: the manager has verified it, or will not move it into the tunnel. Any context.
+/// Whether the path to a node is ready for held packets: the manager has verified it, or will not
+/// move it into the tunnel. Any context.
 pub(crate) fn is_settled(snid: SnId) -> bool {
     VERIFIED.contains(snid) || !PROBING.load(Ordering::Relaxed) && !transit::is_encrypting()
 }
 
-/// Passes on the settings of `transport-set`, and the verified paths.
+/// Exports the settings of `transport-set` and the verified paths, for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     let settings = [
         packet::label_option().into(),
@@ -52,7 +57,7 @@ pub(crate) fn export(sink: &mut Sink) {
     }
 }
 
-/// Takes one of these records.
+/// Imports one record of the previous module's transport settings or verified paths.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [first, second, fetching] = record.first();
     if record.kind == kind::TRANSPORT {

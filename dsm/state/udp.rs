@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The [flows](crate::engine::flow::udp) of UDP sockets. A socket's first is in its entry, and the others are in one table.
+//! The [flows](crate::engine::flow::udp) of UDP sockets. A socket's first flow is stored in its
+//! entry, and all further flows share one table.
 //!
-//! A cached verdict does not renew a first flow. All are invalidated once a minute, so one that is in use is renewed then.
+//! A cache hit does not renew a first flow's idle timer. All caches are invalidated once a minute,
+//! so an active flow is renewed then.
 
 use super::clock;
 use super::sockets::{self, Flow, Udp};
@@ -19,13 +21,15 @@ use crate::sys::{count, params};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::prelude::*;
 
-/// Stands for any address: the reply to a broadcast or multicast comes from a member of the group.
+/// The wildcard peer address of a multicast or broadcast flow, because any member of the group may
+/// reply.
 const ANYWHERE: Address = Address(0, 0);
 
-/// A flow in the table. Its key and its peer determine its socket's id, so a match of both is exact.
+/// An entry in the shared table of UDP flows. Its key and its peer together determine the socket's
+/// ID, so a match of both identifies the flow exactly.
 struct Further {
     flow: Flow,
-    /// The address of its socket; 0 if it was inherited as a hash.
+    /// The kernel address of the flow's socket; 0 if the flow was imported as only a hash.
     socket: usize,
 }
 
@@ -33,14 +37,14 @@ const BUCKETS: usize = 1 << 17;
 static FURTHER: PtrMap<Further, BUCKETS> = PtrMap::new(Size::Flows);
 static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
-/// Draws the seed of the keys; before any hook runs.
+/// Seeds the flow table's hash with random numbers. Called before any hook runs.
 pub(crate) fn init() {
     const { assert!(ptrmap::entry_bytes::<Further>() <= params::FLOW_BYTES) };
     SEED.iter()
         .for_each(|word| word.store(prf::random(), Relaxed));
 }
 
-/// Frees the table; no hook runs any more.
+/// Frees the table of UDP flows. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     FURTHER.destroy();
 }
@@ -55,7 +59,8 @@ fn key(udp: &Udp, (address @ Address(high, low), port): Endpoint) -> usize {
     (hash ^ udp.id) as usize
 }
 
-/// What the table has under the key of a socket and a peer. It is their flow only if that is its peer.
+/// Returns the flow stored under the hash of a socket and a peer. Hashes can collide, so the caller
+/// must compare the flow's peer.
 #[inline(always)]
 pub(crate) fn candidate<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     match udp.has_further.load(Relaxed) {
@@ -64,13 +69,14 @@ pub(crate) fn candidate<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Op
     }
 }
 
-/// A socket's flow with a peer that is not its first.
+/// Looks up a socket's flow with a peer in the shared table, which does not hold the socket's first
+/// flow.
 #[inline(always)]
 pub(crate) fn further<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     candidate(udp, peer, held).filter(|flow| flow.state.is_with(peer))
 }
 
-/// A socket's flow with a peer.
+/// Looks up a socket's flow with a peer, in the socket's entry and then in the shared table.
 #[inline(always)]
 pub(crate) fn find<'a>(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     if udp.first.state.is_with(peer) {
@@ -80,26 +86,27 @@ pub(crate) fn find<'a>(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Opti
     }
 }
 
-/// What is known about a socket and a peer.
+/// A UDP socket and one peer, with the state of the flow between them.
 #[derive(Clone, Copy)]
 pub(crate) struct Pair<'a> {
     udp: &'a Udp,
     address: Address,
     port: u16,
-    /// Their flow, if they have one.
+    /// The flow between the socket and the peer, if there is one.
     pub(crate) flow: Option<&'a Flow>,
-    /// The socket's side of it.
+    /// Whether the socket is the flow's client or its server, if that is known.
     pub(crate) side: Option<Side>,
 }
 
 impl<'a> Pair<'a> {
-    /// Looks them up. Any context.
+    /// Looks up the flow between a socket and a peer. Any context.
     #[inline(always)]
     pub(crate) fn of(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Self {
         Self::with(udp, peer, candidate(udp, peer, held), held)
     }
 
-    /// The same, if the caller has looked for a [`candidate`].
+    /// Looks up the flow like [`Self::of`], for a caller that already has the table's
+    /// [`candidate`].
     #[inline(always)]
     pub(crate) fn with(
         udp: &'a Udp,
@@ -128,13 +135,15 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Whether the socket has sent to a group on the peer's port, whose members may all answer.
+    /// Whether the socket has sent to a multicast or broadcast group on the peer's port, so that
+    /// any member may reply.
     #[inline(always)]
     pub(crate) fn has_asked_group(&self, held: &Held<'_>) -> bool {
         self.udp.has_groups.load(Relaxed) && is_groups_client(self.udp, self.port, held)
     }
 
-    /// Applies an event, and returns their flow if they have one now.
+    /// Updates the flow for a sent, received or refused datagram, and creates it if needed. Returns
+    /// the flow, if there is one now.
     #[inline(always)]
     pub(crate) fn apply(&self, event: Event, held: &'a Held<'_>) -> Option<&'a Flow> {
         let flow = match self.flow {
@@ -145,7 +154,8 @@ impl<'a> Pair<'a> {
         };
         flow.state.apply(event, self.side, clock::now());
         if event.apply(self.side).is_none() {
-            // The next datagram in either direction gives it a side, so none may pass by a cached verdict.
+            // The flow now has no client or server. Its next datagram decides that, so it must not
+            // pass by a cached verdict.
             flow.forget_verdicts();
         }
         Some(flow)
@@ -157,7 +167,7 @@ fn is_groups_client(udp: &Udp, port: u16, held: &Held<'_>) -> bool {
     Pair::of(udp, (ANYWHERE, port), held).side == Some(Side::Client)
 }
 
-/// A socket sends to a group on this port.
+/// Records that a socket sends to a multicast or broadcast group on this port.
 #[cold]
 pub(crate) fn sends_to_group(udp: &Udp, port: u16, held: &Held<'_>) {
     udp.has_groups.store(true, Relaxed);
@@ -195,11 +205,12 @@ fn insert<'a>(
     flow
 }
 
-/// Makes room in a full table, by removing the oldest of the flows near a key. Returns whether there was one.
+/// Makes room in the full flow table by evicting the oldest flow near a key. Returns whether one
+/// was evicted.
 #[cold]
 fn evict_near(key: usize, event: Event) -> bool {
     let (first, now, mut oldest) = (FURTHER.index(key), clock::now(), None);
-    // A table with a low limit has few flows in each bucket.
+    // Search several buckets, because a table with a low limit has few flows in each.
     for index in first..first + 16 {
         FURTHER.with_bucket(index % BUCKETS, |object, Further { flow, .. }| {
             oldest = oldest.max(
@@ -216,13 +227,15 @@ fn evict_near(key: usize, event: Event) -> bool {
     false
 }
 
-/// Removes flows that have expired or whose socket is gone, and older ones too if the table is crowded. Called each second;
-/// sleeps.
+/// Removes the flows that have expired or whose socket is gone. If the table is crowded, also
+/// evicts idle flows early. Called once a second; sleeps.
 pub(crate) fn age(now: u32) {
-    /// How many flows are those of clients, by the last second's sample.
+    /// The number of flows in which the local socket is the client, estimated from the last
+    /// second's sample.
     static CLIENTS: AtomicU64 = AtomicU64::new(0);
     let aging = Aging::new(now, Size::Flows.estimate(), params::flows());
-    // A flood of requests does not shorten their time.
+    // Client flows age by their own count, so that a flood of incoming requests does not shorten
+    // their lifetime.
     let of_clients = Aging::new(now, CLIENTS.load(Relaxed) * 2, params::flows());
     let fate = |key_of_flow, Further { flow, socket }: &Further| {
         let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
@@ -256,10 +269,11 @@ pub(crate) fn age(now: u32) {
     );
 }
 
-/// Version 2 of the handover has only a keyed hash of each flow. Those stay in the table under that hash until they expire.
+/// The hash key of the flows imported from handover version 2, which passes only a keyed hash of
+/// each flow. They stay in the table under that hash until they expire.
 static INHERITED_KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static INHERITED_UNTIL: AtomicU32 = AtomicU32::new(0);
-/// Set in such a hash, unless its flow was forgotten.
+/// The bit that marks a version 2 flow hash as valid. It is clear if the flow was forgotten.
 const INHERITED: u64 = 1 << 63;
 
 #[cold]
@@ -278,8 +292,9 @@ fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>)
         .side(clock::now())
 }
 
-/// The table, for a successor. The function `key` is thus part of the format. Traffic sets its size, so what does not fit is
-/// evicted: it must neither stop a replacement, nor keep the node's hooks waiting.
+/// The flow table, for export to a replacement module. The hash function `key` is therefore part of
+/// the record format. Traffic decides the table's size, so flows that do not fit are evicted: they
+/// must neither fail a replacement nor keep the node's hooks waiting.
 pub(crate) struct Passed;
 
 impl Table for Passed {
@@ -314,7 +329,8 @@ impl Table for Passed {
     }
 }
 
-/// Passes on the keys of both hashes, the limit, and how many flows there were.
+/// Exports the keys of both flow hashes, the flow limit and the number of flows, for a module
+/// replacement.
 pub(crate) fn export(sink: &mut Sink) {
     let [a, b, low, high] =
         [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
@@ -334,7 +350,8 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Takes them, or a record of version 2.
+/// Imports the previous module's hash keys and flow limit, or one flow record of handover version
+/// 2.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [low, high, left, a, b, limit, flows] = record.first();
     if record.kind == kind::REPLY {

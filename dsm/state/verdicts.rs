@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What the policy permits, by service. All clients of a service share a line, so a new flow asks the policy only once in a
-//! generation. A line holds all that its answer depends on, and losing one only costs time.
+//! The verdict table, which caches the policy's permits by service. All clients of a service share
+//! one entry, so the policy is evaluated only once in each generation. An entry's key includes all
+//! that its verdict depends on, and an eviction only costs time.
 
 use super::records::Ticket;
 use crate::engine::counting::Lane;
@@ -10,28 +11,30 @@ use crate::sys::sync::seqcell::SeqCell;
 
 const SETS: usize = 1 << 12;
 
-/// With one line for each hash, two busy services would often evict each other.
+/// The verdict table has two entries for each hash. With one, two busy services would often evict
+/// each other.
 static LINES: [[Lane<SeqCell<5>>; 2]; SETS] = [const { [const { Lane(SeqCell::new()) }; 2] }; SETS];
 
-/// What a packet is to the socket that it reaches.
+/// The direction of a packet relative to the socket that receives it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A segment from a client.
+    /// A TCP segment from a client to a server.
     ToListener = 1,
-    /// A segment from a server.
+    /// A TCP segment from a server to its client.
     ToConnector,
-    /// A datagram from a client.
+    /// A datagram from a client to a server.
     Request,
-    /// A datagram from a server.
+    /// A datagram from a server to its client.
     Reply,
 }
 
-/// The key of a line.
+/// The key of an entry in the verdict table.
 #[derive(Clone, Copy)]
 pub(crate) struct Service([u64; 3]);
 
 impl Service {
-    /// Packets from a zone on a node to the sockets of an owner. `port` is the server's.
+    /// Returns the key for packets from a zone on a node to the sockets of `owner`. `port` is the
+    /// server's.
     #[inline(always)]
     pub(crate) fn of_packets(
         generation: u64,
@@ -48,7 +51,7 @@ impl Service {
         ])
     }
 
-    /// A zone's calls on the sockets of a ScID.
+    /// Returns the key for a zone's system calls on sockets with the ScID `target`.
     #[inline(always)]
     pub(crate) fn of_calls(generation: u64, subject: ScId, target: ScId) -> Self {
         Self([
@@ -62,7 +65,7 @@ impl Service {
     fn lines(&self) -> &'static [Lane<SeqCell<5>>; 2] {
         let [_, zones, what] = self.0;
         let mixed = (zones.rotate_left(23) ^ what).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        // The index is below the table's length.
+        // Cannot panic: the shift keeps the index within the table.
         &LINES[(mixed >> (u64::BITS - SETS.ilog2())) as usize]
     }
 
@@ -84,18 +87,18 @@ impl Service {
             .set_both(self.0, value);
     }
 
-    /// The bits of the socket permissions that have been granted, and need not be logged.
+    /// Returns the bits of the socket permissions that are cached as granted and need no logging.
     #[inline(always)]
     pub(crate) fn permissions(&self) -> u16 {
         self.get().map_or(0, |[bits, _]| bits as u16)
     }
 
-    /// Adds one.
+    /// Caches one more socket permission as granted.
     pub(crate) fn grant(self, bit: u16) {
         self.set([(self.permissions() | bit).into(), 0]);
     }
 
-    /// The verdict on its packets, if that is cached.
+    /// Returns the cached permit for this service's packets, if there is one.
     #[inline(always)]
     pub(crate) fn permit(&self) -> Option<Permit> {
         self.get().map(|[word, ticket]| Permit {
@@ -104,12 +107,12 @@ impl Service {
         })
     }
 
-    /// Caches it.
+    /// Caches the permit for this service's packets.
     pub(crate) fn set_permit(self, permit: Permit) {
         self.set([permit.word, permit.ticket.0]);
     }
 
-    /// Gives its permit, if it has one, another ticket.
+    /// Stores a new flow record ticket with the service's permit, if a permit is cached.
     #[inline(always)]
     pub(crate) fn set_ticket(self, ticket: Ticket) {
         if let Some(permit) = self.permit().filter(|permit| permit.ticket != ticket) {
@@ -118,11 +121,12 @@ impl Service {
     }
 }
 
-/// A decision that lets packets pass, be it only in permissive mode or by a staged rule.
+/// A cached decision that lets packets pass, possibly only because of permissive mode or a staged
+/// rule.
 #[derive(Clone, Copy)]
 pub(crate) struct Permit {
     word: u64,
-    /// Where its flows are counted.
+    /// The handle to the record in which the service's flows are counted.
     pub(crate) ticket: Ticket,
 }
 
@@ -130,7 +134,8 @@ impl Permit {
     const LOGGED: u64 = 1 << 8;
     const NEEDS_TUNNEL: u64 = 1 << 9;
 
-    /// `needs_tunnel`: only if they come through the tunnel.
+    /// Packs a decision for the verdict table. With `needs_tunnel`, it holds only for packets that
+    /// come through the tunnel.
     pub(crate) fn new(decision: Decision, needs_tunnel: bool) -> Self {
         let flags = if decision.audit { Self::LOGGED } else { 0 }
             | if needs_tunnel { Self::NEEDS_TUNNEL } else { 0 };
@@ -140,7 +145,7 @@ impl Permit {
         }
     }
 
-    /// The decision.
+    /// Unpacks the cached decision.
     pub(crate) fn decision(self) -> Decision {
         let reason = Reason::from_number(self.reason()).unwrap_or(Reason::None);
         Decision {
@@ -151,19 +156,19 @@ impl Permit {
         }
     }
 
-    /// The number of its reason.
+    /// Returns the number of the decision's reason.
     #[inline(always)]
     pub(crate) fn reason(self) -> u32 {
         (self.word as u8).into()
     }
 
-    /// Whether each flow is logged.
+    /// Whether each flow that this permit allows must be logged.
     #[inline(always)]
     pub(crate) fn is_logged(self) -> bool {
         self.word & Self::LOGGED != 0
     }
 
-    /// Itself, if it holds whichever way the packets come.
+    /// Returns the permit, unless it holds only for packets that come through the tunnel.
     #[inline(always)]
     pub(crate) fn without_tunnel(self) -> Option<Self> {
         (self.word & Self::NEEDS_TUNNEL == 0).then_some(self)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What all checks of files share: who acts, the current view, and how a decision is carried out.
+//! The steps that all file checks share: finding the acting zone and the current view of the rules,
+//! and enforcing a decision.
 
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
@@ -19,12 +20,13 @@ use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// One zone's part in an operation.
+/// The context for checking one zone's access in a file operation.
 pub(super) struct Check<'a> {
     pub(super) view: &'a View,
     pub(super) held: &'a Held<'a>,
     pub(super) zone: ScId,
-    /// Whether the zone acts with the credentials of another, so that only private paths count.
+    /// Whether the zone acts with another zone's credentials, so that only the rules for private
+    /// paths apply.
     pub(super) private_only: bool,
     pub(super) hook: &'static str,
 }
@@ -35,8 +37,9 @@ pub(super) fn is_checked(zone: ScId) -> bool {
     zone.0 > ScId::DEFAULT.0
 }
 
-/// Runs `ask` if a zone acts on a file, with a view that has the file's mount. An overlay works on its layers with the
-/// credentials of its mounter; `ask` then runs for that zone too.
+/// Runs the check `ask` if file rules apply to the running process, with an up-to-date view of the
+/// mounts. An overlay accesses its layers with its mounter's credentials; `ask` then runs for the
+/// mounter's zone too.
 #[inline(always)]
 pub(super) fn check_in_zone<E: From<Refused>>(
     file: Dentry<'_>,
@@ -84,7 +87,7 @@ fn check_acting_zones<E: From<Refused>>(
     })
 }
 
-/// Records that a rule has decided something, unless that was done in this period.
+/// Records that a file rule was used, at most once in each period.
 #[inline(always)]
 pub(super) fn record(view: &View, rule: u32) {
     static RECORDED: [AtomicU64; 256] = [const { AtomicU64::new(0) }; 256];
@@ -99,7 +102,8 @@ pub(super) fn record(view: &View, rule: u32) {
     }
 }
 
-/// For a device or a file of sysfs that only a sandbox has: the mount point by which rules know it.
+/// Returns `/dev` for a device and `/sys` for a sysfs file that only a sandbox has mounted. Rules
+/// match such a file as if it were mounted there.
 fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> {
     let point = if inode.is_device() {
         b"/dev"
@@ -110,7 +114,7 @@ fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> 
 }
 
 impl<'a> Check<'a> {
-    /// The check of a zone that acts with its own credentials.
+    /// Creates the check for a zone that acts with its own credentials.
     pub(super) fn of(zone: ScId, view: &'a View, hook: &'static str, held: &'a Held<'a>) -> Self {
         Self {
             view,
@@ -125,7 +129,7 @@ impl<'a> Check<'a> {
         &self.view.rules.tree
     }
 
-    /// The mode that applies to this part of the operation.
+    /// Returns the zone's file mode. A zone that acts with borrowed credentials counts as open.
     pub(super) fn mode(&self) -> FileMode {
         match self.private_only {
             true => FileMode::Open,
@@ -133,14 +137,15 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The same, but `mode` for an open zone.
+    /// Returns the zone's file mode, or `mode` if the zone is open.
     pub(super) fn mode_or(&self, mode: FileMode) -> FileMode {
         Some(self.mode())
             .filter(|own| *own != FileMode::Open)
             .unwrap_or(mode)
     }
 
-    /// Where a file is; `None` if the kernel does not know its directory.
+    /// Returns a file's position in its file system; `None` if the kernel does not know its
+    /// directory.
     pub(super) fn locate<'r>(
         &self,
         file: Dentry<'_>,
@@ -157,7 +162,7 @@ impl<'a> Check<'a> {
         )
     }
 
-    /// The zone's request, now.
+    /// Builds the engine's request for this zone and access, at the current time.
     pub(super) fn request(&self, access: Access) -> Request {
         Request {
             private_only: self.private_only,
@@ -165,13 +170,13 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks an access to a file, or the creation of one.
+    /// Evaluates and enforces the rules for an access to a file, or for its creation.
     pub(super) fn access(&self, file: Dentry<'_>, access: Access, usage: Use) -> Verdict {
         self.enforce_decision(self.decide(file, access, usage), file, access.name())
     }
 
-    /// The same for a change that does not open the file. In the kernel's file systems, it needs the system permission that
-    /// an open for writing would.
+    /// Checks a change that does not open the file. In the kernel's own file systems, such as
+    /// sysfs, it also needs the system permission that opening for writing would need.
     #[inline(always)]
     pub(super) fn change(&self, file: Dentry<'_>, usage: Use) -> Verdict {
         if let Part::Machine(permission) = machine::of_file_system(file.magic()) {
@@ -197,7 +202,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    #[inline(never)] // The position takes room on the stack.
+    /// Evaluates the file rules for an access, without logging or enforcing the result.
+    #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
     fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
         let (tree, request, mut room) = (self.tree(), self.request(access), Room::new());
         let at = self.locate(file, &mut room);
@@ -210,7 +216,8 @@ impl<'a> Check<'a> {
                 Some(point) => self.decide_below(&request, (point, at), &object),
                 None => tree.decide(&request, at, &object),
             },
-            // It may be any file of its file system.
+            // Without a position, this could be any file of its file system, including a protected
+            // one.
             None if self.has_closed_files(file, object.inode.device) => {
                 tree.refuse(FileMode::Confined)
             }
@@ -230,13 +237,13 @@ impl<'a> Check<'a> {
             .has_closed_files()
     }
 
-    #[inline(never)] // The path takes room on the stack.
+    #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn decide_by_path(&self, request: &Request, path: &[u8], object: &File<'_>) -> FileDecision {
         self.tree()
             .decide(request, &self.tree().locate(path), object)
     }
 
-    #[inline(never)] // So does this one.
+    #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn decide_below(
         &self,
         request: &Request,
@@ -248,9 +255,10 @@ impl<'a> Check<'a> {
         self.decide_by_path(request, path.as_bytes(), object)
     }
 
-    /// Checks an operation that makes a set-id program or a device node. A zone may keep a copy of one in its private path.
-    /// That gets a mark, and [has no effect](super::planted). A container may also install set-id programs in its own
-    /// root, as a build step does, because only root reaches that from outside.
+    /// Checks an operation that creates a set-id program or a device node. A confined zone may keep
+    /// a copy of one in its private path, where it is marked and [has no effect](super::planted). A
+    /// container may also install set-id programs in its own root, as a build step does, because
+    /// only root can reach that from outside.
     pub(super) fn allow_only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         let root = file
             .root(self.held)
@@ -270,13 +278,13 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    #[inline(never)] // The position takes room on the stack.
+    #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
     fn is_own(&self, file: Dentry<'_>) -> bool {
         self.locate(file, &mut Room::new())
             .is_some_and(|at| self.tree().is_own(&self.request(Access::Write), &at))
     }
 
-    /// Records that the zone has made an existing file what it is, if the zone is confined.
+    /// Marks an existing file as made by this zone, if the zone is confined.
     pub(super) fn mark(&self, file: Dentry<'_>) {
         if let (Some(inode), true) = (
             file.inode(self.held),
@@ -286,12 +294,12 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks an operation that no rule allows a confined zone.
+    /// Denies an operation that no rule can grant to a confined zone. An open zone may do it.
     pub(super) fn deny_if_confined(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         self.enforce_decision(self.tree().refuse(self.mode()), file, permission)
     }
 
-    /// Carries out a decision on a file.
+    /// Enforces a decision on a file: records its rule, and logs a denial with the file's path.
     pub(super) fn enforce_decision(
         &self,
         result: FileDecision,
@@ -305,9 +313,10 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A file that PID 1 cannot reach is named by `?` and its position.
+    /// Logs and enforces a denial of a file. If PID 1 has no path to the file, the event shows `?`
+    /// followed by the file's position.
     #[cold]
-    #[inline(never)] // The path takes room on the stack.
+    #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn report_file(
         &self,
         result: FileDecision,
@@ -316,7 +325,7 @@ impl<'a> Check<'a> {
     ) -> Verdict {
         let mut path = PathBuf::ROOT;
         let is_mounted = self.write_path(file, &mut path);
-        // No policy names a longer path, so its directory serves as well.
+        // Shorten an overlong path to a parent directory. No policy can name a longer path anyway.
         while path.as_bytes().len() > MAX_PATH
             || audit::escaped_len(path.as_bytes()) >= ESCAPED_PATH
         {
@@ -336,7 +345,7 @@ impl<'a> Check<'a> {
         )
     }
 
-    #[inline(never)] // The position takes room on the stack.
+    #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
     fn write_path(&self, file: Dentry<'_>, path: &mut PathBuf) -> bool {
         let inode = file.inode(self.held).unwrap_or_default();
         self.locate(file, &mut Room::new()).is_some_and(|at| {
@@ -347,8 +356,8 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Logs a decision and carries it out. An access that goes ahead is logged once in a while, so that a busy file
-    /// cannot use up the rate limit while `learn` is waiting for the others.
+    /// Logs and enforces a decision on a path. A denial that is not enforced is logged only once in
+    /// a while, so that one busy file cannot use up the rate limit and hide others from `learn`.
     pub(super) fn report(
         &self,
         mut decision: Decision,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a server of `default` take a confined zone's root for root, and may PID 1 trust such a zone's PID file? The
-//! mechanisms are in `sys/shim/deputies.c`. Process context; nothing here sleeps.
+//! Keeps a confined zone from misusing privileged processes. Servers in `default` do not see its
+//! root as root, and PID 1 does not trust its PID files for other zones' processes. The mechanisms
+//! are in `sys/shim/deputies.c`. Process context; nothing here sleeps.
 
 use super::check::{is_checked, Check};
 use crate::engine::files::{Access, FileMode, NewFile};
@@ -14,7 +15,8 @@ use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::{CredRef, TaskRef};
 
-/// Whether a server's socket sees its client as nobody. That is the owner of `peer`, or else the running process.
+/// Whether an AF_UNIX server must see its client as the user `nobody`. The client is the owner of
+/// the credentials `peer`, or else the running process.
 pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
     ptrmap::read(|held| {
         let zone = peer.map_or(Some(tasks::current(held)), |peer| {
@@ -23,14 +25,15 @@ pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
         let Some(view) = files::view(held).filter(|_| zone.is_none_or(is_checked)) else {
             return false;
         };
-        // Credentials whose owner was lost have the mode of a zone that the policy does not name.
+        // Credentials whose owner was lost get the file mode of a zone that the policy does not
+        // name.
         let check = Check::of(zone.unwrap_or(ScId::OUTSIDE), view, "", held);
         !check.tree().refuse(check.mode()).decision.permit
             && unix::demotes_root(server.unix_name().as_bytes(), || reads_shadow(&check))
     })
 }
 
-#[inline(never)] // The path takes room on the stack.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn reads_shadow(check: &Check<'_>) -> bool {
     let tree = check.tree();
     tree.decide(
@@ -42,9 +45,10 @@ fn reads_shadow(check: &Check<'_>) -> bool {
     .permit
 }
 
-/// PID 1 looks at a process while it reads a file. If a confined zone can have written that file, the process must not be
-/// another zone's. Without a process, the file is a pipe, which would block PID 1 or feed it anything.
-#[inline(never)] // The position takes room on the stack.
+/// Decides whether PID 1 may trust a PID file that names `task`. If a confined zone can have
+/// written the file, the task must not be another zone's. `task` is `None` if the file is a pipe,
+/// with which a zone could block PID 1 or feed it anything.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(crate) fn main_process(
     task: Option<TaskRef<'_>>,
     source: Dentry<'_>,
@@ -68,7 +72,8 @@ pub(crate) fn main_process(
     let writers = tree.writers(&at);
     let is_plausible = match writers.only() {
         _ if writers.is_empty() => true,
-        // A service that is not confined may share a listed directory with the zone, or be older than its zone.
+        // An unconfined service may share a listed directory with the writing zone, or may have
+        // started before its zone existed.
         zone if target.mode() == FileMode::Open && !target.zone.is_exempt() => {
             zone.is_none_or(|zone| {
                 !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone))

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process follow a symbolic link that a confined zone has planted? Corresponds to `security_inode_follow_link()`.
-//! This also notices when a listed path comes to lead elsewhere.
+//! Decides whether a process may follow a symbolic link that a confined zone has planted.
+//! Corresponds to `security_inode_follow_link()`. Also detects when a path in the policy starts to
+//! resolve differently.
 //!
-//! A program such as logrotate works as root in a service's directories. A link from there to any other place would make
-//! it read or write that place for the service, so only confined zones, whose own rules apply, may follow one.
+//! Programs such as logrotate work as root in a service's directories. A link from there to another
+//! place would make them read or write that place for the service. So only confined zones, whose
+//! own rules still apply, may follow such a link.
 
 use super::check::Check;
 use super::planted::{self, Exposure};
@@ -19,7 +21,7 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task;
 use kernel::prelude::*;
 
-/// Whether a link needs the check of [`follow`]. Does not sleep.
+/// Whether following this symbolic link needs the full check in [`follow`]. Does not sleep.
 #[inline(always)]
 pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
     !link.is_internal()
@@ -28,17 +30,18 @@ pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
         })
 }
 
-/// The version of a link on a listed path that the view may not know.
+/// Returns the inode version of a link on a listed path, if the current view may not have resolved
+/// that link yet.
 #[inline(always)]
 fn unseen_version(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
-    // The module's own look-ups hold the lock that resolving takes.
+    // Skip the module's own path lookups: they already hold the lock that resolving takes.
     files::view(held)
         .filter(|view| view.may_lack(link) && !matches!(acting(held), Acting::Kernel))?;
     let version = is_listed(link, held).then(|| link.inode(held))??.version();
     (!lookup::is_seen(version)).then_some(version)
 }
 
-#[inline(never)] // The position takes room on the stack.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn with_position<R>(
     file: Dentry<'_>,
     held: &Held<'_>,
@@ -51,14 +54,15 @@ fn with_position<R>(
     )?))
 }
 
-/// Whether a file decides where a listed path or a home directory is.
+/// Whether a file takes part in resolving a path that the policy lists, or a home directory.
 fn is_listed(file: Dentry<'_>, held: &Held<'_>) -> bool {
     with_position(file, held, |at| {
         at.is_on_a_path() || at.is_watched() || at.leads_to_keys()
     }) == Some(true)
 }
 
-/// The check of the running process, if it is not confined and some zone is.
+/// Returns a check for the running process if planted links can mislead it: it is unconfined, and
+/// some other zone is confined.
 #[inline(always)]
 fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     planted::running("inode_follow_link", held)
@@ -67,12 +71,13 @@ fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 
 #[inline(always)]
 fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
-    // A virtual environment's `python` is such a link, and systemd takes care by itself.
+    // Two cases are exempt. Looking at or executing the target is allowed, as for a virtual
+    // environment's `python`. And systemd guards against such links itself.
     planted::exposure(&follower(held)?, link)
         .filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
 }
 
-/// May the process follow a link? Sleeps.
+/// Decides whether the process may follow a symbolic link. Sleeps.
 #[cold]
 pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     let (inside, dentry, mut buffer) =
@@ -81,13 +86,13 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     if let Some(version) = ptrmap::read(|held| unseen_version(dentry, held)) {
         files::learn(version, target.unwrap_or_default(), &inside);
     }
-    // In a container, the link leads to the container's own files.
+    // In a container or chroot, the link can lead only to the container's own files.
     let Some(exposure) =
         ptrmap::read(|held| suspect_exposure(dentry, held)).filter(|_| !task::is_chrooted())
     else {
         return Ok(());
     };
-    // A link of the zone's may have led here, to borrow this one.
+    // Even a trusted link counts as planted if one of the zone's links may have led to it.
     let borrower = || {
         followed::has(dentry.name(&mut [0; 255]))
             .then(|| exposure.writers.only().unwrap_or(ScId::KERNEL))
@@ -106,7 +111,9 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     followed::add(target.unwrap_or_default()).map_err(|_| Refused)
 }
 
-#[inline(never)] // The position takes room on the stack.
+/// Whether a planted link stays within the paths, or the container volume, of the zone that can
+/// write it.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure: Exposure) -> bool {
     check
         .locate(link, &mut Room::new())
@@ -115,14 +122,16 @@ fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure:
             && levels_up(target).is_some_and(|up| planted::volume_owner(check, link, up).is_some()))
 }
 
-/// The running process is about to make or remove a symbolic link. If it is on a listed path, that path is resolved again.
+/// Schedules the policy's paths to be resolved again, if the symbolic link that is about to be
+/// created or removed lies on one of them.
 pub(crate) fn changing(link: Dentry<'_>) {
     if ptrmap::read(|held| is_listed(link, held)) {
         files::links_changed();
     }
 }
 
-/// The same for a rename. The position of a mount's root changes with that of a directory above it. Sleeps.
+/// Updates the view before a rename. The rename may change a link on a listed path, or move a
+/// directory above a mount's root, which changes that root's position. Sleeps.
 pub(crate) fn renaming(file: Dentry<'_>, name: Dentry<'_>) -> Result {
     changing(file);
     changing(name);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Answers what the engine asks about a file or a System V object, beyond its location.
+//! Gives the engine the facts about a file or a System V object that its location does not show,
+//! such as its type and creator.
 
 use crate::engine::files::{components, Access, Closure, Creator, Object, PathBuf, Position};
 use crate::engine::instance::MAX_PATH;
@@ -11,21 +12,22 @@ use crate::sys::files::{acting_user, Dentry, Heap, Inode};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::task;
 
-/// How many directories above a file may be a container's volume.
+/// The most parent directories that are searched for a container's volume.
 pub(super) const MAX_DEPTH: usize = 4096;
 
 /// Which part of a file an operation uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
-    /// It only writes its data. For a device, that changes no file.
+    /// The operation only writes data. On a device, that does not count as changing a file.
     Content,
-    /// It reads its data, or commands a device.
+    /// The operation reads data, or sends commands to a device.
     Control,
-    /// Its name or attributes.
+    /// The operation changes the file's name or attributes.
     Attributes,
 }
 
-/// A file of which only the position and the closure are known. Every answer is the one that denies.
+/// A stand-in for a file whose inode has not been examined. Each method returns the answer that
+/// grants nothing.
 pub(super) struct Unchecked(pub(super) Closure);
 
 impl Object for Unchecked {
@@ -50,14 +52,15 @@ impl Object for Unchecked {
     }
 }
 
-/// A file, or the directory of one that is about to be created.
+/// A file under check, or the parent directory of a file that is about to be created.
 pub(super) struct File<'a> {
     dentry: Dentry<'a>,
     pub(super) inode: Inode,
     is_new: bool,
     access: Access,
     usage: Use,
-    /// `None` for a file without a position, and for a message queue, whose position does not count.
+    /// The file's position. `None` if it is unknown, and for a message queue, whose position rules
+    /// ignore.
     at: Option<&'a Position<'a, Heap>>,
     held: &'a Held<'a>,
 }
@@ -85,13 +88,14 @@ impl<'a> File<'a> {
         }
     }
 
-    /// Whether it is a sandbox's own, as far as its file system tells.
+    /// Whether the file belongs to a sandbox alone, because PID 1 has not mounted any part of its
+    /// file system.
     fn is_sandboxed(&self) -> bool {
         self.at.is_some_and(|at| !at.is_mounted())
     }
 
-    /// Whether the operation uses a device in a way that needs a rule. Any zone may write to a terminal, but reads and
-    /// commands only its own.
+    /// Whether the operation uses a device in a way that needs a rule. Any zone may write to any
+    /// terminal, but may read and control only its own.
     fn uses_closed_device(&self) -> bool {
         let Inode { major, minor, .. } = self.inode;
         match self.usage {
@@ -119,16 +123,16 @@ impl Object for File<'_> {
         if self.inode.is_device() && self.usage != Use::Attributes {
             return !self.uses_closed_device();
         }
-        // System permissions apply there.
+        // The kernel's own file systems are governed by system permissions, not by file rules.
         machine::of_file_system(magic) != Part::None
             || (magic == machine::DEVPTS && self.is_own_terminal())
-            // What an overlay does to its layers is checked there.
+            // An overlay's accesses are checked on its layers instead.
             || (self.is_sandboxed() && (is_users || machine::is_scratch(magic)))
     }
 
     fn is_given_to(&self, zone: ScId) -> bool {
         let upward = core::iter::successors(Some(self.dentry), |dentry| dentry.parent(self.held));
-        // Most files of a container are in its root.
+        // Try the mount's root first, because most of a container's files are granted through it.
         let mut candidates = self
             .dentry
             .root(self.held)
@@ -151,13 +155,16 @@ impl Object for File<'_> {
             _ if self.inode.is_device() && self.usage != Use::Attributes => {
                 self.uses_closed_device()
             }
-            // No rule covers a file that PID 1 does not have, so none lets a zone write it.
+            // No rule can cover a file that PID 1 has no path to, so a write to it needs no further
+            // restriction.
             _ if !is_kernels && self.access == Access::Write => false,
             None => false,
             Some(_) if machine::is_scratch(magic) => false,
-            // A rule for `/` or `/run` is not meant for one of the kernel's file systems below it.
+            // A write rule for `/` or `/run` does not extend to the kernel's file systems that are
+            // mounted below it.
             Some(_) if is_kernels => self.access == Access::Write,
-            // It may have been private until PID 1 unmounted it.
+            // A file that PID 1 no longer has a path to may have been private until it was
+            // unmounted.
             Some(at) => !at.is_placed(),
         };
         if is_closed {
@@ -167,7 +174,7 @@ impl Object for File<'_> {
         }
     }
 
-    #[inline(never)] // The paths take room on the stack.
+    #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
     fn is_own_credential(&self) -> bool {
         let (mut path, mut cgroup) = (PathBuf::ROOT, [0; MAX_PATH]);
         let Some(task) =
@@ -175,7 +182,8 @@ impl Object for File<'_> {
         else {
             return false;
         };
-        // Below a unit's own cgroup, it may have chosen any name. systemd puts `_` in front of a name that could be a file's.
+        // The unit is the first name that is not a slice, because a unit can choose any name below
+        // its own cgroup. systemd prefixes `_` to a name that could clash with a cgroup file.
         let unit = components(task.cgroup(&mut cgroup)).find(|name| !name.ends_with(b".slice"));
         let unit = unit.map(|name| name.strip_prefix(b"_").unwrap_or(name));
         unit.is_some_and(|unit| {
@@ -185,9 +193,10 @@ impl Object for File<'_> {
         })
     }
 
-    #[inline(never)] // The path takes room on the stack.
+    #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn is_outside_accounts(&self) -> bool {
-        // The accounts of a directory service are not in the file of accounts, but most have their homes there.
+        // Accounts from a directory service are not in `/etc/passwd`, so also protect `.ssh` in
+        // every directory under `/home`.
         let mut path = PathBuf::ROOT;
         self.at
             .is_some_and(|at| !at.is_in_keys() && at.write_path(&mut path))
@@ -238,7 +247,8 @@ impl Object for Ipc<'_> {
     }
 }
 
-/// Root's older files are the machine's, and some of them may still be executed.
+/// Lets a zone claim an object without a recorded creator, if the acting user owns it. Root's
+/// objects are never claimed: they belong to the machine, and some may still be executed.
 fn adopt(id: u64, user: u32, zone: ScId) -> bool {
     user != 0 && user == acting_user() && objects::set_creator(id, zone, user)
 }

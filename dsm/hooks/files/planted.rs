@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What a confined zone has planted lends it nothing: its set-id programs do not run, its device nodes do not open, and its
-//! [links](super::links) lead only to its own paths. That holds for every process, `default`'s too.
+//! Makes the files that a confined zone has planted harmless. Its set-id programs do not run, its
+//! device nodes do not open, and its [links](super::links) lead only to its own paths. This applies
+//! to every process, including those in `default`.
 //!
-//! A file is planted if it lies where a confined zone can write and has that zone's mark, or lies on a file system that
-//! keeps no marks. So a copy that root restores to its own place works. Process context.
+//! A file is planted if it lies where a confined zone can write, and either has that zone's mark or
+//! is on a file system without marks. A copy that root restores to its original place therefore
+//! works. Process context.
 
 use super::check::Check;
 use super::object::MAX_DEPTH;
@@ -16,26 +18,30 @@ use crate::sys::files::{Dentry, Pinned, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 
-/// Who can write the place of a file.
+/// The confined zones that could have put a file in its place.
 #[derive(Clone, Copy)]
 pub(super) struct Exposure {
-    /// The zones whose rules cover it; none in a shared place or a volume.
+    /// The zones whose rules let them write there. Empty in a shared directory or a container
+    /// volume.
     pub(super) writers: Writers,
-    /// The confined zone that has created it in a shared place, or whose volume without marks it is in.
+    /// The confined zone that created the file in a shared directory, or that owns its volume if
+    /// the volume has no marks.
     creator: Option<ScId>,
 }
 
-/// The check of the running process, if some zone is confined.
+/// Returns a check for the running process; `None` if the policy confines no zone.
 #[inline(always)]
 pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Check<'a>> {
     let view = files::view(held).filter(|view| view.rules.tree.confines())?;
     Some(Check::of(tasks::current(held), view, hook, held))
 }
 
-/// `None` if no confined zone can have put the file there. Does not sleep.
-#[inline(never)] // The position takes room on the stack.
+/// Finds the confined zones that could have planted a file; `None` if there are none. Does not
+/// sleep.
+#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> {
-    // A zone can nest its directories so deeply that a file has no position. Then its mark decides.
+    // A zone can nest directories so deeply that a file has no position. Only the file's mark
+    // decides then.
     let Some((writers, place)) = check
         .locate(file, &mut Room::new())
         .map(|at| check.tree().exposure(&at))
@@ -47,10 +53,11 @@ pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> 
     };
     let creator = match place {
         _ if !writers.is_empty() => None,
-        // A container's root is not the node's in any case.
+        // Ignore files in a container's root overlay, which is separate from the node's own files.
         Some(Area::Engine) if file.magic() == machine::OVERLAY => return None,
         Some(Area::Engine) if file.has_marks() => None,
-        // No zone can make a set-id program or a device node in a volume.
+        // In a volume without marks only links matter, because no zone can create a set-id program
+        // or a device node there.
         Some(Area::Engine) if file.is_link() => Some(volume_owner(check, file, 0)?),
         Some(Area::Shared) => match objects::creator(file.inode(check.held)?.id, check.held) {
             Creator::Zone(zone) if check.tree().mode(zone) != FileMode::Open => Some(zone),
@@ -61,7 +68,8 @@ pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> 
     Some(Exposure { writers, creator })
 }
 
-/// The confined zone that was given the file's directory, or one above it. The first `skipped` of them do not count.
+/// Returns the confined zone whose container volume includes the file. The search goes up from the
+/// file's directory, and ignores the first `skipped` levels.
 pub(super) fn volume_owner(check: &Check<'_>, file: Dentry<'_>, skipped: usize) -> Option<ScId> {
     let above =
         core::iter::successors(file.parent(check.held), |it| it.parent(check.held)).take(MAX_DEPTH);
@@ -73,7 +81,8 @@ pub(super) fn volume_owner(check: &Check<'_>, file: Dentry<'_>, skipped: usize) 
 }
 
 impl Exposure {
-    /// The zone that has planted the file, or the kernel if it may be any; `None` if none has. Sleeps.
+    /// Returns the zone that planted the file, `ScId::KERNEL` if it could be any of several, or
+    /// `None` if the file is not planted. Sleeps.
     pub(super) fn planter(self, file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
         match self.creator.or_else(|| objects::maker(file, inside)) {
             None => Some(self.writers.only().unwrap_or(ScId::KERNEL)),
@@ -82,7 +91,8 @@ impl Exposure {
         }
     }
 
-    /// Refuses to use what a zone has planted, as the mode of the place's zones says.
+    /// Denies the use of a planted file. The file mode of the zones that can write there decides
+    /// whether the denial is enforced or only logged.
     pub(super) fn refuse(
         self,
         check: &Check<'_>,
@@ -119,13 +129,15 @@ fn refuse_if_planted(
     })
 }
 
-/// May a program give the running process its owner's rights, or its capabilities? Sleeps.
+/// Decides whether a set-id program, or one with capabilities, may run. A planted one may not.
+/// Sleeps.
 #[cold]
 pub(crate) fn execute(program: Pinned<'_>, inside: &Sleeper) -> Verdict {
     refuse_if_planted(program, ["bprm_creds_from_file", "set_id"], inside)
 }
 
-/// May the running process open a device node? Zones make none on a file system without marks. Sleeps.
+/// Decides whether the process may open a device node. A planted one is denied; zones cannot create
+/// any on a file system without marks. Sleeps.
 pub(crate) fn open_device(node: Pinned<'_>) -> Verdict {
     match node.dentry().has_marks() {
         true => refuse_if_planted(

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Objects that belong to a zone without a rule: what it creates in a shared place or in System V IPC, and what an engine
-//! mounts into its containers.
+//! Tracks the objects that a zone may use without a rule: those it creates in a shared directory or
+//! in System V IPC, and those that a container engine mounts into its containers.
 
 use super::check::{is_checked, record, Check};
 use super::object::Ipc;
@@ -21,21 +21,25 @@ use kernel::prelude::*;
 /// A grant on this path also covers System V IPC.
 const IPC_PATH: &[u8] = b"/dev/shm";
 
-/// The check of the running process, if what it creates is to be recorded. A zone's objects always are, so that a later
-/// policy can confine it while it runs. Those of `default` matter only to confined zones.
+/// Returns a check for the running process if the objects it creates must be recorded. A zone's
+/// always are, so that a later policy can confine it while it runs. Those of `default` are recorded
+/// only if some zone is confined.
 fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     let (zone, view) = (tasks::current(held).max(ScId::DEFAULT), files::view(held)?);
     (is_checked(zone) || view.rules.tree.confines()).then(|| Check::of(zone, view, "", held))
 }
 
-/// The running process has created a file. It may hold any lock of the file system, so this does not sleep.
+/// Records the zone that has created a file in a shared directory, and marks a confined zone's
+/// links, set-id programs and devices. The caller may hold any file system lock, so this does not
+/// sleep.
 pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
     ptrmap::read(|held| {
         let Some(check) = creator(held).filter(|_| !matches!(acting(held), Acting::Kernel)) else {
             return;
         };
         let magic = file.magic();
-        // A pseudo-terminal gets the number of an earlier one, whose inode may still be in use.
+        // Pseudo-terminal numbers are reused while the old inode may still exist, so drop the old
+        // record.
         if magic == machine::DEVPTS {
             objects::forget(inode.id);
         }
@@ -55,14 +59,15 @@ pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
     });
 }
 
-/// The running process creates a System V object.
+/// Records the running zone as the creator of a System V object.
 pub(crate) fn created_ipc(id: u64) {
     ptrmap::read(|held| {
         creator(held).map(|check| objects::set_creator(id, check.zone, acting_user()))
     });
 }
 
-/// May the process use a System V object? Even reading takes messages away, so every use counts as a change. Any context.
+/// Decides whether the process may use a System V object. Every use counts as a write, because even
+/// reading removes messages. Any context.
 pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
     ptrmap::read(|held| {
         let zone = tasks::current(held);
@@ -85,9 +90,10 @@ pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
     })
 }
 
-/// A process leaves `default` for a zone. If it is a container's, the zone gets the container's root, and the mounts from
-/// the engine's storage: volumes, `resolv.conf` and the like. It also gets the disks and shares that only its sandbox has,
-/// because no rule can name them. The caller holds no lock of a file. Sleeps.
+/// Grants mounts to the zone that a process enters from `default`. A container's zone gets the
+/// container's root and its mounts from the engine's storage, such as volumes and `resolv.conf`. A
+/// zone also gets the disks and shares that only its sandbox has mounted, because no rule can name
+/// them. The caller holds no file lock. Sleeps.
 pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Result {
     if !is_checked(zone) || ptrmap::read(|held| files::view(held).is_none()) {
         return Ok(());
@@ -111,7 +117,7 @@ pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Resul
     Ok(())
 }
 
-/// Whether PID 1 has no part of a mount's file system.
+/// Whether PID 1 has not mounted any part of this mount's file system.
 fn is_unknown(mount: &Mount<'_>) -> bool {
     ptrmap::read(|held| {
         files::view(held).is_some_and(|view| {
@@ -123,15 +129,17 @@ fn is_unknown(mount: &Mount<'_>) -> bool {
     })
 }
 
-/// The same for a running process, which may also have created objects while it was in `default`. Sleeps.
+/// Grants mounts like [`entering`] when a running process is moved to a zone. Also lets the zone
+/// claim the objects that the process's user created in `default`. Sleeps.
 pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
     entering(task, zone, &ptrmap::read(|_| Sleeper::enter()))?;
     objects::release_defaults(task.user());
     Ok(())
 }
 
-/// Gives a mount to a zone if an engine has made it for the container. Returns whether it is the container's own.
-#[inline(never)] // The paths take room on the stack.
+/// Grants a mount to a zone if the container engine made it for the container. Returns whether the
+/// mount belongs to the container alone.
+#[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
     let point = mount.point();
     let found = Found::at(task, point.as_c_str(), Lookup::Full).ok()?;
@@ -141,11 +149,13 @@ fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> 
             found.dentry().inode(held)?,
             view.locate(found.dentry(), &mut room, held)?,
         );
-        // An engine whose storage is elsewhere still has an overlay for each container.
+        // A container's root is recognized as an overlay, even if the engine's storage is in an
+        // unusual place.
         let is_root = point.as_bytes() == b"/"
             && inode.magic == machine::OVERLAY
             && found.dentry().parent(held).is_none();
-        // Directories near the top, such as /var/lib/docker/containers, hold the data of all containers.
+        // Require a depth of two: directories near the top, such as /var/lib/docker/containers,
+        // hold the data of all containers.
         let is_stored = view.rules.tree.depth_in(&at, Area::Engine) >= Some(2) || at.is_volume();
         let is_given = is_root || is_stored || (!at.is_placed() && !inode.is_kernels);
         if is_given && inode.device == mount.device {

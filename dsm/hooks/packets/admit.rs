@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The short path of a new flow: a packet whose label verifies, for a service that has a permit. It denies nothing, and
-//! leaves all else to [`super::incoming`]. Softirq; RCU is held.
+//! The short path, which accepts a new flow if its label verifies and the verdict table has a
+//! permit for its service. It never denies: all other packets go on to [`super::incoming`].
+//! Softirq; RCU is held.
 //!
-//! Each family has code of its own, in which the headers' layout is constant. Nothing here passes them on by reference.
+//! IPv4 and IPv6 each get their own copy of this code, so that header offsets are constants. For
+//! speed, the headers are never passed by reference to a function that is not inlined.
 
 use super::sender::{self, Stream};
 use super::{flows, rules};
@@ -23,10 +25,10 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{label_option, Known, Route};
 use crate::sys::sync::ptrmap::Held;
 
-/// The hook that events name.
+/// The hook name in the audit events of incoming packets.
 pub(super) const HOOK: &str = "socket_sock_rcv_skb";
 
-/// The headers of a packet whose only IP option is a label, and that label.
+/// Parses the headers and the label of a packet. `None` unless the label is its only IP option.
 #[inline(always)]
 fn parse_labelled<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Seal)> {
     let (ip, transport) = bytes.split_at_checked(if IPV4 { 40 } else { 64 })?;
@@ -36,7 +38,8 @@ fn parse_labelled<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Heade
     ))
 }
 
-/// Whether a segment of `len` bytes is delivered. `is_opening`: its socket exists, but the handshake has not ended.
+/// Accepts a labelled TCP segment of `len` bytes, or returns `None` to leave it to the general
+/// path. `is_opening` means that the connection has a socket, but has not finished its handshake.
 #[inline(always)]
 pub(crate) fn accept_segment<const IPV4: bool>(
     sock: SockRef<'_>,
@@ -101,14 +104,15 @@ pub(crate) fn accept_segment<const IPV4: bool>(
         .ok()?;
     }
     counters::add(Counted::InLabelled);
-    // A handshake is logged at its SYN.
+    // Log a handshake only once, at its SYN.
     if permit.is_logged() && (headers.is_syn() || !is_listening) {
         log_tolerated::<IPV4>(permit, tcp, bytes, TCP, held);
     }
     Some(())
 }
 
-/// Whether a datagram is delivered. `flow` is what the table has under the key of its sender.
+/// Accepts a labelled datagram, or returns `Known::Not` to leave it to the general path. `flow` is
+/// the flow table's candidate entry for the sender.
 #[inline(never)]
 pub(super) fn accept_datagram<const IPV4: bool, const LEN: usize>(
     udp: &Udp,
@@ -163,7 +167,8 @@ fn try_accept_datagram<const IPV4: bool>(
     Some(())
 }
 
-/// Moves a connection on by a labelled segment that is allowed. `generation` is the verdict's, or 0 if that must not be cached.
+/// Records an allowed, labelled segment in its connection's state. Fails if the connection has
+/// another peer. The verdict is cached for `generation`, unless that is 0.
 #[inline(always)]
 pub(super) fn record_labelled_segment(
     stream: Option<Stream<'_>>,
@@ -173,7 +178,8 @@ pub(super) fn record_labelled_segment(
     generation: u64,
 ) -> Result<(), OtherPeer> {
     if is_listening {
-        // The connection's socket is made from this segment, and may never receive another.
+        // The kernel creates the connection's socket from this segment, and no other labelled
+        // segment may follow. Save the label for that socket.
         if let (
             engine::Start {
                 sender,
@@ -199,7 +205,7 @@ pub(super) fn record_labelled_segment(
     Ok(())
 }
 
-/// Logs a packet that is only tolerated.
+/// Logs a packet that passes only because of permissive mode or a staged rule.
 #[inline(never)]
 fn log_tolerated<const IPV4: bool>(
     permit: Permit,

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which label does this packet leave with? Asked by the LOCAL_OUT hook, last in line.
+//! Decides whether an outgoing TCP or UDP packet may leave, and with which label. This is the
+//! general path of the module's LOCAL_OUT hook, which runs after all others.
 //!
-//! Process context for most datagrams, softirq for most of TCP; RCU is held, may not sleep. A policy has no say in that:
-//! labels say who sends, from the first key on.
+//! Process context for most datagrams, softirq for most of TCP; RCU is held; must not sleep. Labels
+//! do not depend on the policy: a node labels its packets as soon as it has keys.
 
 use super::egress::{self, FlowKind};
 use super::{flows, labels, seal};
@@ -26,31 +27,32 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::ops::ControlFlow::{self, Break, Continue};
 
-/// The hook that events name.
+/// The hook name in the audit events of outgoing packets.
 pub(super) const HOOK: &str = "local_out";
 
-/// What becomes of a packet on its way out.
+/// The verdict on an outgoing packet.
 pub(super) enum Departure {
-    /// It goes with this label.
+    /// Send the packet with this label.
     Label(LabelWords),
-    /// It goes without label, and without room for one.
+    /// Send the packet without a label, and remove any space reserved for one.
     Bare,
-    /// It does not go.
+    /// Drop the packet.
     Drop,
-    /// It does not go, and its sender learns so at once.
+    /// Drop the packet, and return an error to its sender at once.
     Refuse,
 }
 
-/// A packet on its way out.
+/// An outgoing packet, with what the kernel knows about its sender.
 pub(super) struct Leaving<'a, 'hook> {
     pub(super) packet: &'a Packet<'a>,
     pub(super) out: &'a Outgoing<'hook>,
-    /// Whether it has room for a label.
+    /// Whether the packet already has space reserved for a label.
     pub(super) reserved: bool,
 }
 
 impl Leaving<'_, '_> {
-    /// The port that rules name, if the packet has another because of IPVS or a proxy; otherwise 0.
+    /// Returns the source port that rules match, if IPVS or a proxy makes the packet show another
+    /// one. Otherwise returns 0.
     #[inline(always)]
     fn hidden_port(&self, sock: SockRef<'_>, socket: Option<&Socket>) -> u16 {
         let shown = self.packet.source().1;
@@ -73,7 +75,7 @@ impl Leaving<'_, '_> {
         ) && self.packet.is_syn_ack()
     }
 
-    /// Whether it has IPv6 extension headers of its own that must not leave.
+    /// Whether the sender added IPv6 extension headers with which the packet must not leave.
     #[inline(always)]
     pub(super) fn has_forbidden_headers(&self) -> bool {
         !self.packet.is_ipv4()
@@ -340,7 +342,7 @@ fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>)
     !matches!(departure, Departure::Refuse)
 }
 
-/// Whether one of the zones that have sent through another's socket may still do so.
+/// Whether a zone may still send through a UDP socket that another zone owns.
 #[cold]
 fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
@@ -356,11 +358,11 @@ fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Hel
     .permit
 }
 
-/// Checks and records a datagram or a segment that goes outside.
+/// Checks and records a datagram or a segment to a host outside the cluster.
 ///
-/// On a node with NAT, only the packet shows where a call leads. Elsewhere, a datagram may have escaped the check of its
-/// call: one call may send a thousand (sendmmsg), of which the kernel checks the first, and a corked one leaves without a call.
-/// `pattern` is as in [`egress::decision`], for a segment.
+/// The check of the system call is not enough. With NAT, only the packet shows the real
+/// destination. `sendmmsg` sends many datagrams of which the kernel checks only the first, and a
+/// corked datagram leaves without a call. For TCP, `pattern` is as in [`egress::evaluate`].
 #[inline(never)]
 fn check_egress(
     socket: &Socket,
@@ -369,7 +371,8 @@ fn check_egress(
     (scid, pattern): (ScId, &mut HostId),
     held: &Held<'_>,
 ) -> Departure {
-    // Rules name the address that the program used, and a reply comes from there.
+    // Use the destination before NAT: rules name the address that the program used, and replies
+    // appear to come from there.
     let (asked, source) = (packet.asked(), nodes::local(scid));
     let (flow, remote) = (
         &Flow {
@@ -443,8 +446,8 @@ fn is_enforced_here(
     is_deferred || !decision.permit && udp.is_some()
 }
 
-/// Whether an IPv6 packet's own extension headers would make a receiver refuse or misread its label, or send it elsewhere than
-/// it says.
+/// Whether an IPv6 packet's extension headers would make the receiver reject or misread its label,
+/// or would route it to another destination. Counts such a packet.
 #[cold]
 pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     let survey = header6::survey(packet.next_header(), packet.options(), packet.protocol());
@@ -456,16 +459,17 @@ pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     has_forbidden_headers
 }
 
-/// Whether a socket's packets go without labels, whatever the policy.
+/// Whether a socket's packets never get labels: those of exempt zones, and the kernel's datagrams.
 #[inline(always)]
 pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol: u8) -> bool {
-    // The kernel's datagrams are mostly those of tunnels, whose inner packets have the labels. A tunnel may be older
-    // than the module.
+    // The kernel's datagrams mostly belong to tunnels, whose inner packets carry the labels. A
+    // tunnel's socket may be older than the module, and so have no entry.
     sockets::owner_of(socket).is_exempt()
         || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
 }
 
-/// Whether a packet that no rule can excuse is dropped. Logs and counts it.
+/// Whether an outgoing packet that failed a built-in check is dropped. Logs the denial, and counts
+/// the drop. Permissive mode lets the packet pass.
 #[cold]
 pub(super) fn must_drop(reason: Reason, scid: ScId, packet: &Packet<'_>, generation: u64) -> bool {
     let flow = packet.flow();
@@ -484,7 +488,8 @@ pub(super) fn must_drop(reason: Reason, scid: ScId, packet: &Packet<'_>, generat
     is_refused
 }
 
-/// A packet leaves with a label that covers only its addresses and ports, if it goes to a node. `sender` is as in [`labels::make`].
+/// Gives a packet to a node a label whose MAC covers addresses and ports, but no sequence numbers.
+/// Other packets get none. `sender` is the ScID and port, as in [`labels::make`].
 #[inline(always)]
 pub(super) fn label_stateless(
     packet: &Packet<'_>,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a zone talk to a machine that is no node? Its own node decides, because nobody else can. Any context; RCU is held.
+//! Decides whether a zone may reach a host outside the cluster. The sender's node checks this,
+//! because the receiver runs no module. Any context; RCU is held.
 
 use super::flows::{self, Packets};
 use super::hosts::Host;
@@ -13,21 +14,21 @@ use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
 
-/// How a zone talks to it.
+/// The kind of traffic that a zone sends to an outside host. It selects the permission to check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::hooks) enum FlowKind {
-    /// By a connection.
+    /// A TCP connection.
     Connection,
-    /// By a datagram.
+    /// A datagram that is not a reply.
     Datagram,
-    /// By a datagram to one of its socket's clients.
+    /// A datagram from a server to one of its clients.
     Reply,
-    /// By a datagram to a multicast or broadcast address.
+    /// A datagram to a multicast or broadcast address.
     Group,
 }
 
 impl FlowKind {
-    /// That of a TCP or UDP socket, which has this side of a UDP flow.
+    /// Classifies a socket's traffic. `side` is the socket's side of the UDP flow, if there is one.
     #[inline(always)]
     pub(in crate::hooks) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
         match side {
@@ -38,7 +39,7 @@ impl FlowKind {
         }
     }
 
-    /// What the policy says about it.
+    /// Evaluates the policy for this kind of traffic from `source` to an outside host.
     #[inline(always)]
     fn evaluate(self, policy: &Policy<'_>, source: Peer, remote: &Remote) -> Decision {
         match self {
@@ -50,7 +51,8 @@ impl FlowKind {
     }
 }
 
-/// The decision on a zone's flow. `pattern` is the one that the flow remembers, and afterwards the one that allows it.
+/// Evaluates the policy for a zone's flow to an outside host. `pattern` holds the host-name pattern
+/// that allowed the flow before, and is set to the one that allows it now.
 pub(super) fn evaluate(
     source: Peer,
     kind: FlowKind,
@@ -58,7 +60,7 @@ pub(super) fn evaluate(
     pattern: &mut HostId,
     held: &Held<'_>,
 ) -> Decision {
-    // Its servers, and the resolver that finds them, need not be nodes.
+    // The management zone must reach its servers and DNS, which may be outside the cluster.
     if source.scid == ScId::MANAGEMENT {
         return Decision::PERMIT;
     }
@@ -80,7 +82,8 @@ pub(super) fn evaluate(
     })
 }
 
-/// Whether a zone's flow is refused now, but a rule with `names` would allow it if its address were known.
+/// Whether a flow is denied only because its address has not yet been matched to a host name: a
+/// rule with `names` would otherwise allow it.
 pub(in crate::hooks) fn needs_host_name(
     host: Host,
     kind: FlowKind,
@@ -99,7 +102,7 @@ pub(in crate::hooks) fn needs_host_name(
         && kind.evaluate(&policy, source, remote).reason == Reason::NoPermission
 }
 
-/// Its packets, for the records.
+/// Describes a flow to an outside host for the flow records.
 pub(super) fn flow_record(source: Peer, kind: FlowKind, flow: &Flow) -> Packets<'_> {
     Packets {
         source,
@@ -111,7 +114,8 @@ pub(super) fn flow_record(source: Peer, kind: FlowKind, flow: &Flow) -> Packets<
     }
 }
 
-/// Carries the decision out. A TCP or UDP flow that passes is recorded with its packet, and any other here.
+/// Enforces a decision on a flow to an outside host, and records the flow. An allowed TCP or UDP
+/// flow is recorded later instead, when its packet leaves.
 pub(super) fn record_and_enforce(
     decision: Decision,
     source: Peer,
@@ -135,7 +139,7 @@ pub(super) fn record_and_enforce(
     )
 }
 
-/// Both for a zone on this node.
+/// Evaluates and enforces the policy for a local zone's flow to an outside host.
 pub(in crate::hooks) fn check(
     subject: ScId,
     kind: FlowKind,
@@ -155,7 +159,8 @@ pub(in crate::hooks) fn check(
     )
 }
 
-/// Carries out a decision on a packet that is on its way to a node. Its receiving zone is not known, and is logged as `default`.
+/// Records and enforces a decision on a packet in transit to a node. The receiving zone is unknown
+/// here, so the event names `default`.
 #[cold]
 pub(super) fn enforce_in_transit(
     decision: Decision,

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Counts flows. Decides nothing. Any context.
+//! Counts network flows for the flow records. Makes no access decision. Any context.
 //!
-//! A TCP flow is counted at its SYN, and a UDP flow at its first datagram in each direction. The receiver's node counts
-//! it, or the sender's if it leaves the cluster. Later packets take the fast path, until the next period invalidates the
-//! caches: the flow is then recorded as still active, with a count of 0.
+//! A TCP flow is counted at its SYN, and a UDP flow at its first datagram in each direction. The
+//! receiver's node counts it, or the sender's node if the flow leaves the cluster. Later packets
+//! take the fast path until the next recording period invalidates the caches. The flow is then
+//! recorded as still active, with a count of 0.
 
 use crate::audit;
 use crate::engine::counting::{Age, Seen};
@@ -18,11 +19,13 @@ use crate::state::{levels, policy, sockets};
 use crate::sys::sync::ptrmap::Held;
 use core::net::IpAddr;
 
-/// What has been counted, and has no state to say so: SYNs, and packets that were not delivered.
+/// Remembers which SYNs and undelivered packets were already counted. They have no flow state that
+/// could hold this.
 static ATTEMPTS: Seen<{ 1 << 13 }> = Seen::new();
 
-/// Whether such a packet makes a new flow; `None` if that was recorded in this period. `detail` tells flows with the same
-/// ends apart.
+/// Whether a packet without flow state starts a new flow. `Some(false)` if the flow was seen in the
+/// previous period, and `None` if it is already recorded in this one. `detail` distinguishes flows
+/// with the same addresses and ports.
 #[inline(always)]
 pub(super) fn is_new_attempt(
     [source, target]: [ScId; 2],
@@ -43,7 +46,8 @@ pub(super) fn is_new_attempt(
     }
 }
 
-/// The same for a datagram of a flow, from this zone and with a verdict of this reason.
+/// Whether a datagram counts as a new flow; `None` if its flow is already recorded in this period.
+/// The flow's state remembers a hash of the sending zone and the verdict's reason.
 #[inline(always)]
 pub(super) fn is_new_datagram_flow(
     flow: &sockets::Flow,
@@ -58,14 +62,14 @@ pub(super) fn is_new_datagram_flow(
     )
 }
 
-/// Whether a TCP socket has opened its connection. `ports` has its own in the upper half. Of a connection that is older
-/// than the module, the end with the higher port counts as the client.
+/// Whether a TCP socket is the client of its connection. `ports` has the local port in its upper
+/// half. If the connection is older than the module, the end with the higher port is the client.
 #[inline(always)]
 pub(super) fn is_client(role: Role, ports: u32) -> bool {
     role == Role::Active || role == Role::Unknown && ports >> 16 > ports & 0xFFFF
 }
 
-/// Records packets that belong to no flow with a state, if that is due.
+/// Records a flow that has no state, such as a denied attempt, at most once in each period.
 #[cold]
 pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &Held<'_>) {
     let Flow {
@@ -78,7 +82,7 @@ pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &H
         u32::from(sport) << 16 | u32::from(dport),
         decision.reason.number() << 8 | u32::from(protocol),
     );
-    // A socket has no port before its first call that is allowed.
+    // An unbound socket has no port to tell its attempts apart, so each counts as new.
     let is_new = match protocol {
         TCP | UDP if sport == 0 => Some(true),
         _ => is_new_attempt(
@@ -93,7 +97,7 @@ pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &H
     }
 }
 
-/// Packets in one direction between two sockets.
+/// Describes one direction of a flow between two sockets, for the flow records.
 pub(super) struct Packets<'a> {
     pub(super) source: Peer,
     pub(super) target: Peer,
@@ -105,7 +109,7 @@ pub(super) struct Packets<'a> {
 }
 
 impl<'a> Packets<'a> {
-    /// Those that are checked before they reach a socket, or without a label.
+    /// Describes packets that are checked before they reach a socket, or that have no label.
     pub(super) fn in_transit(
         [source, target]: [Peer; 2],
         decision: Decision,
@@ -127,7 +131,8 @@ impl<'a> Packets<'a> {
         }
     }
 
-    /// Records their flow, and counts it if it is new. Returns where the same service's next flows are counted.
+    /// Records the flow with the policy's verdict, and counts it if it is new. Returns a ticket
+    /// with which the service's next flows can be counted directly.
     pub(super) fn record(&self, decision: Decision, is_new: bool, held: &Held<'_>) -> Ticket {
         let verdict = match (decision.is_refusal(), decision.permit) {
             (false, _) => Verdict::Allowed,
@@ -137,7 +142,7 @@ impl<'a> Packets<'a> {
         self.record_as(verdict, decision, is_new, held)
     }
 
-    /// The same, with a verdict that is not the policy's.
+    /// Records the flow like [`Self::record`], but with an explicit verdict, such as "port closed".
     pub(super) fn record_as(
         &self,
         verdict: Verdict,

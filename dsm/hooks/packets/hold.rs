@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Decides whether a labelled packet waits for its receiver's key (`state/fetching.rs`). Any context; RCU is held.
+//! Decides whether a labelled packet is queued until this node has fetched the key for its receiver
+//! (see `state/fetching.rs`). Any context; RCU is held.
 
 use super::{nat, seal};
 use crate::state::{fetching, nodes};
@@ -8,7 +9,8 @@ use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Transit, Wait};
 
-/// Checks a packet that is about to leave its network namespace. One that is only routed here never waits.
+/// Decides whether a packet that leaves its network namespace must wait for a key. A packet that
+/// this node only routes never waits.
 pub(crate) fn check_wait(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Wait {
     let Ok(Some(found)) = seal::find(packet) else {
         return Wait::No;

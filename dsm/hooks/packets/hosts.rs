@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Rules by host name: asks the policy under the patterns that an address has matched. Any context; RCU is held.
+//! Applies rules with host names: evaluates the policy once for each name pattern that an address
+//! has resolved from. Any context; RCU is held.
 
 use crate::engine::host::HostId;
 use crate::engine::outside::Address;
@@ -9,17 +10,18 @@ use crate::state::hosts;
 use crate::state::networks::{self, Kind};
 use crate::sys::sync::ptrmap::Held;
 
-/// A machine outside, as a zone knows it.
+/// An outside host's address, with the zone whose DNS lookups give it names.
 #[derive(Clone, Copy)]
 pub(in crate::hooks) struct Host {
     pub(in crate::hooks) zone: ScId,
     pub(in crate::hooks) address: Address,
-    /// The pattern by which the flow was allowed before. It counts even if the address has expired.
+    /// The name pattern that allowed the flow before. It stays valid after the address has expired.
     pub(in crate::hooks) remembered: HostId,
 }
 
 impl Host {
-    /// The first answer of `ask` under one of its patterns that is no refusal, and that pattern.
+    /// Calls `ask` for each name pattern of this host. Returns the first result that is not `None`,
+    /// with its pattern.
     #[inline(always)]
     pub(super) fn find<R>(
         self,
@@ -35,14 +37,16 @@ impl Host {
                 let found = hosts::patterns(self.zone, self.address, held)
                     .filter(|it| *it != self.remembered)
                     .find_map(under);
-                // A node has this address, although the server has not accepted it.
+                // Names do not apply to an address that a node reports as its own, even if the
+                // server has not accepted it.
                 found.filter(|_| {
                     networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none()
                 })
             })
     }
 
-    /// The decision of `ask` under the pattern that allows it, or else under none.
+    /// Returns the decision of `ask` under the first name pattern that allows the flow, and that
+    /// pattern. If none does, returns the decision for the bare address.
     #[inline(never)]
     pub(in crate::hooks) fn decide(
         self,

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May this packet be delivered to this TCP or UDP socket? The general path of `security_sock_rcv_skb()`.
+//! Decides whether a TCP or UDP socket may receive a packet. This is the general path of
+//! `security_sock_rcv_skb()`.
 //!
-//! Softirq, under the RCU read lock of the IP layer; may not sleep; no socket lock is held for sure. Without a policy
-//! everything is delivered, on an enrolled node only what is for the management.
+//! Softirq, under the IP layer's RCU read lock; must not sleep; the socket may be unlocked. Without
+//! a policy every packet is delivered, except that an enrolled node delivers only to the management
+//! zone.
 
 use super::admit::{record_labelled_segment, HOOK};
 use super::flows::{self, Packets};
@@ -25,7 +27,7 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 
-/// A socket's entry, and its state towards a packet's sender.
+/// The receiving socket's entry, with its TCP or UDP state for the packet's sender.
 struct Receiver<'a> {
     socket: Option<&'a Socket>,
     stream: Option<Stream<'a>>,
@@ -176,7 +178,8 @@ pub(crate) fn check_incoming(
     )
 }
 
-/// A packet's sender, with a fault if it has taken a forbidden way.
+/// Identifies a packet's sender. Sets a fault if the packet bypassed a required tunnel, or if an
+/// address that is missing from the node map hides the sending zone.
 #[inline(always)]
 fn identify_sender(
     arrival: &Arrival<'_>,
@@ -206,7 +209,7 @@ fn identify_sender(
     sender
 }
 
-/// What the rules say, unless the state of the socket forbids the packet.
+/// Evaluates the policy. Denies if the socket's state is lost or contradicts the sender.
 #[inline(always)]
 fn evaluate_policy(
     arrival: &Arrival<'_>,
@@ -222,7 +225,8 @@ fn evaluate_policy(
     };
     let reason = match sender.peer {
         _ if arrival.socket.is_none() && arrival.sock.is_lost() => Reason::NoMemory,
-        // Its label covers no sequence numbers. With it and a SYN that it has seen, an attacker would have a connection.
+        // A kernel label covers no sequence numbers. If it could complete a handshake, an attacker
+        // could replay it after a captured SYN and get a connection.
         _ if is_kernel_reply && incoming.establishes() => Reason::NotBound,
         Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => {
             Reason::NotBound
@@ -235,10 +239,11 @@ fn evaluate_policy(
     }
 }
 
-/// The final decision on a packet, of which the rules have said `decision`.
+/// Exempts local management traffic and the zone's own tun device.
 ///
-/// The management sends without labels, so that no key or policy can cut it off. On its own node it is recognized by its
-/// socket. It may reach any socket there, such as a resolver's, and it answers those who may connect to the default zone.
+/// The management zone sends without labels, so that no key or policy can cut it off. On its own
+/// node it is recognized by its socket. It may reach any socket there, such as a resolver's, and
+/// may answer the zones that are allowed to connect to the default zone.
 #[inline(always)]
 fn apply_local_exemptions(
     arrival: &Arrival<'_>,
@@ -250,7 +255,8 @@ fn apply_local_exemptions(
         return decision;
     }
     let (owner, held) = (sockets::owner_of(arrival.socket), arrival.held);
-    // The zone has written it, as pasta does for a rootless container with what its own sockets have received.
+    // The receiving zone wrote this packet to its own tun device, as pasta does for a rootless
+    // container. Its own sockets have already received the data.
     if incoming.is_from_users_tun() && tasks::current(held) == owner {
         return Decision::PERMIT;
     }
@@ -311,7 +317,7 @@ fn update_udp_state<'a>(
     Some(flow)
 }
 
-/// Moves a connection on by a segment that is allowed. Returns false if it is bound to another peer.
+/// Records an allowed segment. Returns false if the connection has another peer.
 #[inline(always)]
 fn update_tcp_state(
     stream: Option<Stream<'_>>,
@@ -329,7 +335,8 @@ fn update_tcp_state(
         if !is_outside {
             connection.receive_bare(state);
         }
-        // Under another policy, a bound peer soon has to label each segment.
+        // Cache a peer's unlabelled segments only while the policy labels just the handshake.
+        // Otherwise the peer will soon have to label each one.
         if generation != 0 && packet.options().is_empty() && (is_outside || policy::handshake()) {
             connection.allow_bare(
                 state,
@@ -380,7 +387,8 @@ fn note_rejected_datagram<'a>(
     }
 }
 
-/// Whether a node's segment is for a connection that no longer exists. TCP answers it with a reset, and nothing else comes of it.
+/// Whether a node's segment belongs to a connection that no longer exists. Such a segment passes
+/// unlogged, because TCP only answers it with a reset. Counts it.
 #[cold]
 fn is_stray(
     packet: &Packet<'_>,
@@ -401,7 +409,8 @@ fn is_stray(
     is_stray
 }
 
-/// Records a packet's flow, if that is due.
+/// Records the flow of an incoming packet, unless it is already recorded in this period. Returns
+/// the ticket of the record.
 #[inline(always)]
 fn record_flow(
     arrival: &Arrival<'_>,
@@ -431,7 +440,7 @@ fn record_flow(
             flows::is_new_datagram_flow(flow, true, source.scid, decision.reason.number())
         }
         None if packet.is_first() => attempt(packet.seq()),
-        // The server's node records a connection as still active.
+        // Only the server's node records that a connection is still active.
         None if packet.protocol() == TCP && decision.permit => arrival
             .socket
             .is_some_and(|socket| socket.is_due(|| !packet.is_listening() && !reply))
@@ -471,7 +480,8 @@ fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, adm
     }
 }
 
-/// Carries out the decision on a packet for a socket of this ScID. If the policy says so, its sender learns of a denial.
+/// Enforces the decision on a packet for a socket with ScID `scid`. If the policy asks to reject
+/// denied packets, also sends an error to the sender.
 pub(super) fn enforce_on_packet(
     decision: Decision,
     sender: &Sender,
@@ -505,7 +515,8 @@ pub(super) fn enforce_on_packet(
     verdict
 }
 
-/// The ends of an allowed packet from port 53, if it may be a resolver's answer. The manager decides whom it trusts.
+/// Describes an allowed packet from port 53 for the manager, if it can be a DNS reply to this
+/// socket. The manager decides which resolvers it trusts.
 pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Reply> {
     let Receiver {
         socket,
@@ -523,7 +534,7 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
     ) && !packet.to_group();
     let is_proven =
         sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
-    // Any user can bind the port that NAT shows as 53.
+    // NAT can show any port as 53, including one that an unprivileged user has bound.
     let is_server = sender.port == 0 || resolver::is_answer(sender.peer.scid, packet);
     let is_own = sender.peer.scid == zone && zone != ScId::DEFAULT;
     (is_answer && is_proven && is_server && !is_own && !zone.is_exempt()).then(|| {
@@ -536,8 +547,9 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
     })
 }
 
-/// May a datagram in a UDP socket's queue be read, as things now are? Its label is verified again: it may have arrived under
-/// a policy that accepted anything. Any context; the caller logs and counts.
+/// Whether a queued datagram may still be read under the current policy. Verifies its label again,
+/// because an earlier policy may have accepted it unchecked. Any context; the caller logs and
+/// counts.
 pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let (generation, policy) = (state::generation(), policy::get(held));
     let Receiver {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The fast paths of packets: one like the last that its flow has had in this generation. Any context; RCU is held.
+//! The fast paths for packets. They reuse the verdict or label that a flow has cached in the
+//! current generation. Any context; RCU is held.
 //!
-//! What is rarer is in functions of its own, whose arguments fit into registers.
+//! Rarer cases are in separate functions whose arguments fit into registers, to keep the common
+//! case short.
 
 use super::{admit, labels};
 use crate::counters::{self, Event};
@@ -15,7 +17,8 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Known, Route};
 use crate::sys::sync::ptrmap::Held;
 
-/// Whether a connection's segment without any IP option may arrive. Counts it.
+/// Whether a connection has cached that it may receive TCP segments without IP options. If so,
+/// counts the segment.
 #[inline(always)]
 pub(crate) fn may_receive_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     match sockets::peek_tcp(sock, held).and_then(|tcp| {
@@ -29,7 +32,8 @@ pub(crate) fn may_receive_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     true
 }
 
-/// Whether a connection's segment leaves without a label: its receiver has that already, or is no node. Counts it.
+/// Whether a connection's segment needs no label, because the peer has verified the handshake or is
+/// outside the cluster. Counts a segment to a node.
 #[inline(always)]
 pub(crate) fn may_send_unlabelled(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -42,7 +46,8 @@ pub(crate) fn may_send_unlabelled(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     })
 }
 
-/// Whether a datagram with at most a label may arrive. `headers` are those of IP and UDP.
+/// Accepts an incoming datagram by its flow's cache or by the short path. Returns `Known::Not` if
+/// it needs the general path. `headers` holds the IP and UDP headers.
 #[inline(always)]
 pub(crate) fn check_incoming_datagram(
     sock: SockRef<'_>,
@@ -75,6 +80,8 @@ pub(crate) fn check_incoming_datagram(
     }
 }
 
+/// Whether a flow has cached that this datagram may be received. If so, renews the flow's idle
+/// timer.
 #[inline(always)]
 fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bool {
     let Some(flow) = flow else {
@@ -87,6 +94,8 @@ fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords)
     is_known
 }
 
+/// Accepts a labelled IPv4 datagram that missed the cache of the socket's first flow: by the cache
+/// of another flow, or by the short path.
 #[inline(never)]
 fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
     let (ends, label) = Ends::of_labelled_datagram(headers);
@@ -97,6 +106,8 @@ fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &H
     }
 }
 
+/// Accepts an IPv6 datagram, or an unlabelled IPv4 one, by its flow's cache. A labelled IPv6
+/// datagram may also pass by the short path.
 #[inline(never)]
 fn check_other_datagram(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
     if let Some(headers) = Tuple::labelled_datagram6(headers) {
@@ -142,7 +153,8 @@ fn insert<const IPV4: bool>(buffer: &mut [u8], label: LabelWords) -> Known {
     Known::Labelled
 }
 
-/// Inserts the label of an IPv4 datagram without options, if it has one. The buffer has room at its tail.
+/// Inserts the flow's label into an outgoing IPv4 datagram without options. Returns `Known::Not` if
+/// it needs the general path. `buffer` has space for the label at its end.
 #[inline(always)]
 pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     #[inline(never)]
@@ -150,7 +162,7 @@ pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
         let flow = udp::candidate(udp, ends.tuple().destination(true), held);
         match flow.and_then(|flow| flow.label(state::generation(), Datagram::V4(ends))) {
             Some(label) => insert::<true>(buffer, label),
-            // If NAT has changed its destination, that is no flow's peer.
+            // After destination NAT no flow has this peer, so use the cache of the first flow.
             None => new_label::<true>(udp, buffer, Some(flow.unwrap_or(&udp.first)), held),
         }
     }
@@ -166,7 +178,7 @@ pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
     }
 }
 
-/// The same over IPv6.
+/// Inserts the flow's label into an outgoing IPv6 datagram, like [`label_datagram4`].
 #[inline(always)]
 pub(crate) fn label_datagram6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     let (Some(udp), Some(tuple)) = (
@@ -182,7 +194,7 @@ pub(crate) fn label_datagram6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
     }
 }
 
-/// The same for the first datagram to a node, whose label is then cached in `flow`.
+/// Computes and inserts the label of a flow's first datagram to a node, and caches it in `flow`.
 #[inline(never)]
 fn new_label<const IPV4: bool>(
     udp: &Udp,

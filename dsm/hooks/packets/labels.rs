@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Makes the labels of the packets that go to a node. Any context; RCU is held.
+//! Computes the labels of packets to nodes of the cluster. Any context; RCU is held.
 
 use super::seal;
 use crate::counters::{self, Event};
@@ -18,7 +18,8 @@ use crate::sys::net::SockRef;
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 
-/// A zone's label for a packet to a node; `None` if labels do not reach that, or there is no key. `port` is as in [`Seal`].
+/// Computes a zone's label for a packet to a node. `None` if labels are not known to reach that
+/// node, or if there is no key for it. `port` is as in [`Seal`].
 #[inline(always)]
 pub(super) fn make(
     node: &Node,
@@ -55,13 +56,15 @@ fn without_key<T>() -> Option<T> {
     None
 }
 
-/// Whether a socket's packets are labelled as its creator's, under their own port.
+/// Whether a socket can use the short path for labels: its creator is not exempt, and it is not a
+/// proxy for another port.
 #[inline(always)]
 fn is_ordinary(socket: &Socket) -> bool {
     !socket.creator().is_exempt() && socket.ruled_port(0) == 0
 }
 
-/// The label of a datagram that an ordinary socket's owner sends to a node that has a key.
+/// Computes the label of a datagram that a socket's owner sends to a node. `None` if the node has
+/// no key, or the socket is exempt or a proxy.
 #[inline(always)]
 pub(super) fn of_owners_datagram(
     udp: &Udp,
@@ -80,7 +83,8 @@ pub(super) fn of_owners_datagram(
     ))
 }
 
-/// How a socket's segment is labelled. `is_listeners`: it answers a SYN, whose sequence number is `peer_start`.
+/// Records an outgoing segment in its connection's state, and returns which label it needs. For a
+/// listener's SYN-ACK, `peer_start` returns the sequence number of the client's SYN.
 #[inline(always)]
 pub(super) fn labelling(
     tcp: &Tcp,
@@ -105,7 +109,8 @@ pub(super) fn labelling(
     }
 }
 
-/// The label of a segment to a node, as [`make`]. That of a SYN is good for that one, and any other is cached.
+/// Returns the label of a TCP segment to a node. The connection caches it, except for a SYN's
+/// label, which is valid for that segment only.
 #[inline(always)]
 pub(super) fn of_segment(
     (tcp, state, generation): (&Tcp, State, u64),
@@ -138,8 +143,9 @@ pub(super) fn of_segment(
     Some(seal::words(&made, headers))
 }
 
-/// The short path of a handshake: inserts the label of an ordinary socket's segment to a node that has a key. The buffer
-/// has room for that, an IP header without options and a TCP header. `peer_start`: see [`labelling`].
+/// The short path of a TCP handshake: inserts the label into a segment to a node that has a key.
+/// Returns `None` if the segment needs the general path. `buffer` holds space for the label, an IP
+/// header without options, and a TCP header. `peer_start` is as in [`labelling`].
 #[inline(always)]
 pub(crate) fn insert<const IPV4: bool>(
     sock: SockRef<'_>,

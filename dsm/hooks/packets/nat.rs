@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Seals a label again after this node has translated the packet's addresses or ports, or fetched its receiver's key.
+//! Recomputes a label's MAC after this node has translated the packet's addresses or ports, or has
+//! fetched the receiver's key.
 //!
-//! The MAC covers both, so that a label cannot be replayed to another port. The label is therefore verified against the
-//! packet as it was, and only then sealed for the packet as it is. Any context; RCU is held.
+//! The MAC covers addresses and ports, so that a label cannot be replayed to another port. The old
+//! label is first verified against the packet before NAT, and only then sealed for the packet after
+//! NAT. Any context; RCU is held.
 
 use super::egress::{self, enforce_in_transit, FlowKind};
 use super::{flows, seal};
@@ -23,14 +25,16 @@ use crate::sys::transit::{has_fetched, Fate, Transit};
 
 const HOOK: &str = "transit";
 
-/// Decides what becomes of the label of a translated packet.
+/// Decides whether a packet that NAT has changed keeps its label, gets a new one, loses it, or is
+/// dropped.
 #[inline(always)]
 pub(crate) fn reseal(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     if transit.is_in_user_namespace()
         && transit.before().daddr != packet.daddr()
         && nodes::get(packet.daddr(), held).is_some()
     {
-        // The namespace's owner could send another zone's label anywhere. As it is, its receiver denies it.
+        // The owner of a user namespace could redirect another zone's label anywhere. Keep the old
+        // label, so that the receiver denies the packet.
         return Fate::Keep;
     }
     let translation = translation(packet, transit);
@@ -43,7 +47,8 @@ pub(crate) fn reseal(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>
     }
 }
 
-/// The cache key of a datagram that has a label and no other option. A segment's label is good for one handshake only.
+/// Returns the key under which a translated datagram's new label is cached. `None` if the datagram
+/// has other IP options, and for TCP, whose labels are valid for one handshake only.
 #[inline(always)]
 fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation> {
     if packet.protocol() != UDP {
@@ -88,7 +93,8 @@ fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation
     ]))
 }
 
-/// Decides without the cache, and notes a new label there under `cache`.
+/// Verifies and reseals a translated packet's label without the cache. Stores the new label under
+/// the key `cache`.
 #[inline(never)]
 fn evaluate(
     packet: &Packet<'_>,
@@ -118,8 +124,9 @@ fn evaluate(
         };
     };
     if !verifies(&before) {
-        // Past the handshake, a segment does not show the sequence numbers that its label covers. Its receiver has
-        // verified the handshake, or does not accept the segment without a label.
+        // After the handshake, a segment does not show the initial sequence numbers that its MAC
+        // covers, so it cannot be resealed. Blanking the label is safe: the receiver accepts the
+        // segment only if it has verified the handshake.
         let is_later = found.label.stream && !packet.is_syn() && !verifies(&after);
         return if is_later { Fate::Blank } else { Fate::Keep };
     }
@@ -127,7 +134,8 @@ fn evaluate(
         counters::add(Event::OutNoKey);
         return match transit.is_delivered() {
             true => Fate::Keep,
-            // Without its label it would count as `outside`, and a sender could cause that by filling the queue.
+            // Without its label, the packet would count as `outside`. A sender could force that by
+            // filling the queue of held packets.
             false if has_fetched() && policy::mode() == Mode::Enforcing => Fate::Drop,
             false => Fate::Remove,
         };
@@ -148,7 +156,7 @@ fn evaluate(
             return Fate::Drop;
         }
         label.snid = own;
-        // That check may have to log each packet.
+        // Do not cache a relayed label: the relay check may have to log each packet.
         cache = None;
     }
     let port = match found.port {
@@ -166,7 +174,7 @@ fn evaluate(
     Fate::Seal(words)
 }
 
-/// Whether a packet's label was made for a flow.
+/// Whether a packet's label has a valid MAC for the addresses and ports in `flow`.
 pub(super) fn verifies(
     found: &Seal,
     flow: &Flow,
@@ -179,7 +187,7 @@ pub(super) fn verifies(
         .is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
 }
 
-/// The key under which a genuine label was made for a flow.
+/// Returns the key that must verify a label for this flow; `None` if no such label is valid here.
 fn key_of<'a>(
     label: &Label,
     flow: &Flow,
@@ -191,7 +199,8 @@ fn key_of<'a>(
     }
     let own = nodes::own();
     match nodes::get(flow.daddr, held) {
-        // That node has this key too, so it must not be able to pass a packet off as one of this node's.
+        // The receiving node has this key too. Accept it only for packets that start on this node,
+        // or the receiver could forge this node's packets.
         Some(node) if node.snid() != own => {
             let (epoch, key) = node.tx()?;
             (label.snid == own && label.epoch == epoch && transit.is_from_inside()).then_some(key)
@@ -204,7 +213,8 @@ fn key_of<'a>(
     }
 }
 
-/// Checks a packet that was sent to a node's address and now goes outside. The rule names the address that the program used.
+/// Checks a packet to a node's address that NAT has redirected to an outside host. Rules match the
+/// address that the program used.
 #[cold]
 fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
     if label.scid.is_exempt() || allows_all(state::generation()) {
@@ -213,15 +223,16 @@ fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
     let (source, kind) = (label.sender(), FlowKind::of(flow.protocol, false, None));
     let decision = egress::evaluate(source, kind, flow, &mut HostId::default(), held);
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
-        // Its sender took the destination for a node, and has not counted it.
+        // The sending hook saw a node as the destination, so it has not recorded the flow.
         flows::record_attempt(&egress::flow_record(source, kind, flow), decision, held);
     }
     egress::record_and_enforce(decision, source, kind, flow, HOOK, held)
         .map_or(Fate::Drop, |()| Fate::Remove)
 }
 
-/// Whether this node may pass another node's packet on to a third, under its own SnID: it can speak for no other.
-/// The receiver then cannot apply rules that name the first node, so a policy with such rules forbids it.
+/// Whether this node may relay a packet between two other nodes. It must use its own SnID in the
+/// label, so the receiver cannot apply rules that name the first node. A policy with rules for
+/// nodes therefore forbids relaying.
 #[cold]
 fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     let policy = policy::get(held);

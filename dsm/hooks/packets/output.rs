@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A packet in LOCAL_OUT: finds who answers for it, lets [`departure`] choose its label, and writes that. Any context; RCU is
-//! held.
+//! Handles a packet in LOCAL_OUT: finds its origin, lets [`departure`] choose the label, and writes
+//! the label. Any context; RCU is held.
 
 use super::departure::{self, Departure, Leaving};
 use super::{protocols, raw};
@@ -14,21 +14,22 @@ use crate::sys::packet::{label_option, Packet};
 use crate::sys::skb::{Skb, Verdict};
 use crate::sys::sync::ptrmap::Held;
 
-/// Who answers for a packet.
+/// The origin of an outgoing packet, which determines its checks and its label.
 enum Origin<'a> {
-    /// Nobody: it is not labelled.
+    /// The packet has no origin that needs a label or a check.
     Nobody,
-    /// The kernel, as for a reset or an acknowledgement in TIME_WAIT.
+    /// The kernel sends the packet, such as a reset or an acknowledgement in TIME_WAIT.
     Kernel,
-    /// A process' raw IPv4 or ICMP socket.
+    /// A process sends the packet through a raw IPv4 or ICMP socket.
     Raw(SockRef<'a>),
-    /// A socket of another protocol, or a raw IPv6 socket. It has no label, but a rule may name its protocol.
+    /// A raw IPv6 socket or a socket of another protocol sends the packet. It gets no label, but a
+    /// rule may name its protocol.
     Other(SockRef<'a>),
-    /// A TCP or UDP socket.
+    /// A TCP or UDP socket sends the packet.
     Socket(SockRef<'a>),
 }
 
-/// See above.
+/// Checks an outgoing packet, and inserts, fills in or removes its label.
 #[inline(always)]
 pub(crate) fn label_outgoing<'a>(
     out: &Outgoing<'a>,
@@ -73,7 +74,8 @@ pub(crate) fn label_outgoing<'a>(
             } else if out.insert(skb, (ip_len, protocol), label) {
                 counters::add(Event::OutInserted);
             } else {
-                // A process may fill the header by IP_RETOPTS. It must not lose its label that way.
+                // A process can fill the IP header with IP_RETOPTS. Drop the packet, so that it
+                // cannot shed its label that way.
                 counters::add(Event::OutNoRoom);
                 return Verdict::Drop;
             }
@@ -86,6 +88,7 @@ pub(crate) fn label_outgoing<'a>(
     }
 }
 
+/// Finds the socket on whose behalf a packet is sent, or determines that the kernel sends it.
 #[inline(always)]
 fn find_origin<'a>(
     Leaving {
@@ -100,30 +103,34 @@ fn find_origin<'a>(
         Sender::Raw if ipv4 => out.sock().map_or(Origin::Nobody, Origin::Raw),
         Sender::Other => out.sock().map_or(Origin::Nobody, Origin::Other),
         _ if !is_labelled(packet) => Origin::Nobody,
-        // The kernel answers a stray segment in the name of the socket that it came to (orig_sk of ip_send_unicast_reply).
-        // That answer belongs to no connection, so the zone's label would cover no initial sequence numbers, and an attacker
-        // who provokes it could reuse the label on another connection. IPv6 sends these from a control socket.
+        // The kernel answers a stray segment on behalf of the socket that received it (orig_sk of
+        // ip_send_unicast_reply). That answer belongs to no connection, so the zone's label would
+        // cover no initial sequence numbers. An attacker could provoke it and reuse the label on
+        // another connection. IPv6 sends these answers from a control socket.
         Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => {
             Origin::Kernel
         }
         Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => {
             or_kernel(out.sock())
         }
-        // A tunnel makes datagrams of anything, but only a TCP socket can be asked about a segment: tc can rewrite a header.
+        // A tunnel can wrap any socket's packet in a datagram. A TCP segment, though, must come
+        // from a TCP socket before its state is read: tc can rewrite the protocol in a header.
         Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
         Sender::TimeWait => Origin::Kernel,
         Sender::Control if protocol != UDP => Origin::Kernel,
-        // Without a socket, only a packet from another namespace has a label already.
+        // A packet that has a label but no socket comes from another network namespace, and keeps
+        // that label.
         Sender::None if protocol != TCP || *reserved => Origin::Nobody,
         Sender::None if !ipv4 && packet.is_syn() => Origin::Nobody,
-        // Under a SYN flood, a SYN-ACK has no socket.
+        // During a SYN flood, the kernel sends SYN-ACKs without a socket, so look up the listener.
         Sender::None if packet.is_syn_ack() => or_kernel(out.find_listener(packet.tuple())),
         Sender::None => Origin::Kernel,
         Sender::Raw | Sender::Udp | Sender::Mptcp | Sender::Control => Origin::Nobody,
     }
 }
 
-/// Whether packets of its kind have labels, unless a raw socket sends them.
+/// Whether this kind of packet gets a label: unfragmented TCP, UDP, or ICMP over IPv4. Raw sockets
+/// are handled separately.
 #[inline(always)]
 fn is_labelled(packet: &Packet<'_>) -> bool {
     let protocol = packet.protocol();

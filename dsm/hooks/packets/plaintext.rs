@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Denies traffic between nodes outside the tunnel, if the policy requires encryption. The manager's routes put it into the
-//! tunnel; this check holds when they are missing. Any context; RCU is held.
+//! Denies unencrypted traffic between nodes if the policy requires encryption. The manager's routes
+//! normally send it through the tunnel; this check still holds when they are missing. Any context;
+//! RCU is held.
 
 use super::{egress::enforce_in_transit, seal};
 use crate::engine::flow::udp::Side;
@@ -25,13 +26,14 @@ pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bo
         && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
 }
 
-/// The fast path of [`passes`] for a datagram without a label that this node sends, such as the tunnel's own.
+/// Whether a socket's unlabelled datagrams, such as the tunnel's own, may leave unencrypted. This
+/// is the fast path of [`check_transit`].
 #[inline(always)]
 pub(crate) fn is_exempt_datagram(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     super::departure::is_unlabelled(sock, sockets::get(sock, held), UDP)
 }
 
-/// Checks a packet that this node sends or forwards, and that enters or leaves it outside the tunnel.
+/// Decides whether a packet that this node sends or forwards may enter or leave it unencrypted.
 pub(crate) fn check_transit(
     sock: Option<SockRef<'_>>,
     packet: &Packet<'_>,
@@ -45,7 +47,8 @@ pub(crate) fn check_transit(
     let node = |address| nodes::get(address, held).map(|node| node.snid());
     let (from, to) = (node(transit.before().saddr), node(packet.daddr()));
     let label = seal::find(packet).ok().flatten().map(|found| found.label);
-    // Unlabelled traffic between two others that is only routed here may be their tunnel.
+    // Ignore unlabelled traffic that is only routed between two other nodes: it may be their
+    // tunnel.
     let is_here = |end| label.is_some() || end == Some(own);
     let is_peer = |end| end != Some(own) && Option::is_some(&end);
     let leaves =
@@ -57,7 +60,7 @@ pub(crate) fn check_transit(
     let zone = match (label, sock) {
         (Some(label), _) => Some(label.scid),
         _ if !matches!(packet.protocol(), TCP | UDP) => return Fate::Keep,
-        // A container's connection after its handshake: the zone is not known here.
+        // A container's segments have no label after the handshake, so their zone is unknown.
         _ if transit.is_forwarded() => None,
         (None, Some(sock)) => match sockets::get(sock, held) {
             socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => {
@@ -68,12 +71,14 @@ pub(crate) fn check_transit(
         (None, None) => return Fate::Keep,
     };
     match zone {
-        // The label is not verified yet, and the zone of the container that it goes to is not known here.
+        // Deny a labelled packet that entered unencrypted, whatever its zone. The label is not
+        // verified yet, and the receiving container's zone is unknown here.
         _ if enters && label.is_some_and(|label| label.scid != ScId::KERNEL || label.stream) => {}
-        // Its receiver accepts nothing with it but a reset or an ICMP reply.
+        // With a kernel label, the receiver accepts only a reset or an ICMP reply.
         Some(ScId::KERNEL) if enters && !leaves => return Fate::Keep,
         Some(ScId::MANAGEMENT) => return Fate::Keep,
-        // A reset has no payload, and may belong to a management connection.
+        // Let a reset leave without its label: it has no payload, and may belong to a management
+        // connection.
         Some(ScId::KERNEL) if packet.protocol() == TCP && !enters => return Fate::Remove,
         Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
         _ => {}

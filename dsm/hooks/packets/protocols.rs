@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! IP protocols that rules name, such as VRRP and SCTP. Their packets have no labels, so the far end is known only by its
-//! address. A zone that may create every kind of socket needs no such rule.
+//! Checks the IP protocols that rules can name, such as VRRP and SCTP. Their packets have no
+//! labels, so the remote end is known only by its address. A zone with `create_unmediated` needs no
+//! rule for them.
 //!
 //! Any context; nothing is cached.
 
@@ -24,17 +25,18 @@ use crate::sys::sync::ptrmap::Held;
 pub(crate) enum Kind {
     /// A raw IP socket of a protocol that rules can name, or an SCTP socket.
     Protocol(u8),
-    /// A packet socket for ARP or IPv6 that only sends, as a VRRP router does when it takes over an address.
+    /// A send-only packet socket for ARP or IPv6, with which a VRRP router announces that it has
+    /// taken over an address.
     Announcer,
-    /// A tun or tap device that a user creates in their own network namespace, as for a rootless container. It leads only
-    /// to the process that holds it, whose sockets are checked.
+    /// A tun or tap device that a user creates in their own network namespace, as for a rootless
+    /// container. Its packets reach only the process that holds it, whose sockets are checked.
     UsersTun,
-    /// Any other socket or device.
+    /// Any other socket or device whose traffic cannot be labelled.
     Other,
 }
 
 impl Kind {
-    /// By the arguments of `socket()`.
+    /// Classifies a socket by the arguments of `socket()`.
     pub(crate) fn of(family: i32, kind: i32, protocol: i32) -> Self {
         const AF_INET: i32 = 2;
         const AF_INET6: i32 = 10;
@@ -54,13 +56,13 @@ impl Kind {
         }
     }
 
-    /// Of an open socket.
+    /// Classifies an open socket.
     pub(crate) fn of_socket(sock: SockRef<'_>) -> Self {
         let [family, kind, protocol] = sock.arguments();
         Self::of(family, kind, protocol)
     }
 
-    /// The number that a denial reports; 0 if no rule could name it.
+    /// Returns the IP protocol number for a denial's event; 0 if no rule can name the protocol.
     pub(in crate::hooks) fn protocol(self) -> u8 {
         match self {
             Self::Protocol(number) => number,
@@ -69,8 +71,8 @@ impl Kind {
     }
 }
 
-/// Whether a zone may have such a socket without `create_unmediated`. `net_admin` can forge frames in other ways too, so an
-/// announcer adds nothing to it.
+/// Whether a zone may use this kind of socket without `create_unmediated`. An announcer needs a
+/// VRRP rule and `net_admin`, which can already forge frames in other ways.
 pub(in crate::hooks) fn rules_allow_socket(
     policy: Option<&Policy<'_>>,
     zone: ScId,
@@ -90,19 +92,19 @@ pub(in crate::hooks) fn rules_allow_socket(
     })
 }
 
-/// `default="allow"` is no rule for a protocol.
+/// Whether an explicit rule allows the operation. `default="allow"` does not open a protocol.
 fn is_by_rule(decision: Decision) -> bool {
     !decision.is_refusal() && decision.rule != 0
 }
 
-/// A socket of a zone, for a protocol that rules can name.
+/// A zone's socket for an IP protocol that rules can name.
 struct Endpoint<'a> {
     policy: Option<Policy<'a>>,
     zone: ScId,
     protocol: u8,
 }
 
-/// The decision on one of its packets.
+/// The decision on a packet of a named protocol, with the details for its audit event.
 struct Evaluation {
     decision: Decision,
     ends: [Peer; 2],
@@ -114,7 +116,7 @@ impl<'a> Endpoint<'a> {
         let Kind::Protocol(protocol) = Kind::of_socket(sock) else {
             return None;
         };
-        // A clone whose owner could not be kept is in no zone that a rule names.
+        // If a cloned socket's owner was lost for lack of memory, use a ScID that no rule matches.
         let zone = sockets::owner(sock, held).unwrap_or(ScId::OUTSIDE);
         (zone.0 > ScId::DEFAULT.0 && !allows_all(state::generation())).then(|| Self {
             policy: policy::get(held),
@@ -123,7 +125,7 @@ impl<'a> Endpoint<'a> {
         })
     }
 
-    /// Whether it needs rules for its protocol.
+    /// Whether the socket's zone lacks `create_unmediated`, and so needs a rule for the protocol.
     fn is_restricted(&self) -> bool {
         let (zone, any) = (self.zone, SocketPermission::CreateUnmediated);
         self.zone == ScId::OUTSIDE
@@ -132,14 +134,16 @@ impl<'a> Endpoint<'a> {
                 .is_none_or(|policy| policy.socket(zone, nodes::own(), zone, any).is_refusal())
     }
 
-    /// `None` if it is not restricted, and no rule for its protocol allows the packet.
+    /// Evaluates the protocol rules for a packet. `None` if no rule allows the packet, but the zone
+    /// needs none.
     fn evaluate(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Evaluation> {
         let address = if leaves {
             packet.daddr()
         } else {
             packet.saddr()
         };
-        // Not by its route: a process that writes the header chooses the two independently.
+        // Go by the header's address, not the route: a process that writes the header can choose
+        // the two independently.
         let to_group = packet.has_group_address();
         let (far, other) = match nodes::get(address, held) {
             _ if leaves && to_group => (Far::Group, Peer::OUTSIDE),
@@ -180,7 +184,8 @@ impl<'a> Endpoint<'a> {
         })
     }
 
-    /// Why no rule can allow a packet. A process may write the IP header itself.
+    /// Returns the reason for which a packet is denied whatever the rules say. A process may write
+    /// its own IP header, so the header is checked.
     fn fault(&self, packet: &Packet<'_>, leaves: bool) -> Option<Reason> {
         let has_extensions = !packet.is_ipv4() && !packet.options().is_empty();
         match packet {
@@ -222,7 +227,8 @@ impl Evaluation {
     }
 }
 
-/// What becomes of a socket's packet; `None` if no rule for a protocol applies.
+/// Decides whether a socket may send a packet of a named protocol; `None` if protocol rules do not
+/// apply.
 #[inline(never)]
 pub(super) fn check_outgoing(
     sock: SockRef<'_>,
@@ -238,13 +244,15 @@ pub(super) fn check_outgoing(
     Some(verdict.map_or(Departure::Refuse, |()| Departure::Bare))
 }
 
-/// Whether a socket may send a packet whose headers cannot be read.
+/// Whether a socket may send a packet with unparsable headers. Only a socket that needs no protocol
+/// rule may.
 #[cold]
 pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     Endpoint::of(sock, held).is_none_or(|endpoint| !endpoint.is_restricted())
 }
 
-/// May a socket receive a packet? `None` if no rule for a protocol applies.
+/// Decides whether a socket may receive a packet of a named protocol; `None` if protocol rules do
+/// not apply.
 #[inline(never)]
 pub(crate) fn check_incoming(
     sock: SockRef<'_>,
@@ -258,7 +266,8 @@ pub(crate) fn check_incoming(
     )
 }
 
-/// The same for a packet in its queue. Nothing is logged.
+/// Whether a queued packet of a named protocol may still be read; `None` if protocol rules do not
+/// apply. Logs nothing.
 pub(super) fn may_read_queued(
     sock: SockRef<'_>,
     packet: &Packet<'_>,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The packets of a process' raw IPv4 and ICMP sockets. They are judged as datagrams, and nothing is cached. Any context; RCU
-//! is held.
+//! Checks the packets of raw IPv4 and ICMP sockets. The rules for datagrams apply to them, and
+//! nothing is cached. Any context; RCU is held.
 
 use super::departure::{self, Departure};
 use super::egress::{self, FlowKind};
@@ -19,12 +19,14 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 
-/// The default zone's raw socket receives every packet, as its packet socket does.
+/// Whether a raw socket of this owner receives every packet. That holds for the default zone, which
+/// can also use a packet socket, and for the exempt zones.
 fn sees_all(owner: Option<ScId>) -> bool {
     owner.is_some_and(|owner| owner.0 <= ScId::DEFAULT.0)
 }
 
-/// May the socket receive a packet? Where labels play no part in that, it gets the packet without its label.
+/// Decides whether a raw or ICMP socket may receive a packet. If the decision does not depend on
+/// the label, the socket gets the packet without it.
 #[inline(never)]
 pub(crate) fn check_incoming(
     sock: SockRef<'_>,
@@ -55,7 +57,7 @@ pub(crate) fn check_incoming(
         &packet.flow(),
         owner.unwrap_or(ScId::DEFAULT),
     );
-    // A copy of a TCP or UDP packet is counted at its own socket.
+    // A raw socket gets only a copy of a TCP or UDP packet, which its own socket records.
     if !matches!(flow.protocol, TCP | UDP) {
         let (source, target, reply, multicast) = (
             sender.verified(),
@@ -79,7 +81,8 @@ pub(crate) fn check_incoming(
     incoming::enforce_on_packet(decision, &sender, scid, (packet, flow), &incoming, held)
 }
 
-/// The decision on a packet. `owner`: `None` if that could not be kept.
+/// Evaluates the policy for a packet to a raw socket. `owner` is `None` if the socket's owner was
+/// lost for lack of memory.
 fn evaluate_policy(
     policy: Option<&Policy<'_>>,
     packet: &Packet<'_>,
@@ -110,7 +113,8 @@ fn evaluate_policy(
     }
 }
 
-/// As [`incoming::may_stay`].
+/// Whether a packet in a raw socket's queue may still be read under the current policy. Logs
+/// nothing.
 pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let owner = sockets::owner(sock, held);
     let by_label = || {
@@ -128,12 +132,14 @@ pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Hel
         || protocols::may_read_queued(sock, packet, held).unwrap_or_else(by_label)
 }
 
-/// What the socket sends is labelled as its zone's, whatever its header says. Its destination is only known here: the header
-/// may name another one than the call.
+/// Checks a raw socket's outgoing packet, and labels it as the sending zone's whatever its header
+/// says. The destination is checked here, because the header may name another one than the system
+/// call.
 #[inline(never)]
 pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
     let (generation, running) = (state::generation(), tasks::current(held));
-    // They are never cloned, so one without an entry is the default zone's.
+    // Raw sockets are never cloned, so no entry was lost: one without an entry belongs to the
+    // default zone.
     let (owner, speaker) = match sockets::other(sock.key(), held) {
         Some(other) => (other.owner, other.sending_zone(running)),
         None => (
@@ -149,7 +155,8 @@ pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held
     let is_checked = scid.0 > ScId::DEFAULT.0 && !allows_all(generation);
     let fault = match packet {
         _ if speaker.is_none() => Some(Reason::NoPermission),
-        // A part of a packet has no label of its own: it could become a part of another zone's.
+        // A fragment has no label of its own, so the receiver could reassemble it into another
+        // zone's packet.
         _ if is_checked && packet.is_fragment() => Some(Reason::NoLabel),
         _ if is_checked && packet.is_source_routed() => Some(Reason::SourceRoute),
         _ => None,

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Docker's resolver counts as port 53.
+//! Makes Docker's embedded DNS resolver count as port 53.
 //!
-//! It listens on a random port of 127.0.0.11 in each container's network namespace, and NAT sends port 53 there. Rules
-//! name a server's own port, which nobody knows in this case. Any context.
+//! The resolver listens on a random port of 127.0.0.11 in each container's network namespace, and
+//! NAT redirects port 53 there. Rules normally name a server's own port, which cannot be known in
+//! advance here. Any context.
 
 use crate::engine::{host::DNS_PORT, packet::Headers, ScId};
 use crate::sys::net::SockRef;
@@ -12,19 +13,20 @@ use core::net::Ipv4Addr;
 
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
-/// Whether either end of a packet has its address.
+/// Whether a packet's source or destination is the address of Docker's resolver.
 #[inline(always)]
 pub(super) fn is_involved(packet: &Headers<'_>) -> bool {
     packet.daddr() == ADDRESS || packet.saddr() == ADDRESS
 }
 
-/// Whether a packet is for the resolver. A server that listens on all addresses gets packets for its address too.
+/// Whether a packet is a query to Docker's resolver. The socket must be bound to the resolver's
+/// address, because a server that listens on all addresses receives such packets too.
 #[inline(always)]
 pub(super) fn is_query(sock: SockRef<'_>, owner: ScId, packet: &Packet<'_>) -> bool {
     packet.daddr() == ADDRESS && owner == ScId::DEFAULT && sock.is_bound_in_namespace(ADDRESS)
 }
 
-/// Whether a packet comes from the resolver, as its client knows it.
+/// Whether a packet comes from port 53 of Docker's resolver, as the client sees it after NAT.
 #[inline(always)]
 pub(super) fn is_answer(sender: ScId, packet: &Packet<'_>) -> bool {
     packet.saddr() == ADDRESS

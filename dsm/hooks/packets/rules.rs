@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What do the rules say about a packet that reaches a socket? Asks the policy, and keeps its permits by service. Any
-//! context; RCU is held.
+//! Evaluates the policy for a packet that reaches a socket, and caches permits by service in the
+//! verdict table. Any context; RCU is held.
 
 use super::hosts::Host;
 use super::sender::Sender;
@@ -18,8 +18,8 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 
-/// The line for a zone's packets to a socket. `port` is as [`Sender::port`]. There is none if the
-/// verdict is not the same for all clients.
+/// Returns the verdict table's key for a zone's packets to a socket. `None` if the verdict may
+/// differ between the service's clients. `port` is as in [`Sender::port`].
 #[inline(always)]
 pub(super) fn service_key(
     generation: u64,
@@ -48,20 +48,20 @@ pub(super) fn service_key(
     Some(Service::of_packets(generation, kind, source, owner, port))
 }
 
-/// What a TCP or UDP socket is to a packet.
+/// The role of a TCP or UDP socket towards the sender of an incoming packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SocketRole {
-    /// An end of a connection.
+    /// The socket is one end of a TCP connection, or a listener.
     Stream(Role),
-    /// It has sent to the datagram's sender first.
+    /// The UDP socket sent to this peer first, so the datagram is a reply.
     Client,
-    /// It has sent to a group, of which the sender may be a member.
+    /// The UDP socket has sent to a multicast or broadcast group that may include this peer.
     GroupsClient,
-    /// It has not.
+    /// The UDP socket did not send to this peer first, so the datagram is a request.
     Server,
 }
 
-/// A packet that has reached a TCP or UDP socket.
+/// A packet that has reached a TCP or UDP socket, with all that its check needs.
 pub(super) struct Arrival<'a> {
     pub(super) sock: SockRef<'a>,
     pub(super) socket: Option<&'a Socket>,
@@ -72,20 +72,21 @@ pub(super) struct Arrival<'a> {
     pub(super) held: &'a Held<'a>,
 }
 
-/// A decision, and what it has gone by.
+/// The policy's decision on an incoming packet, with details of how it was reached.
 #[derive(Clone, Copy)]
 pub(super) struct Ruling {
     pub(super) decision: Decision,
-    /// The socket's port that rules name.
+    /// The receiving socket's port, as rules match it.
     pub(super) own_port: u16,
-    /// Whether no rule allows it as a request, but it answers one.
+    /// Whether the datagram was evaluated as a reply rather than as a request.
     pub(super) is_reply: bool,
-    /// Its line in the table, if it can have one.
+    /// The packet's key in the verdict table, if its verdict can be cached there.
     pub(super) service: Option<Service>,
 }
 
 impl Arrival<'_> {
-    /// The socket's own ScID, and its owner's. Rules must allow the packet for both.
+    /// Returns the ScIDs of the receiving socket and of its owner. Rules must allow the packet for
+    /// both.
     pub(super) fn targets(&self) -> [ScId; 2] {
         let owner = sockets::owner_of(self.socket);
         [
@@ -100,7 +101,7 @@ impl Arrival<'_> {
         })
     }
 
-    /// Whether it is a datagram that answers one of its socket.
+    /// Whether the packet is a datagram that answers one which the receiving socket sent.
     pub(super) fn is_answer(&self) -> bool {
         matches!(
             self.socket_role,
@@ -108,7 +109,8 @@ impl Arrival<'_> {
         ) && !self.packet.to_group()
     }
 
-    /// The same, under a policy that tells replies from requests.
+    /// Whether the datagram answers one that the socket sent, and the policy distinguishes replies
+    /// from requests.
     pub(super) fn is_reply(&self) -> bool {
         self.is_answer()
             && self
@@ -116,7 +118,8 @@ impl Arrival<'_> {
                 .is_some_and(|policy| policy.meta().has_requests())
     }
 
-    /// What the rules say. For Docker's resolver, those for port 53 decide, and where there is none, those for its real port.
+    /// Evaluates the rules for an incoming packet. For Docker's resolver, the rules for port 53
+    /// decide; if none matches, those for its real port do.
     pub(super) fn evaluate(&self, sender: &Sender) -> Ruling {
         let (packet, own_port) = (self.packet, self.own_port());
         let ruling = |decision| Ruling {
@@ -169,7 +172,8 @@ impl Arrival<'_> {
         }
     }
 
-    /// As [`Self::ask`], for a packet from outside, if a pattern of its address allows it.
+    /// Evaluates the rules with host names for a packet from an outside server. `None` if no name
+    /// pattern of its address allows it.
     #[inline(never)]
     fn query_by_host_name(
         &self,
@@ -204,7 +208,8 @@ impl Arrival<'_> {
         Some(host.find(policy, self.held, ask)?.0)
     }
 
-    /// As [`Self::ask`], unless the service has a permit.
+    /// Returns the service's cached permit. Without one, evaluates the policy, and caches a permit
+    /// that holds for all of the service's clients.
     fn query_cached(&self, sender: &Sender, remote: &Remote) -> Ruling {
         let kind = match self.socket_role {
             _ if sender.peer == Peer::OUTSIDE || self.packet.to_group() => None,
@@ -245,7 +250,8 @@ impl Arrival<'_> {
         Ruling { service, ..ruling }
     }
 
-    /// Asks the policy. Also returns whether the answer is the same at every port of the client.
+    /// Evaluates the policy without the cache. Also returns whether the decision is the same for
+    /// every client port.
     fn query_policy(&self, sender: &Sender, remote: &Remote) -> (Ruling, bool) {
         let (source, targets, packet) = (sender.peer, self.targets(), self.packet);
         let ruling = |decision, is_reply| Ruling {
@@ -286,14 +292,15 @@ impl Arrival<'_> {
                 policy.network_reply(source, target, remote)
             });
         }
-        // In permissive mode the server's node logs the connection. A second event, with the ends swapped, would mislead `learn`.
+        // In permissive mode the server's node already logs the connection. A second event from the
+        // client, with the ends swapped, would mislead `learn`.
         let is_servers = self.socket_role == SocketRole::Stream(Role::Active)
             && source != Peer::OUTSIDE
             && meta.has_requests();
         decision.audit &=
             !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
         let is_for_all = match self.socket_role {
-            // Permissive mode lets the replies to a request that it has logged pass silently.
+            // Permissive mode logs a request, and then lets its replies pass unlogged.
             SocketRole::Client => {
                 !meta.has_port_rules()
                     || !meta.names_client_ports() && decision.is_refusal() && !decision.audit
@@ -305,14 +312,15 @@ impl Arrival<'_> {
     }
 }
 
-/// May a sender reach a socket of one ScID, owned by a process of another or the same? `ask` asks the policy for each.
+/// Decides whether a sender may reach a socket. The sender's node must be allowed to host its zone,
+/// and `ask` must allow both the socket's ScID and its owner's.
 pub(in crate::hooks) fn check_reach(
     policy: Option<&Policy<'_>>,
     source: Peer,
     [scid, owner]: [ScId; 2],
     ask: impl Fn(&Policy<'_>, Peer) -> Decision,
 ) -> Decision {
-    // A label proves the node, not that the node runs the zone.
+    // A label proves which node sent the packet, but not that the node may host the zone.
     let hosting = policy
         .filter(|_| source != Peer::OUTSIDE)
         .map(|policy| policy.hosting(source.snid, source.scid));
@@ -334,7 +342,7 @@ pub(in crate::hooks) fn check_reach(
     }
 }
 
-/// The decision on a datagram, or on what a raw socket receives.
+/// Evaluates the policy for a datagram, or for a packet to a raw socket.
 pub(super) fn decide_datagram(
     policy: &Policy<'_>,
     packet: &Packet<'_>,
@@ -345,14 +353,16 @@ pub(super) fn decide_datagram(
     if packet.to_group() && source == Peer::OUTSIDE {
         policy.network_multicast(source, target, remote)
     } else if packet.is_raw() && packet.is_icmp_reply() {
-        // ICMP has no ports to record; a ping socket gets only the replies with its own identifier.
+        // ICMP has no ports by which to track requests. A ping socket receives only the replies
+        // that carry its own identifier.
         policy.network_reply(source, target, remote)
     } else {
         policy.network_datagram(source, target, remote)
     }
 }
 
-/// The decision on the connection of a segment from `source`, whose receiver has this role.
+/// Evaluates the policy for the connection of a segment from `source`. The receiver's `role` says
+/// which end needs the `connect` permission.
 pub(in crate::hooks) fn decide_connection(
     policy: &Policy<'_>,
     role: Role,
@@ -363,12 +373,14 @@ pub(in crate::hooks) fn decide_connection(
     let forth = || policy.network_connect(source, target, remote);
     let back = || policy.network_connect(target, source, &remote.back(source, target));
     match role {
-        // As listeners, the kernel and the management are exempt; what they send to a zone is not.
+        // Anyone may connect to the kernel and the management zone, so the reverse direction would
+        // always pass. Check what they send as a connection to the zone.
         _ if source.scid.is_exempt() => forth(),
         Role::Passive => forth(),
         Role::Active => back(),
         Role::Unknown => match forth().or(back) {
-            // That a permissive zone tolerates one direction does not excuse a deny of the other.
+            // If a permissive zone only tolerates one direction, a deny rule for the other
+            // direction still applies.
             tolerated if tolerated.is_refusal() => tolerated.and(back),
             decision => decision,
         },

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Reads a packet's label, encodes one, and chooses the key for a label that is delivered on this node. Any context.
+//! Parses and encodes packet labels, and chooses the key that verifies a label delivered on this
+//! node. Any context.
 
 use crate::engine::packet::{Headers, LabelWords};
 use crate::engine::seal::Seal;
@@ -11,7 +12,7 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::net::IpAddr;
 
-/// The label of a packet, not verified.
+/// Parses a packet's label without verifying it.
 #[inline(always)]
 pub(super) fn find(packet: &Packet<'_>) -> Result<Option<Seal>, LabelError> {
     if packet.is_ipv4() {
@@ -21,17 +22,18 @@ pub(super) fn find(packet: &Packet<'_>) -> Result<Option<Seal>, LabelError> {
     }
 }
 
-/// A label as it is written into this packet.
+/// Encodes a label for this packet's IP version and protocol.
 #[inline(always)]
 pub(super) fn words(seal: &Seal, headers: &Headers<'_>) -> LabelWords {
     seal.words(headers.is_ipv4(), label_option(), headers.protocol())
 }
 
-/// The key for a label of node `snid` that is delivered here from the address `source`, and the reason to give if the
-/// label does not verify.
+/// Returns the key that verifies a label of node `snid` on a packet from the address `source`, and
+/// the denial reason to report if the MAC is wrong.
 ///
-/// A node's key counts only for its own addresses. If NAT on this node gives the packet another source, such as a
-/// service address, this node seals the label under its key to itself, which no other node has.
+/// A node's key is valid only for its own addresses. If NAT on this node changes the source, for
+/// example to a service address, this node reseals the label under its key to itself, which no
+/// other node has.
 #[inline(always)]
 pub(super) fn receive_key<'a>(
     (snid, epoch): (SnId, u8),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Who has sent an arriving packet? Any context; RCU is held.
+//! Identifies the sender of an incoming packet, and verifies its label. Any context; RCU is held.
 
 use super::{seal, unmapped};
 use crate::engine::flow::tcp::{opening_start, Connection, State, Verified};
@@ -13,22 +13,23 @@ use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use core::net::IpAddr;
 
-/// A socket's connection, with the state that was read before anything else.
+/// A TCP socket's connection, with a snapshot of its state from the start of the check.
 pub(super) type Stream<'a> = (&'a Connection, State);
 
-/// A packet's sender, as far as that can be verified.
+/// The sender of an incoming packet, as far as it can be verified.
 #[derive(Clone, Copy)]
 pub(super) struct Sender {
-    /// Who it claims to be; outside without a label.
+    /// The zone and node that the sender claims to be. An unidentified sender is `outside`.
     pub(super) peer: Peer,
-    /// Why that is not accepted.
+    /// The reason why the sender's claim is rejected, if it is.
     pub(super) fault: Option<Reason>,
-    /// Its label, if that has been verified.
+    /// The packet's label, if its MAC is valid.
     pub(super) label: Option<Verified>,
-    /// Who it claims to be, if that cannot be verified because an end of the packet has an address that is no
-    /// node's. It is outside then, and the rules that deny the claimed sender apply too.
+    /// The claimed sender of a label that cannot be verified, because the packet's source or
+    /// destination is not in the node map. The packet then counts as `outside`, but deny rules for
+    /// the claimed sender still apply.
     pub(super) unmapped: Option<Peer>,
-    /// Its own port if NAT shows it under another; otherwise 0.
+    /// The sender's real port if NAT shows another one; otherwise 0.
     pub(super) port: u16,
 }
 
@@ -41,7 +42,8 @@ impl Sender {
         port: 0,
     };
 
-    /// That of a packet. `handshake` finds the initial sequence numbers for a listener's segment that does not show them.
+    /// Identifies a packet's sender by its label, or else by its connection. `handshake` looks up
+    /// the initial sequence numbers for a segment to a listener that does not carry them.
     pub(super) fn of(
         packet: &Packet<'_>,
         stream: Option<Stream<'_>>,
@@ -95,7 +97,8 @@ impl Sender {
         }
     }
 
-    /// The peer that a connection is bound to, if that may send bare segments.
+    /// Identifies an unlabelled segment's sender as the connection's verified peer, if that peer
+    /// may omit labels.
     fn of_bare(
         packet: &Packet<'_>,
         (connection, state): Stream<'_>,
@@ -112,7 +115,7 @@ impl Sender {
         })
     }
 
-    /// Who it has proved to be; otherwise outside.
+    /// Returns the sender if its identity is proven, and otherwise `outside`.
     pub(super) fn verified(&self) -> Peer {
         match self.fault {
             None | Some(Reason::Plaintext) => self.peer,
@@ -121,7 +124,8 @@ impl Sender {
     }
 }
 
-/// Whether the address of a connection's peer is another node's by now, or nobody's.
+/// Checks that a connection's peer still owns its address. Returns a denial reason if the address
+/// now belongs to another node, or to none.
 pub(in crate::hooks) fn check_peer_address(
     state: State,
     address: IpAddr,
@@ -136,7 +140,8 @@ pub(in crate::hooks) fn check_peer_address(
     }
 }
 
-/// Verifies a packet's label.
+/// Verifies the MAC of a packet's label. A TCP label that covers initial sequence numbers is
+/// verified against those of the handshake.
 #[inline(always)]
 pub(super) fn verify(
     seal: &Seal,

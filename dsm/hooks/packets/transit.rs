@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A packet after NAT and routing: it may wait for a key, need the tunnel, or need a new label. Any context; RCU is held.
+//! Checks a packet after NAT and routing. It may have to wait for a key, use the tunnel, or get a
+//! new label. Any context; RCU is held.
 
 use super::{hold, nat, plaintext};
 use crate::engine::packet::{Unreadable, TCP, UDP};
@@ -9,7 +10,8 @@ use crate::sys::skb::{Skb, Verdict};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{has_fetched, Fate, Passage, Wait};
 
-/// See above.
+/// Decides whether a routed or translated packet is held, dropped or passed on, and updates its
+/// label.
 #[inline(always)]
 pub(crate) fn check_transit<'a>(
     passage: &Passage<'a>,
@@ -59,6 +61,7 @@ pub(crate) fn check_transit<'a>(
     }
 }
 
+/// Decides whether a labelled packet to another node must wait for that node's key.
 #[inline(never)]
 fn check_wait(passage: &Passage<'_>, skb: &mut Skb<'_>, held: &Held<'_>) -> Wait {
     let Some(packet) = skb

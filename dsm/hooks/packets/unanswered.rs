@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Counts the packets that the kernel drops because no socket has their port, or by a packet filter. Any context; RCU is held.
+//! Records the packets that the kernel drops because their port is closed, or because of a packet
+//! filter. Any context; RCU is held.
 
 use super::flows::{self, Packets};
 use super::sender::Sender;
@@ -11,12 +12,13 @@ use crate::state::nodes;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 
-/// The first of Linux's ephemeral ports. Datagrams that find no socket there are mostly late replies.
+/// The first of Linux's ephemeral ports. Datagrams to a closed port from here on are mostly late
+/// replies, and are not recorded.
 const EPHEMERAL: u16 = 32768;
 
-/// See above.
+/// Records a dropped TCP or UDP packet for this node as a flow to a closed or filtered port.
 pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
-    // Acknowledgements and resets belong to a connection that has ended.
+    // Ignore acknowledgements and resets: they belong to a connection that has ended.
     if !matches!(packet.protocol(), TCP | UDP)
         || !packet.has_transport()
         || packet.is_ack_or_reset()

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Packets between nodes on an address that is not in the node map. They count as `outside`, but must not bypass a rule
-//! that denies their sender. Any context; RCU is held.
+//! Handles packets between nodes that use an address which is not in the node map. They count as
+//! `outside`, but must not bypass a rule that denies their sending zone. Any context; RCU is held.
 
 use super::egress::enforce_in_transit;
 use crate::audit;
@@ -19,10 +19,10 @@ use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// The period in which such an address was last logged.
+/// The period in which an address missing from the node map was last logged.
 static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// Counts each such packet, and logs one in each period.
+/// Counts a packet with an address that is missing from the node map, and logs one in each period.
 #[cold]
 fn log_unmapped(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
@@ -37,8 +37,9 @@ fn log_unmapped(address: IpAddr, peer: IpAddr) {
     }
 }
 
-/// Whether an end of a labelled packet is no node's, so that the label was made for other addresses or cannot be
-/// verified. No label is made for a group.
+/// Whether a labelled packet's source or destination is missing from the node map, so that its
+/// label cannot be verified. A multicast or broadcast destination does not count, because such
+/// packets are never labelled.
 pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let unmapped = |own, peer| {
         let unmapped = nodes::is_unmapped(own, held);
@@ -51,7 +52,8 @@ pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
     unmapped(source, destination) || !packet.to_group() && unmapped(destination, source)
 }
 
-/// Makes a denial for the lack of a rule name the address as its cause.
+/// Changes a denial for a missing rule or label to `UnknownNode`, so that the event points to the
+/// unmapped address.
 pub(super) fn with_reason(decision: Decision) -> Decision {
     match decision.reason {
         Reason::NoPermission | Reason::NoLabel => Decision {
@@ -62,8 +64,8 @@ pub(super) fn with_reason(decision: Decision) -> Decision {
     }
 }
 
-/// The zone that has sent an unlabelled packet, if one did because it took the destination for outside. It is an error
-/// if a zone may have, and nobody can tell which.
+/// Finds the zone that sent an unlabelled packet because its node took the destination for an
+/// outside host. Fails if a zone may have sent it, but cannot be identified.
 #[inline(never)]
 pub(super) fn find_sending_zone(
     packet: &Packet<'_>,
@@ -78,7 +80,8 @@ pub(super) fn find_sending_zone(
         return Ok((!zone.is_exempt()).then(|| nodes::local(zone)));
     }
     let (source, destination) = (packet.saddr(), packet.daddr());
-    // The address that the sender used may have been translated into a container's. `forwarded` has checked that one.
+    // NAT may have changed the destination to a container's address. `check_forwarded` has then
+    // checked the original one.
     let is_checked = || {
         transit::has_nat()
             && !incoming.is_in_host_namespace()
@@ -91,7 +94,8 @@ pub(super) fn find_sending_zone(
     Ok(None)
 }
 
-/// Whether a zone's packet would have no label, because a node has sent it to an address that its map lacks.
+/// Whether a zone's packet between these addresses would lack a label, because the sending node
+/// does not have the destination in its node map.
 fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     match nodes::get(source, held) {
         Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
@@ -103,8 +107,9 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     }
 }
 
-/// Checks an unlabelled packet that opens a flow, and that this node forwards or translates. Its receiver does not see
-/// the address that the sender used.
+/// Denies an unlabelled packet that opens a flow, if this node forwards or translates it and an
+/// unmapped address may hide its zone. The receiver cannot check this: it does not see the original
+/// destination.
 #[inline(never)]
 pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     let Some(policy) = policy::get(held).filter(|policy| policy.meta().has_zone_denies()) else {

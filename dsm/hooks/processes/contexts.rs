@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Records which processes use which ports, so that the manager can name them after they have exited. Decides nothing.
+//! Records which processes use which ports, so that the manager can name the process of a flow even
+//! after it has exited. Makes no access decision.
 
 use crate::engine::counting::{Age, Seen};
 use crate::engine::records::process;
@@ -11,10 +12,10 @@ use crate::sys::records::{self as sys, Identity};
 use crate::sys::sync::ptrmap::Held;
 use core::sync::atomic::Ordering;
 
-/// The processes that have been recorded.
+/// Remembers the processes that have been recorded, so that each is recorded once in a period.
 static RECORDED: Seen<{ 1 << 11 }> = Seen::new();
 
-/// The running process in a zone, and its hash.
+/// Returns the identity of the running process, and a hash of that identity and its zone.
 #[inline(always)]
 fn identify(zone: ScId) -> Option<(Identity, u64)> {
     let identity = sys::identity()?;
@@ -24,13 +25,14 @@ fn identify(zone: ScId) -> Option<(Identity, u64)> {
     ))
 }
 
-/// Whether it has been recorded in this period.
+/// Whether the running process has been recorded in this period.
 #[inline(always)]
 pub(in crate::hooks) fn is_recorded(zone: ScId) -> bool {
     identify(zone).is_some_and(|(_, hash)| RECORDED.get(hash, records::period()).0 == Age::Current)
 }
 
-/// Records it, once in a period. Not for the packet path: reading its paths may take locks.
+/// Records the running process, once in each period. Not for the packet path, because reading the
+/// process's paths may take locks.
 pub(in crate::hooks) fn process(zone: ScId, held: &Held<'_>) {
     if let Some((identity, hash)) =
         identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current)
@@ -42,7 +44,7 @@ pub(in crate::hooks) fn process(zone: ScId, held: &Held<'_>) {
 }
 
 #[cold]
-#[inline(never)] // The record takes room on the stack.
+#[inline(never)] // Keeps the process record out of the caller's stack frame.
 fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
     let mut words = [0; process::WORDS];
     let [first, second, ..] = &mut words;
@@ -51,8 +53,8 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
     records::add_process(&words, held)
 }
 
-/// Records that the running process, if one runs, uses a socket's port. Returns false if that was recorded in this period
-/// already. Any context.
+/// Records that the running process uses a socket's port. Returns false if no process is running,
+/// or if this is already recorded in this period. Any context.
 #[inline]
 pub(in crate::hooks) fn uses_port(
     socket: &Socket,
@@ -76,7 +78,8 @@ pub(in crate::hooks) fn is_user(socket: &Socket) -> bool {
     socket.recorded_user.load(Ordering::Relaxed) & !0xFFFF_0000 == user(sys::pid(), 0)
 }
 
-/// Makes it that one. It has been recorded, and the socket has no port yet.
+/// Notes the running process as the user of a socket that has no port yet. The process must already
+/// be recorded.
 #[inline(always)]
 pub(in crate::hooks) fn set_user(socket: &Socket) {
     socket

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! In whose name does a process act? Corresponds to `security_prepare_creds()`,
+//! Tracks which zone a set of credentials belongs to. Corresponds to `security_prepare_creds()`,
 //! `security_transfer_creds()`, `security_cred_free()` and `security_uring_override_creds()`.
 //!
-//! The kernel lends a process credentials that are not its own: an overlay's mounter's while it looks
-//! into the layers, those that were registered with a ring. Credentials belong to the zone that made
-//! them, copies of lent ones to the zone that lent them. Process context; making them may sleep.
+//! The kernel sometimes lends a process other credentials: the mounter's while an overlay accesses
+//! its layers, or those registered with an io_uring. Credentials belong to the zone that created
+//! them, and copies of lent ones to the lending zone. Process context; creating credentials may
+//! sleep.
 
 use crate::engine::{Class, Reason, ScId};
 use crate::hooks::{allows_all, enforce, refuse, AuditContext, Object, Verdict};
@@ -16,7 +17,7 @@ use crate::sys::sync::ptrmap::{self, Context, Held};
 use crate::sys::task::{self, CredRef};
 use kernel::prelude::*;
 
-/// Whose credentials are; what is not known is held against whoever acts.
+/// Returns the zone that owns these credentials. If that is unknown, returns the running zone.
 fn owner(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     let current = tasks::current(held);
     if cred.is_own() {
@@ -26,8 +27,9 @@ fn owner(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// In whose name the kernel asks for a capability of these credentials. Those of somebody else, such as
-/// the opener of a file, are asked about in the name of whoever acts: they are not lent to him.
+/// Returns the zone whose rules apply when the kernel checks a capability of these credentials.
+/// That is their owner only if they are lent to the running process. Other credentials, such as
+/// those of a file's opener, are checked as the running zone.
 pub(in crate::hooks) fn actor(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     let current = tasks::current(held);
     if !current.is_exempt() && cred.is_lent() {
@@ -37,37 +39,38 @@ pub(in crate::hooks) fn actor(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// The running process makes credentials out of others.
+/// Records the owner of credentials that the running process has copied from `old`.
 pub(crate) fn prepared(new: CredRef<'_>, old: CredRef<'_>) -> Result {
     let Some(owner) = ptrmap::read(|held| maker(old, held)) else {
         return Ok(());
     };
-    // Memory may have to be waited for.
+    // The allocation below may sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
     CREDS.try_set(new.key(), owner, Context::Process)
 }
 
-/// The same, where it cannot fail.
+/// Records the owner of copied credentials like [`prepared`], for a hook that cannot fail.
 pub(crate) fn transferred(new: CredRef<'_>, old: CredRef<'_>) {
     if let Some(owner) = ptrmap::read(|held| maker(old, held)) {
         CREDS.set(new.key(), owner);
     }
 }
 
-/// Whose credentials become that are made out of these; `None` for the kernel's own, and where there
-/// is nothing to keep.
+/// Returns the owner for a copy of these credentials. `None` for the kernel and the default zone,
+/// which need no entry.
 fn maker(old: CredRef<'_>, held: &Held<'_>) -> Option<ScId> {
     task::current()?;
     Some(owner(old, held)).filter(|owner| *owner != ScId::DEFAULT)
 }
 
-/// The credentials are no more. Any context.
+/// Removes the entry of credentials that are being freed. Any context.
 #[inline]
 pub(crate) fn ended(cred: CredRef<'_>) {
     CREDS.forget(cred.key());
 }
 
-/// May the process act with credentials that were registered with its ring? Not with another zone's.
+/// Decides whether the process may act with credentials that are registered with its io_uring.
+/// Another zone's are denied.
 pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What is a process after it has executed a binary, made a child, or ended? Corresponds to
+//! Tracks a process's zone through exec, fork and exit. Corresponds to
 //! `security_bprm_creds_from_file()`, `security_bprm_committed_creds()`, `security_task_alloc()`,
 //! `security_task_free()` and `security_inode_rename()`.
 //!
-//! Exec and clone: process context, may sleep. Free: any context. It is the label of the binary that is loaded
-//! that counts, never a script's: what a script's interpreter reads can be changed on its way.
+//! Exec and fork run in process context and may sleep; freeing runs in any context. Only the label
+//! of the loaded binary counts, never a script's, because a script can be changed before its
+//! interpreter reads it.
 
 use super::workload::{self, Match};
 use super::{containers, programs};
@@ -26,18 +27,20 @@ use kernel::prelude::*;
 
 const HOOK: &str = "bprm_creds_from_file";
 
-/// The program that systemd prepares a unit's command in. It already runs in the unit's cgroup, and needs the rights of
-/// the default zone to build the sandbox.
+/// The program with which systemd prepares a unit's command. It already runs in the unit's cgroup,
+/// but needs the default zone's rights to build the sandbox.
 const EXECUTOR: &[u8] = b"systemd-executor";
 
-/// May the process execute the program? Notes what it is afterwards. Without a policy it stays
-/// what it is; on an enrolled node that has none yet, labelled binaries are refused, other than
-/// the management's.
+/// Decides whether the process may execute a program, and stores the zone that it will then enter.
+/// Without a policy the process keeps its zone. An enrolled node without a policy denies labelled
+/// binaries, except those of the management zone.
 pub(crate) fn execute(program: &Program<'_>) -> Verdict {
-    // Reading the attribute may wait for a disk, and a container for the manager.
+    // This hook may sleep: on the disk to read the label, and on the manager to classify a
+    // container.
     let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
-        // A kernel thread becomes a user helper: of the default zone, like all it starts.
+        // A kernel thread is starting a user-mode helper. The helper and its children run in the
+        // default zone.
         return Ok(());
     };
     if let Some(file) = program.privileged_file() {
@@ -46,7 +49,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let parent = ptrmap::read(|held| tasks::scid(task, held));
     let launch = launch::current().filter(|_| parent == ScId::DEFAULT);
     let mut buffer = [0; xattr::MAX_LEN + 1];
-    // systemd remounts everything nosuid for a unit with NoNewPrivileges=.
+    // systemd remounts everything nosuid for a unit with NoNewPrivileges=, so its labels must count
+    // on such mounts too.
     let on_nosuid = launch.is_some() && task::is_sandboxed();
     let binary = match program.label(on_nosuid, &mut buffer) {
         Ok(None) => Ok(ScId::KERNEL),
@@ -62,7 +66,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
             transition.decision.reason,
             Reason::None | Reason::NoTransition
         );
-    // A unit with RootDirectory= is no container.
+    // A unit's command counts as on the host, even if RootDirectory= makes it look like a
+    // container.
     let place = if is_command {
         Containment::Host
     } else {
@@ -82,7 +87,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         (transition.decision, transition.scid, target) = (Decision::PERMIT, zone, zone);
     }
     let changes = transition.decision.permit && transition.scid != parent;
-    // An image's author chooses its files' labels.
+    // In a container, a file's label must not change the zone, because the image's author chooses
+    // the labels.
     if changes
         && (in_container && selected.is_none() || is_unsafe(program, parent, launch, selected))
     {
@@ -101,7 +107,7 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
             Object::Path(program.path()),
         )?;
     }
-    // A service keeps the environment that its unit gives it, LD_LIBRARY_PATH and the like too.
+    // A service keeps the environment from its unit, including variables such as LD_LIBRARY_PATH.
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
@@ -119,7 +125,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         .map_err(|_| Refused)
 }
 
-/// The zone that a container selector has for the running task, which leaves a runtime. Sleeps.
+/// Returns the zone that a container selector chooses for the task that a runtime is starting;
+/// `None` for the default zone. Denies a container that cannot be classified. Sleeps.
 #[cold]
 fn container_zone(
     task: TaskRef<'_>,
@@ -137,7 +144,8 @@ fn is_executor(image: &Image<'_>) -> bool {
     image.name(&mut [0; EXECUTOR.len() + 1]) == EXECUTOR
 }
 
-/// What the label of a binary makes of a process; `Err` is a label that cannot be read.
+/// Evaluates the zone transition that a binary's label causes. `binary` is `Err` if the label
+/// cannot be read.
 fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition {
     let unchanged = |decision| Transition {
         decision,
@@ -155,8 +163,9 @@ fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition 
     })
 }
 
-/// Whether the caller could steer the program in its new zone. `selected`: by what a workload selects it; otherwise its
-/// label does. Sleeps.
+/// Whether the caller could control the program in its new zone, for example by tracing it or
+/// through a sandbox. `selected` is how a workload matched the program, or `None` if its label
+/// chose the zone. Sleeps.
 fn is_unsafe(
     program: &Program<'_>,
     parent: ScId,
@@ -170,15 +179,17 @@ fn is_unsafe(
         Some(Match::Unresolved) => true,
         Some(Match::Process) => false,
         _ if launch == Some(Launch::Launcher) => false,
-        // An interpreter loads what its caller's environment names, so any user could run anything in the zone.
+        // An interpreter loads the code that its caller's environment names, so any user could run
+        // anything in the zone.
         Some(Match::Program) if program.interpreter().is_some() && !task::is_root() => true,
-        // systemd built its sandbox.
+        // The process's sandbox is trusted, because systemd built it.
         _ if launch.is_some() => false,
         _ => task::is_sandboxed() || chroots_without_sys_admin(parent) && task::is_chrooted(),
     }
 }
 
-/// Whether a zone can choose the loader of a program, by `chroot`, and is not trusted with the machine's mounts anyway.
+/// Whether a zone may call `chroot`, and so choose a program's loader, although it lacks
+/// `sys_admin`, which would let it change mounts anyway.
 fn chroots_without_sys_admin(zone: ScId) -> bool {
     let own = nodes::own();
     policy::with(|policy, _| {
@@ -191,8 +202,9 @@ fn chroots_without_sys_admin(zone: ScId) -> bool {
     })
 }
 
-/// What the policy makes of the running process. Where it matters also by whose it is.
-#[inline(never)] // The path takes room on the stack.
+/// Evaluates the policy's transition for the running process. Passes its cgroup and user if a rule
+/// depends on them.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
     let transition = if policy.meta().asks_whose() {
         policy.transition_of(&task::whose(&mut [0; MAX_PATH]), parent, binary)
@@ -221,13 +233,16 @@ fn enforce_decision_on(
     )
 }
 
-/// The exec can no longer fail. Its credentials are whose the process now is, also if a manager was
-/// quicker than the exec. Who came from another zone may have been made to fail: that must not write the
-/// zone's memory into a file of its caller's. Root of the default zone can do without. Who has begun to
-/// measure the process since [`execute`] would go on doing so in the new zone: it ends here. What it asks of
-/// an io_uring whose maker's thread takes requests up (SQPOLL) would be done in its maker's name: it loses those.
+/// Commits the zone change once the exec can no longer fail. The new credentials get the task's
+/// zone, even if the manager has moved the task meanwhile.
+///
+/// After a zone change, the caller must keep no hold on the process. Core dumps are disabled,
+/// because the caller could force a crash and read the zone's memory; root in the default zone is
+/// exempt. A process that has come under performance monitoring since [`execute`] is killed. An
+/// io_uring with a polling thread (SQPOLL) is closed, because its requests would run as its
+/// creator.
 pub(crate) fn executed(image: &Image<'_>) {
-    // Descriptors may have to be closed.
+    // Closing descriptors below may sleep.
     let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
         return;
@@ -237,7 +252,7 @@ pub(crate) fn executed(image: &Image<'_>) {
     let is_launcher = launch::current() == Some(Launch::Launcher);
     let is_command = is_launcher && (from != to || !is_executor(image));
     if is_command {
-        // What is still open, systemd has passed on purpose.
+        // Any socket that is still open was passed by systemd on purpose.
         workload::pass_sockets(task, to);
     }
     if from == to {
@@ -266,23 +281,24 @@ pub(crate) fn executed(image: &Image<'_>) {
     }
 }
 
-/// The running process makes a task, which is what it is.
+/// Gives a new task the zone and launch state of the running process, which creates it.
 pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
-    // Memory may have to be waited for.
+    // The allocations below may sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
     launch::inherit(child)?;
     tasks::inherit(child).inspect_err(|_| launch::forget(child))
 }
 
-/// A task is no more.
+/// Removes all entries of a task that is being freed.
 pub(crate) fn ended(task: TaskRef<'_>) {
     tasks::forget(task);
     launch::forget(task);
     followed::forget(task);
 }
 
-/// A new file is about to replace a program, as in a package upgrade: it keeps the label. If the label cannot be
-/// written the rename fails, because the program would otherwise run unconfined.
+/// Copies a program's label to the file that is about to replace it, as in a package upgrade. If
+/// the label cannot be written, the rename fails, because the program would otherwise run
+/// unconfined.
 pub(crate) fn replaced(replacement: &Replacement<'_>) -> Result {
     let inside = ptrmap::read(|_| Sleeper::enter());
     replacement.carry_label(&inside)

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process use a part of the machine, although it has the capability or the file's mode lets
-//! it? Corresponds to `security_capable()`, `security_locked_down()`, `security_file_open()`,
+//! Checks system permissions, which a process needs in addition to a capability or a file's mode
+//! bits. Corresponds to `security_capable()`, `security_locked_down()`, `security_file_open()`,
 //! `security_bpf()` and `security_perf_event_open()`.
 //!
-//! Any context, locks may be held: nothing here sleeps. The kernel itself is asked nothing. Without
-//! a policy everything goes ahead; on an enrolled node what the default zone and the management
-//! do: a node has to be able to start.
+//! Any context; locks may be held, so nothing here sleeps. The kernel itself is not checked.
+//! Without a policy everything is allowed. An enrolled node then allows only the default and
+//! management zones, so that it can boot.
 
 use super::cred;
 use crate::engine::machine::Capability;
@@ -19,7 +19,7 @@ use crate::sys::params;
 use crate::sys::sync::ptrmap;
 use crate::sys::task::CredRef;
 
-/// May whoever acts use it?
+/// Decides whether the running zone may use a system permission.
 pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());
@@ -28,7 +28,8 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
     enforce_decision(decide(subject, permission), subject, permission, hook)
 }
 
-/// May a confined zone change it otherwise than by opening a file? Under `files="audit"`, a denial `is_logged_only`.
+/// Decides whether a confined zone may change a kernel file other than by opening it. With
+/// `is_logged_only`, as under `files="audit"`, a denial is logged but not enforced.
 pub(in crate::hooks) fn change(
     zone: ScId,
     permission: SystemPermission,
@@ -40,9 +41,9 @@ pub(in crate::hooks) fn change(
     enforce_decision(decision, zone, permission, hook)
 }
 
-/// May these credentials' capability be used for it? `quiet`: nobody has asked to, the kernel wonders
-/// what he may. It asks aloud, too, in the course of calls that go on without, so a refusal is counted
-/// each time, but told once in a while.
+/// Decides whether the zone may use a capability of these credentials. With `quiet`, the kernel is
+/// only probing, so nothing is logged. It also checks capabilities during calls that succeed
+/// without them, so repeated denials are counted but logged only once in a while.
 pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What may a process do to another one? Corresponds to `security_task_kill()`, `security_task_set*()`,
-//! `security_ptrace_access_check()`, `security_ptrace_traceme()`, `security_file_send_sigiotask()`, and
-//! `security_file_open()` for what is written of a process in `/proc`.
+//! Checks what a process may do to another one. Corresponds to `security_task_kill()`,
+//! `security_task_set*()`, `security_ptrace_access_check()`, `security_ptrace_traceme()`,
+//! `security_file_send_sigiotask()`, and `security_file_open()` for writes to a process's files in
+//! `/proc`.
 //!
-//! Process context, that of a ready file any; locks may be held, so nothing here sleeps. What the
-//! kernel itself does, and the node's first process, which has to be able to end every service,
-//! goes ahead. Without a policy everything does; on an enrolled node zones are left to themselves.
+//! Process context, or any context for I/O signals. Locks may be held, so nothing here sleeps. The
+//! kernel is exempt, and so is PID 1, which must be able to stop every service. Without a policy
+//! everything is allowed, except that an enrolled node isolates the zones from each other.
 
 use super::{containers, workload};
 use crate::engine::{decide, Class, Decision, ProcessPermission, Reason, ScId, Told};
@@ -29,7 +30,7 @@ fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// Has the policy decide what one zone may do to another, and carries that out.
+/// Evaluates and enforces a permission of one zone on another zone's process.
 pub(in crate::hooks) fn access(
     ends: (ScId, ScId),
     permission: ProcessPermission,
@@ -51,7 +52,7 @@ pub(in crate::hooks) fn decide(
     })
 }
 
-/// Refuses what would be done to something whose owner could not be kept.
+/// Denies an operation on an object whose owner was lost for lack of memory.
 #[cold]
 pub(in crate::hooks) fn deny_unknown_owner(
     subject: ScId,
@@ -85,14 +86,15 @@ pub(in crate::hooks) fn audit_context(
     )
 }
 
-/// May the running process send the task a signal, or know that it could?
+/// Decides whether the running process may send a signal to a task, including the null signal.
 pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
     if allows_all(state::generation()) || task::is_init() {
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let decision = decide(ends, ProcessPermission::Signal);
-    // A unit's ExecStop= runs in its zone, and has to stop a daemon that was started before the policy.
+    // A unit's ExecStop= runs in the unit's zone, and must be able to stop a daemon that started in
+    // `default` before the policy was loaded.
     if decision.reason == Reason::NoPermission
         && ends.1 == ScId::DEFAULT
         && workload::are_selected()
@@ -106,14 +108,14 @@ pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
     enforce_decision(decision, ends, ProcessPermission::Signal, "task_kill")
 }
 
-/// May the running process say how often and where the task runs, what it is called, or when it is to
-/// be ended for its memory?
+/// Decides whether the running process may change a task's scheduling, name or OOM score. This
+/// needs the permission `signal`.
 pub(crate) fn set_scheduling(target: TaskRef<'_>, hook: &'static str) -> Verdict {
     control(target, ProcessPermission::Signal, hook)
 }
 
-/// May the running process set a limit of the task's? With that of core dumps, it could have its
-/// memory written to a file.
+/// Decides whether the running process may set a task's resource limits. This needs the permission
+/// `trace`, because the core dump limit can expose the task's memory.
 pub(crate) fn limit(target: TaskRef<'_>) -> Verdict {
     control(target, ProcessPermission::Trace, "task_setrlimit")
 }
@@ -123,20 +125,20 @@ fn control(target: TaskRef<'_>, permission: ProcessPermission, hook: &'static st
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
-    // Mostly it does so to itself.
+    // A process usually changes itself, and no check is needed within one zone.
     if ends.0 == ends.1 {
         return Ok(());
     }
     access(ends, permission, hook)
 }
 
-/// The running process says who is to be told by a signal when a file is ready.
+/// Records the running zone as the one that requested I/O signals for a file (F_SETOWN).
 pub(crate) fn set_signal_owner(file: usize) {
     owners::FILES.set(file, ptrmap::read(tasks::current));
 }
 
-/// The file is ready. May the task be told, for whoever asked for that? Nobody is at hand to be
-/// told of a refusal: it may happen in an interrupt.
+/// Decides whether a file's I/O signal may be sent to a task, on behalf of the zone that requested
+/// it. A denial is not logged, because this may run in an interrupt.
 pub(crate) fn send_io_signal(file: usize, target: TaskRef<'_>) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());
@@ -157,7 +159,7 @@ pub(crate) fn send_io_signal(file: usize, target: TaskRef<'_>) -> Verdict {
     }
 }
 
-/// May the running process look into the task?
+/// Decides whether the running process may trace a task, or read its state through `/proc`.
 pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdict {
     static REPORTED: Told<1024> = Told::new();
     if allows_all(state::generation()) || task::is_init() {
@@ -166,7 +168,8 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let mut decision = decide(ends, ProcessPermission::Trace);
     let lacks_rule = matches!(decision.reason, Reason::NoPermission | Reason::NoPolicy);
-    // A runtime enters a container's namespaces through /proc, for `exec` sessions and health checks.
+    // A runtime enters a container's namespaces through /proc, for `exec` sessions and health
+    // checks.
     if lacks_rule && matches!(look, Look::Reading) && containers::manages(ends, target) {
         return Ok(());
     }
@@ -175,7 +178,8 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     }
     match look {
         Look::Unasked => decision.audit = false,
-        // journald, logind and `ps` look at every process, and do without what they are refused.
+        // Do not log these denials: journald, logind and `ps` read every process, and cope with
+        // being denied.
         Look::Reading if ends.0 == ScId::DEFAULT && lacks_rule => decision.audit = false,
         Look::Reading => {
             let (subject, target) = ends;
@@ -191,8 +195,9 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     )
 }
 
-/// Whether the running process is the node's root, in the default zone and in no container, and the target is a `<zone>`.
-/// Tools such as `ss`, `lsof` and `start-stop-daemon` then work on its processes.
+/// Whether the running process is the node's root, in the default zone and in no container, and the
+/// target is a `<zone>` of the short form. Tools such as `ss`, `lsof` and `start-stop-daemon` may
+/// then inspect the zone's processes.
 fn administers((subject, target): (ScId, ScId)) -> bool {
     let is_on_node =
         |held: &Held<'_>| files::with_path(root_of_superuser(held)?, held, |path| path == b"/");
@@ -203,8 +208,9 @@ fn administers((subject, target): (ScId, ScId)) -> bool {
         && ptrmap::read(is_on_node) == Some(true)
 }
 
-/// The running process asks its parent to trace it. May that one? The kernel holds its lock of all tasks,
-/// without which no process group is signalled: who wants a signal for each event must not be told here.
+/// Decides whether the parent may trace the running process (PTRACE_TRACEME). A denial goes only to
+/// the kernel log: the kernel holds the task list lock, which signalling a netlink listener could
+/// need.
 pub(crate) fn traced_by(tracer: TaskRef<'_>) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());

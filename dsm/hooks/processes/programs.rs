@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which programs may run in the management zone, and in zones that require signed or pinned ones (docs/integrations/programs.md).
+//! Decides which programs may run in the management zone, and in zones that require signed or
+//! pinned programs (docs/integrations/programs.md).
 //!
-//! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context; sleeps.
+//! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context;
+//! sleeps.
 
 use crate::engine::{Decision, Policy, Reason, ScId};
 use crate::hooks::record_rule_use;
@@ -16,10 +18,12 @@ use crate::text::Text;
 use core::fmt;
 use kernel::prelude::*;
 
-/// Where signatures are, in PID 1's root directory: those of packages, and those of operators.
+/// The directories with program signatures, under PID 1's root: one for packages, and one for
+/// operators.
 const DIRECTORIES: [&str; 2] = ["/usr/lib/dsi/signatures", "/etc/dsi/signatures"];
 
-/// What a signature permits. A zone's program is thus never accepted as the manager.
+/// The purposes that a signature can state. They differ, so that a zone's program is never accepted
+/// as the manager.
 const ZONE: &str = "dsi-program";
 const MANAGEMENT: &str = "dsi-management";
 
@@ -31,7 +35,7 @@ impl fmt::Display for Hex<'_> {
     }
 }
 
-#[inline(never)] // The texts take room on the stack.
+#[inline(never)] // Keeps the text buffers out of the caller's stack frame.
 fn is_signed(purpose: &str, digest: &Digest) -> bool {
     if params::program_signer().is_none() {
         return false;
@@ -47,7 +51,8 @@ fn is_signed(purpose: &str, digest: &Digest) -> bool {
     })
 }
 
-/// Whether a zone may run the program that `measure` measures. It is not called for a zone that may run any.
+/// Decides whether a zone may run a program, by the digest that `measure` returns. `measure` is not
+/// called if the zone may run any program.
 fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     let rule = || policy::with(|policy, _| policy?.programs(zone));
     let Some(signed) = rule().map(|rule| rule.signed) else {
@@ -63,7 +68,7 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     {
         return Decision::PERMIT;
     }
-    // Measuring sleeps, so the policy may have changed.
+    // Read the policy again: measuring sleeps, so it may have changed.
     policy::with(|policy, _| {
         let refusal = |policy: &Policy<'_>| {
             let rule = policy.programs(zone)?.rule;
@@ -79,7 +84,7 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     })
 }
 
-/// Whether a zone may execute this file.
+/// Decides whether a zone may execute this file, if the zone requires signed or pinned programs.
 pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
     check(zone, || measure::of_image(image))
 }
@@ -90,8 +95,9 @@ pub(super) fn keeps_management(image: &Image<'_>) -> bool {
         || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
 }
 
-/// Whether a running process may be moved into a zone. A process that is not adopted sets its zone before it executes
-/// the zone's program, which is checked then.
+/// Decides whether a running process may be moved into a zone. Its program is checked only with
+/// `adopt`. Otherwise the process sets its zone before it executes the zone's program, which is
+/// checked then.
 pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(), Refusal> {
     if zone == ScId::MANAGEMENT && params::program_signer().is_some() {
         let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured {
@@ -111,7 +117,8 @@ pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(),
     Ok(())
 }
 
-/// Whether the running process may change the module's policy, keys and configuration, given that it is privileged.
+/// Whether the running process, which is already known to be privileged, may change the module's
+/// policy, keys and configuration. With a program signer, only the management zone may.
 pub(crate) fn may_manage() -> bool {
     params::program_signer().is_none() || ptrmap::read(tasks::current) == ScId::MANAGEMENT
 }

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Workloads: which zone the policy selects a process of the default zone for, and how its sockets follow it there.
+//! Applies the policy's workloads: selects a zone for a process of the default zone, and moves the
+//! process's sockets there with it.
 //!
-//! Process context, no locks held; sleeps unless it says otherwise.
+//! Process context; no lock is held. Functions sleep unless they say otherwise.
 
 use crate::engine::instance::{Instance, ANY_USER, MAX_NAME, MAX_PATH};
 use crate::engine::packet::{TCP, UDP};
@@ -15,28 +16,30 @@ use crate::sys::sync::ptrmap;
 use crate::sys::task::{self, Program, TaskRef, NAME_MAX};
 use kernel::prelude::*;
 
-/// What a selector has matched a process by.
+/// The attributes by which a workload selector matched a process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// Its container, unit, cgroup or user. Whatever it executes is in the zone, so steering one program gains nothing.
+    /// Matched by container, unit, cgroup or user. Every program of the process enters the zone, so
+    /// controlling one of them gains nothing.
     Process,
-    /// These, and its program.
+    /// Matched by the process's attributes and by its program.
     ProcessAndProgram,
-    /// Its program alone, whoever executes it.
+    /// Matched by the program alone, whoever executes it.
     Program,
-    /// The name of its program, whose path cannot be resolved. It may or may not be the selected one.
+    /// The program's name matches, but the selector's path cannot be resolved, so it may be another
+    /// program.
     Unresolved,
 }
 
-/// Whether the policy in force selects workloads. Any context.
+/// Whether the active policy has any workloads. Any context.
 #[inline]
 pub(in crate::hooks) fn are_selected() -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_workloads()))
 }
 
-/// The zone that the policy selects the running process for, if it executes this program. In a container, the image's
-/// author chooses the user and the program, so these alone select nothing there.
-#[inline(never)] // The paths take room on the stack.
+/// Returns the zone that a workload selects for the running process if it executes this program. In
+/// a container, user and program alone select nothing, because the image's author chooses them.
+#[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId, Match)> {
     let (mut cgroup, mut name) = ([0; MAX_PATH], [0; NAME_MAX]);
     let who = task::whose(&mut cgroup);
@@ -47,7 +50,8 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
         file_name(program.path()),
     ];
     let (mut below, mut epoch) = (u32::MAX, 0);
-    // Resolving a path sleeps, so the policy is asked for one candidate at a time. Ranks fall, or the policy is new.
+    // Resolving a path sleeps, so fetch one candidate at a time. Each has a lower rank than the
+    // last, and the search restarts only if the policy changes.
     loop {
         let mut path = [0; MAX_NAME + 1];
         let (zone, by_path_alone, has_cgroup) = policy::with(|policy, now| {
@@ -81,7 +85,7 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
 }
 
 /// Whether the policy selects a task's unit or cgroup for this zone. Does not sleep.
-#[inline(never)] // The path takes room on the stack.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(in crate::hooks) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     let mut path = [0; MAX_PATH];
     let unit = Instance {
@@ -98,14 +102,16 @@ pub(in crate::hooks) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     }) == Some(zone)
 }
 
-/// Whether a process holds a socket that could not follow it into a zone, and that it could not use there.
+/// Whether a process holds an MPTCP socket. Such a socket cannot be moved to a zone with the
+/// process, which could then not use it.
 pub(crate) fn holds_mptcp(task: TaskRef<'_>) -> bool {
     let mut any = false;
     revoke::for_each_socket(task, Holders::Any, |sock| any |= sock.sock().is_mptcp());
     any
 }
 
-/// Gives the sockets of a process, except connections, to the zone that `zone_of` names for each and its owner.
+/// Gives each of a process's sockets, except connections, to the zone that `zone_of` returns for
+/// the socket and its current owner.
 fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScId>) -> Result {
     let (mut any, mut result) = (false, Ok(()));
     revoke::for_each_socket(task, Holders::Any, |sock| {
@@ -124,8 +130,8 @@ fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScI
     result
 }
 
-/// Gives the default zone's sockets of a running process to the zone that it has been moved to. Unless `port` is 0, the
-/// process is a proxy for a server of the zone with that port, and rules see the sockets that it waits on under it.
+/// Moves a running process's sockets from the default zone to the process's new zone. A nonzero
+/// `port` makes the process a proxy: rules then match its server sockets under that port.
 pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result {
     let adopted = reassign(task, |_, owner| (owner == ScId::DEFAULT).then_some(zone));
     if port != 0 {
@@ -141,20 +147,22 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result 
     adopted
 }
 
-/// Gives a unit's command the sockets that systemd has passed to it. They outlive the service, so they may still belong
-/// to the zone that an earlier policy had for it.
+/// Assigns the sockets that systemd passes to a unit's command to the right zone. They outlive the
+/// service, so they may still belong to its zone under an earlier policy.
 pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     let passed = match zone != ScId::DEFAULT && are_selected() {
-        // Its descriptor store may hold sockets of other zones.
+        // Leave other zones' sockets alone: the unit's file descriptor store may hold some.
         true => reassign(task, |sock, owner| {
             (owner == ScId::DEFAULT || unit_socket_zone(sock).is_some()).then_some(zone)
         }),
         false => reassign(task, |sock, _| {
             let unit = unit_socket_zone(sock)?;
             Some(match sock.is_mediated().then(|| labelled_service(sock)) {
-                // The service has not entered the zone that was expected.
+                // The service did not enter the zone that the port's label names, so the socket
+                // returns to `default`.
                 Some(Some(expected)) if expected == unit && expected != zone => ScId::DEFAULT,
-                // A file label has put it into a zone that could not use the socket otherwise.
+                // A file label has put the service into a zone that could not use the socket unless
+                // it owns it.
                 Some(None)
                     if unit == ScId::DEFAULT
                         && port_label(sock).is_none()
@@ -174,14 +182,14 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     }
 }
 
-/// The socket label of a TCP or UDP socket's port.
+/// Returns the ScID that the policy's socket labels give to a TCP or UDP socket's port.
 fn port_label(sock: SockRef<'_>) -> Option<ScId> {
     let protocol = if sock.is_stream() { TCP } else { UDP };
     policy::with(|policy, _| Some(policy?.socket_label(protocol, sock.port())?.0))
 }
 
-/// That label, if it is the zone of a labelled program and the default zone cannot serve the port. The policy then expects
-/// that program to.
+/// Returns the port's label if the policy expects a labelled program to serve the port: a
+/// transition leads to that zone, and the default zone may not receive there.
 fn labelled_service(sock: SockRef<'_>) -> Option<ScId> {
     let is_entered = |zone| {
         policy::with(|policy, _| {
@@ -200,9 +208,10 @@ fn may_receive(zone: ScId, socket: ScId) -> bool {
     policy::with(|policy, _| policy.is_none_or(may))
 }
 
-/// The zone of a socket unit's socket until its service starts; `None` for other sockets. systemd creates TCP and
-/// UDP sockets in the unit's cgroup, and others in its own. Does not sleep.
-#[inline(never)] // The path takes room on the stack.
+/// Returns the zone that owns a socket unit's socket until the service starts; `None` for other
+/// sockets. systemd creates TCP and UDP sockets in the unit's cgroup, and others in its own. Does
+/// not sleep.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     let mut path = [0; MAX_PATH];
     let cgroup = sock.cgroup(&mut path);
@@ -217,8 +226,9 @@ fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     is_of_unit.then(|| zone().unwrap_or(ScId::DEFAULT))
 }
 
-/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the connection which starts
-/// the service is checked as one to that zone. Returns whether it is such a socket. Does not sleep.
+/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the
+/// connection which starts the service is checked as one to that zone. Returns whether it is such a
+/// socket. Does not sleep.
 pub(in crate::hooks) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
     let Some(zone) = (sock.is_mediated() && sock.is_movable())
         .then(|| unit_socket_zone(sock))
@@ -238,7 +248,8 @@ pub(in crate::hooks) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
     true
 }
 
-/// The same for all that PID 1 holds for services that are not running. A running service keeps its sockets.
+/// Assigns every socket that PID 1 holds for a stopped service to that service's zone. A running
+/// service keeps its sockets.
 pub(crate) fn assign_unit_sockets() {
     task::with_init(|init| {
         revoke::for_each_socket(init, Holders::One, |sock| {

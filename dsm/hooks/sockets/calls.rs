@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What may a process do with a TCP or UDP socket? Corresponds to `security_socket_*()`.
+//! Checks system calls on TCP and UDP sockets. Corresponds to `security_socket_*()`.
 //!
-//! Process context, may sleep, no lock held. Without a policy everything goes ahead, on an enrolled node only what the
-//! management does.
+//! Process context; may sleep; no lock is held. Without a policy every call is allowed, except that
+//! an enrolled node allows only the management zone's.
 
 use super::{lifecycle, room};
 use crate::engine::flow::tcp::Role;
@@ -24,7 +24,8 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::{hosts, transit};
 use core::sync::atomic::{fence, Ordering};
 
-/// Asks the policy whether a zone may do something with a socket of a ScID, and adds a plain grant to the zone's mask.
+/// Evaluates and enforces a zone's permission on a socket with the ScID `target`. Caches a grant
+/// that needs no logging in the verdict table.
 #[inline(never)]
 pub(super) fn check_permission(
     generation: u64,
@@ -47,7 +48,7 @@ pub(super) fn check_permission(
     )
 }
 
-/// Whether the mask has it.
+/// Whether the verdict table has cached this permission of a zone on the sockets of `target`.
 #[inline(always)]
 pub(super) fn is_granted(
     generation: u64,
@@ -57,7 +58,7 @@ pub(super) fn is_granted(
     Service::of_calls(generation, subject, target).permissions() & permission.bit() != 0
 }
 
-/// A call of the running process.
+/// A socket call of the running process, with all that its check needs.
 struct Call<'a> {
     view: &'a SockView<'a>,
     hook: &'static str,
@@ -69,19 +70,21 @@ struct Call<'a> {
     held: &'a Held<'a>,
 }
 
-/// How a call goes ahead.
+/// Why a socket call is allowed, which determines whether the result may be cached.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grant {
-    /// By the policy, for the rest of the generation.
+    /// The policy allows the call, and the result holds for the rest of the generation.
     Cached,
-    /// Without any check: there is no policy, or a process that reads a file on NFS sends on the kernel's socket.
+    /// The call needs no check: there is no policy, or the socket is the kernel's, as when a
+    /// process reads a file on NFS.
     Unchecked,
-    /// For this call only.
+    /// This one call is allowed, and the result must not be cached.
     Once,
 }
 
 impl Call<'_> {
-    /// Records the process, and its port if it waits for packets there. A sender's port is recorded with its packet.
+    /// Records the calling process for the flow records, and its port if it waits for packets
+    /// there. A sender's port is recorded with its packet instead.
     #[inline(always)]
     fn record_user(&self, permission: SocketPermission) {
         let protocol = self.view.protocol();
@@ -91,7 +94,8 @@ impl Call<'_> {
             SocketPermission::Listen | SocketPermission::Accept | SocketPermission::Receive => {
                 self.view.local_port()
             }
-            // A server that polls does not receive before its first datagram is allowed.
+            // Record a UDP port at bind: a server that polls makes no receive call until a datagram
+            // has been allowed.
             SocketPermission::Bind if protocol == UDP => self.view.remote_port(),
             _ => 0,
         };
@@ -104,7 +108,8 @@ impl Call<'_> {
         }
     }
 
-    /// Checks a permission on the socket that it is on a port. `is_known`: the socket has cached that.
+    /// Checks a permission on the socket, whose ScID may depend on the local `port`. `is_known`
+    /// means that the socket has already cached the permission.
     #[inline(always)]
     fn check(
         &self,
@@ -134,6 +139,8 @@ impl Call<'_> {
         }
     }
 
+    /// Checks a socket permission that is not cached. Handles lost sockets, the kernel's sockets
+    /// and systemd before it evaluates the policy.
     #[inline(never)]
     fn check_in_full(&self, permission: SocketPermission, target: ScId) -> Result<Grant, Refused> {
         let (sock, flow, ends, policy) = (
@@ -153,10 +160,12 @@ impl Call<'_> {
                 .map(|()| Grant::Once);
         }
         if self.subject != ScId::DEFAULT && sock.is_kernels() {
-            // The socket of a mount that is older than the module counts as the default zone's.
+            // A kernel socket that is older than the module, such as an NFS mount's, has no entry
+            // and would count as the default zone's.
             return Ok(Grant::Unchecked);
         }
-        // systemd uses a socket that it holds for a zone's service, as to accept a connection for it.
+        // systemd may use a socket that it holds for a zone's service, for example to accept a
+        // connection for it.
         if policy.is_some()
             && self.subject == ScId::DEFAULT
             && target != ScId::DEFAULT
@@ -168,7 +177,8 @@ impl Call<'_> {
             .map(|()| Grant::Cached)
     }
 
-    /// Checks the call's destination too, if that is outside. `is_peer`: that is the other end of the socket's connection.
+    /// Checks the call's destination if it is outside the cluster. `is_peer` means that the socket
+    /// is already connected to that destination.
     #[inline(always)]
     fn check_egress(
         &self,
@@ -186,7 +196,7 @@ impl Call<'_> {
         }
     }
 
-    /// The pattern that the socket remembers for the call's destination.
+    /// Returns the host-name pattern that the socket remembers for the call's destination.
     fn pattern(&self, is_peer: bool) -> HostId {
         match (self.tcp, self.udp.zip(self.view.peer())) {
             (Some(tcp), _) if is_peer => tcp.connection.host(),
@@ -195,7 +205,8 @@ impl Call<'_> {
         }
     }
 
-    /// The zone and the destination of a call that opens a flow, if only an unknown address keeps a rule from allowing it.
+    /// Returns the destination of a call that is denied only because its address has not yet been
+    /// matched to a host name.
     fn unknown_host(&self) -> Option<Host> {
         let (view, peer @ (address, port)) = (self.view, self.view.peer()?);
         let side = self.udp.and_then(|udp| Pair::of(udp, peer, self.held).side);
@@ -217,6 +228,8 @@ impl Call<'_> {
         .then_some(host)
     }
 
+    /// Checks a call's destination outside the cluster, unless NAT requires the packet to be
+    /// checked instead.
     #[inline(never)]
     fn check_outside_destination(
         &self,
@@ -225,7 +238,8 @@ impl Call<'_> {
         is_peer: bool,
     ) -> Result<Grant, Refused> {
         let view = self.view;
-        // The address may be a service's, which NAT turns into a node's. The packet is checked instead.
+        // NAT may turn this address into a node's, as with a service address. Leave the check to
+        // LOCAL_OUT, which sees the real destination.
         if transit::has_nat() && !view.to_group() {
             if self.udp.is_some() || self.tcp.is_some_and(|tcp| tcp.connection.peer().is_some()) {
                 return Ok(grant);
@@ -263,7 +277,7 @@ impl Call<'_> {
         .map(|()| grant)
     }
 
-    /// Whether the socket has cached that the process may use it so.
+    /// Whether the socket has cached that the calling zone may use it in this way.
     #[inline(always)]
     fn is_known(&self, what: Use) -> bool {
         self.socket.is_some_and(|socket| {
@@ -271,10 +285,12 @@ impl Call<'_> {
         })
     }
 
-    /// Caches that. Returns whether the connection was aborted, so that nothing may be read any more.
+    /// Caches that the calling zone may use the socket in this way. Returns true if revocation has
+    /// aborted the connection, so that nothing more may be read.
     #[inline(always)]
     fn allow(&self, what: Use, grant: Grant) -> bool {
-        // Another zone's use of a socket that is not checked must not end its connection later.
+        // Do not record a zone as the user of an unchecked kernel socket: revocation could later
+        // abort the connection because of that zone.
         let is_user = |socket: &&Socket| {
             grant == Grant::Cached
                 || grant == Grant::Unchecked && !self.view.sock().is_kernels()
@@ -284,7 +300,8 @@ impl Call<'_> {
             socket.allow(self.subject, what, self.generation, self.view.local_port());
         }
         self.tcp.is_some_and(|tcp| {
-            // Whoever aborts it meanwhile is seen here, or sees what is cached.
+            // Pairs with the fence in revocation: either this sees a concurrent abort, or the abort
+            // sees the cached permission and clears it.
             fence(Ordering::SeqCst);
             let is_ended = tcp.connection.state().is_ended();
             if is_ended {
@@ -294,7 +311,7 @@ impl Call<'_> {
         })
     }
 
-    /// The socket is about to connect or to listen, unless it already does.
+    /// Resets a closed TCP socket's state, because it is about to connect or to listen.
     #[inline(always)]
     fn begin(&self, role: Role) {
         if let Some(tcp) = self.tcp.filter(|_| self.view.is_closed()) {
@@ -302,6 +319,7 @@ impl Call<'_> {
         }
     }
 
+    /// Decides whether the process may send on a TCP socket, and caches the permission.
     #[inline(always)]
     fn send_on_stream(&self, tcp: &Tcp) -> Verdict {
         let has_peer = !self.view.opening() && self.view.destination() != Destination::None;
@@ -309,7 +327,7 @@ impl Call<'_> {
             return Ok(());
         }
         let mut grant = self.check(SocketPermission::Send, self.view.local_port(), false)?;
-        // An accepted connection was let in by its peer's permission, not by ours.
+        // An accepted connection needs no egress rule: the client's permission allowed it.
         if tcp.connection.state().role() != Role::Passive {
             grant = self.check_egress(grant, None, has_peer)?;
         }
@@ -321,6 +339,8 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Decides whether the process may send a datagram to the call's peer. Updates their flow, and
+    /// caches the verdict there.
     #[inline(always)]
     fn send_datagram(&self, udp: &Udp) -> Verdict {
         let (view, is_known) = (self.view, self.is_known(Use::Send));
@@ -357,7 +377,8 @@ impl Call<'_> {
     }
 }
 
-/// Runs `f` on a call. With `adopts`, a socket that is older than the module gets an entry first.
+/// Looks up the socket and the calling zone, and runs `f` with them. With `adopts`, a socket that
+/// is older than the module first gets an entry.
 #[inline(always)]
 fn with_call<R>(
     view: &SockView<'_>,
@@ -365,9 +386,9 @@ fn with_call<R>(
     mut adopts: bool,
     f: impl Fn(&Call<'_>) -> R,
 ) -> R {
-    // At most twice.
+    // The loop runs at most twice: once more after the socket has got its entry.
     loop {
-        // Before anything that is decided on.
+        // Read the generation before any state that the decision depends on.
         let generation = state::generation();
         let result = ptrmap::read(|held| {
             let sock = view.sock();
@@ -398,7 +419,8 @@ fn with_call<R>(
     }
 }
 
-/// A program connects as soon as it has its DNS reply, which the manager may still be reading. Waits for that.
+/// Waits for the manager to match the call's destination to a host name. A program connects as soon
+/// as it has its DNS reply, which the manager may still be processing.
 #[inline(never)]
 fn await_host(view: &SockView<'_>) {
     if let Some((host, inside)) = with_call(view, "", false, |call| {
@@ -408,7 +430,7 @@ fn await_host(view: &SockView<'_>) {
     }
 }
 
-/// May the process bind the socket to the address?
+/// Decides whether the process may bind the socket to the address.
 pub(crate) fn bind(view: &SockView<'_>) -> Verdict {
     with_call(view, "socket_bind", false, |call| {
         call.check(SocketPermission::Bind, view.remote_port(), false)
@@ -416,13 +438,14 @@ pub(crate) fn bind(view: &SockView<'_>) -> Verdict {
     })
 }
 
-/// May the process connect the socket to the address?
+/// Decides whether the process may connect the socket to the address.
 pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
-    // Without one, it is being disconnected.
+    // A call without a peer address disconnects the socket, which is always allowed.
     let Some(peer) = view.peer().filter(|_| !view.is_unspec()) else {
         return Ok(());
     };
-    // Resolvers sort a name's addresses by connecting a UDP socket to each, and send nothing. So only datagrams are checked.
+    // Resolvers sort a name's addresses by connecting a UDP socket to each without sending. With
+    // host-name rules, the destination is therefore checked only when a datagram is sent.
     let is_deferred = policy::has_host_names() && view.protocol() == UDP;
     if policy::has_host_names() && !is_deferred {
         await_host(view);
@@ -444,7 +467,7 @@ pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
     Ok(())
 }
 
-/// May the process have the socket wait for connections?
+/// Decides whether the process may listen on the socket.
 pub(crate) fn listen(view: &SockView<'_>) -> Verdict {
     with_call(view, "socket_listen", true, |call| {
         call.check(SocketPermission::Listen, view.local_port(), false)
@@ -452,7 +475,7 @@ pub(crate) fn listen(view: &SockView<'_>) -> Verdict {
     })
 }
 
-/// May the process take a connection from the socket?
+/// Decides whether the process may accept a connection on the socket.
 pub(crate) fn accept(view: &SockView<'_>) -> Verdict {
     with_call(view, "socket_accept", false, |call| {
         call.check(SocketPermission::Accept, view.local_port(), false)
@@ -461,7 +484,8 @@ pub(crate) fn accept(view: &SockView<'_>) -> Verdict {
     })
 }
 
-/// May the process receive through the socket? Returns whether its connection was aborted, so that nothing is left to read.
+/// Decides whether the process may receive on the socket. `Ok(true)` means that revocation has
+/// aborted the connection, so nothing more may be read.
 pub(crate) fn receive(view: &SockView<'_>, hook: &'static str) -> Result<bool, Refused> {
     with_call(view, hook, false, |call| {
         call.check(SocketPermission::Receive, view.local_port(), false)
@@ -469,8 +493,8 @@ pub(crate) fn receive(view: &SockView<'_>, hook: &'static str) -> Result<bool, R
     })
 }
 
-/// May the process send through the socket, to where the message goes? Makes room for labels before the first packet that
-/// needs it.
+/// Decides whether the process may send on the socket to the message's destination. Reserves space
+/// for labels before the first packet that needs it.
 #[inline(always)]
 pub(crate) fn send(view: &SockView<'_>) -> Verdict {
     if view.opening() {

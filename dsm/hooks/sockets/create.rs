@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process create this kind of socket, and use one whose traffic cannot be labelled? Process context.
+//! Checks the creation of sockets, and the use of those whose traffic cannot be labelled. Process
+//! context.
 
 use super::calls;
 use crate::engine::{Flow, ScId, SocketPermission};
@@ -24,7 +25,7 @@ const IPPROTO_MPTCP: i32 = 262;
 
 const UNMEDIATED: SocketPermission = SocketPermission::CreateUnmediated;
 
-/// May the process make such a socket?
+/// Decides whether the process may create a socket of this family, type and protocol.
 pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdict {
     const HOOK: &str = "socket_create";
     let generation = state::generation();
@@ -43,14 +44,15 @@ pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdi
     }
 }
 
-/// The zone of the running process, and the generation, if it needs a permission for what cannot be labelled.
+/// Returns the running process's zone and the generation, if that zone needs a permission for
+/// traffic that cannot be labelled.
 fn restricted() -> Option<(ScId, u64)> {
     let (generation, subject) = (state::generation(), ptrmap::read(tasks::current));
     (subject.0 > ScId::DEFAULT.0 && !allows_all(generation)).then_some((subject, generation))
 }
 
-/// May the process create or use a socket whose traffic cannot be labelled? Asked with each call: the policy may have
-/// withdrawn the permission since.
+/// Decides whether the process may create or use a socket whose traffic cannot be labelled. Every
+/// call is checked, because the policy may have withdrawn the permission.
 pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
     let needs_permission = |(subject, generation): &(ScId, u64)| {
         !calls::is_granted(*generation, [*subject; 2], UNMEDIATED)
@@ -72,8 +74,8 @@ pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
         })
 }
 
-/// The same for a call on an open socket. Packets are checked as their socket's owner's, so a rule for a protocol covers
-/// only the zone's own sockets.
+/// Decides whether the process may use an open socket whose traffic cannot be labelled. A protocol
+/// rule covers only the zone's own sockets, because packets are checked as the socket owner's.
 pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
     let is_own = ptrmap::read(|held| sockets::owner(sock, held) == Some(tasks::current(held)));
     let kind =
@@ -81,16 +83,17 @@ pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) 
     unmediated(kind.unwrap_or(Kind::Other), hook)
 }
 
-/// The process has been allowed to send through a socket that is neither TCP nor UDP, nor AF_UNIX.
+/// Records that the running zone is about to send on a socket that is not TCP, UDP or AF_UNIX.
 pub(crate) fn sends_other(sock: SockRef<'_>) {
     ptrmap::read(|held| {
         sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held)))
     });
 }
 
-/// May the process read what the ICMP errors of a socket quote? The sender chooses that data, and it cannot be verified.
-/// A zone that may make sockets without labels could as well read the ICMP messages themselves. `more`: the call gets more
-/// errors than the quotes can be taken from here, and is refused instead.
+/// Decides whether the process may read the packet data that ICMP errors quote. An attacker can
+/// choose that data, so it takes `create_unmediated`, which could read the ICMP messages anyway.
+/// `Ok(false)` means that the quote must be removed. With `more`, the call returns several errors,
+/// whose quotes cannot all be removed, so it is denied instead.
 pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
     match restricted() {
         None => Ok(true),

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Connections to the manager's workload socket (docs/integrations/spiffe.md). The manager takes the owner of the client's socket
-//! for the caller's zone, so a process must not connect with, or keep, another zone's socket.
+//! Guards connections to the manager's workload socket (docs/integrations/spiffe.md). The manager
+//! identifies a caller by the zone that owns the client socket, so a process must not connect with,
+//! or keep, another zone's socket.
 
 use crate::engine::identity::WORKLOAD_SOCKET;
 use crate::engine::{Decision, ProcessPermission, Reason, ScId};
@@ -13,14 +14,15 @@ use crate::sys::revoke::{self, Holders};
 use crate::sys::sync::ptrmap;
 use crate::sys::task::TaskRef;
 
-/// Whether this is the workload socket, or the manager's end of a connection to it. Does not sleep.
-#[inline(never)] // The name takes room on the stack.
+/// Whether this is the manager's workload socket, or its end of a connection to it. Does not sleep.
+#[inline(never)] // Keeps the name buffer out of the caller's stack frame.
 pub(super) fn is_workload_socket(server: SockRef<'_>) -> bool {
     sockets::owner_now(server) == Some(ScId::MANAGEMENT)
         && server.unix_name().as_bytes() == WORKLOAD_SOCKET
 }
 
-/// Refuses a client whose socket belongs to another zone than the running process, in permissive mode too. Does not sleep.
+/// Denies a connection to the workload socket if the client socket belongs to another zone than the
+/// running process, even in permissive mode. Does not sleep.
 pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
     let (subject, owner) =
         ptrmap::read(|held| (tasks::current(held), sockets::owner(client, held)));
@@ -32,7 +34,8 @@ pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
     enforce(Decision::refused(Reason::NoPermission, 0), &context)
 }
 
-/// Shuts down the connections that a process has made in an earlier zone. Sleeps.
+/// Shuts down the connections to the workload socket that a process made in its previous zone.
+/// Sleeps.
 pub(crate) fn leave(task: TaskRef<'_>, zone: ScId) {
     revoke::for_each_socket(task, Holders::Any, |held| {
         let client = held.sock();

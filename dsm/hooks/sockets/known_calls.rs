@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The fast paths of calls: a zone uses its own socket as its mask allows. They deny nothing, and leave all else to
-//! [`super::calls`]. Process context; RCU is held, and they do not sleep.
+//! The fast paths for socket calls, which allow a zone to use its own socket by cached permissions.
+//! They never deny: `false` sends the call on to [`super::calls`]. Process context; RCU is held;
+//! must not sleep.
 
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::{Endpoint, Event};
@@ -17,7 +18,7 @@ use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::task::TaskRef;
 
-/// Whether a process may receive through a socket.
+/// Whether the socket has cached that this task may receive on it.
 #[inline(always)]
 pub(crate) fn may_receive(
     socket: Option<&Socket>,
@@ -28,7 +29,7 @@ pub(crate) fn may_receive(
     matches!(socket, Some(socket) if socket.may(tasks::scid(task, held), Use::Receive, state::generation(), port))
 }
 
-/// Whether a process may accept a listener's connections.
+/// Whether the listener has cached that this task may accept its connections.
 #[inline(always)]
 pub(crate) fn may_accept(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -41,7 +42,7 @@ pub(crate) fn may_accept(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: 
     })
 }
 
-/// Whether a process may connect a closed socket without a port to a node.
+/// Whether cached permissions let a task connect its own closed, unbound socket to a node.
 #[inline(always)]
 pub(crate) fn may_connect(
     sock: SockRef<'_>,
@@ -66,7 +67,7 @@ pub(crate) fn may_connect(
             .inspect(|udp| contexts::set_user(udp))
             .is_some();
     }
-    // Otherwise room for labels is reserved first.
+    // If every segment needs a label, the general path must first reserve space for it.
     let Some(tcp) = sockets::peek_tcp(sock, held).filter(|tcp| is_own(tcp) && policy::handshake())
     else {
         return false;
@@ -75,7 +76,8 @@ pub(crate) fn may_connect(
     true
 }
 
-/// Whether a process may send on a connection, and no room for labels has to be reserved or given back.
+/// Whether the connection has cached that this task may send on it, and no label space has to be
+/// reserved or released.
 #[inline(always)]
 pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -90,7 +92,7 @@ pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: 
     })
 }
 
-/// Whether a process may send a datagram from a port to a peer.
+/// Whether cached permissions let a task send a datagram from a local port to a peer.
 #[inline(always)]
 pub(crate) fn may_send(
     sock: SockRef<'_>,
@@ -131,7 +133,8 @@ fn may_send_further(
     true
 }
 
-/// The same for the first datagram to a node, which decides on it.
+/// Whether cached permissions let a zone send its first datagram to a peer on a node. If so,
+/// creates the flow and caches the verdict.
 #[inline(never)]
 fn may_send_first(
     udp: &Udp,
@@ -142,7 +145,7 @@ fn may_send_first(
     held: &Held<'_>,
 ) -> bool {
     let generation = state::generation();
-    // Without a policy no mask is filled, and no flow is followed.
+    // Without a policy no permissions are cached, so this returns false and tracks no flow.
     let permissions = Service::of_calls(generation, subject, subject).permissions();
     if permissions & SocketPermission::Send.bit() == 0
         || !contexts::is_user(udp)
@@ -162,7 +165,7 @@ fn may_send_first(
             return false;
         }
         udp.allow(subject, Use::Send, generation, port);
-        // Its port is recorded with the datagram.
+        // Receiving can be cached too, because the datagram itself records the process's port.
         if permissions & SocketPermission::Receive.bit() != 0 {
             udp.allow(subject, Use::Receive, generation, port);
         }

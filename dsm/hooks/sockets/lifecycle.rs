@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Gives sockets their entries: when they are created, when they are cloned for a connection, and at the first call on one
-//! that is older than the module. Cloning is in softirq, and the rest in process context.
+//! Creates the module's entry for a socket: when it is created, when it is cloned for a connection,
+//! or at the first call on a socket that is older than the module. Cloning runs in softirq, and the
+//! rest in process context.
 
 use super::room::is_labelling;
 use crate::counters::{self, Event};
@@ -14,7 +15,8 @@ use crate::sys::sync::ptrmap::{self, Context};
 use core::net::IpAddr;
 use kernel::prelude::*;
 
-/// A socket has been made; the kernel's own are its own. `is_mediated`: it is a TCP or UDP socket. Sleeps.
+/// Records the owner of a new socket: the running zone, or the kernel if `kern` is set.
+/// `is_mediated` means TCP or UDP. Sleeps.
 pub(crate) fn created(sock: SockRef<'_>, is_mediated: bool, kern: bool) -> Result {
     let (_inside, owner) = ptrmap::read(|held| {
         (
@@ -32,17 +34,18 @@ pub(crate) fn created(sock: SockRef<'_>, is_mediated: bool, kern: bool) -> Resul
     }
 }
 
-/// A socket that is older than the module is the default zone's from its first call on. Sleeps.
+/// Gives a socket that is older than the module an entry, owned by the default zone. Sleeps.
 #[cold]
 pub(super) fn adopt(sock: SockRef<'_>) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
-    // Without memory it stays without entry, which says the same.
+    // If memory is short, the socket stays without an entry, which also means the default zone.
     if !sock.is_lost() && sockets::insert(sock, ScId::DEFAULT, Context::Process).is_ok() {
         counters::add(Event::Adopted);
     }
 }
 
-/// A socket has been cloned from another. If its owner cannot be kept, it is refused everything.
+/// Gives a cloned socket its parent's owner. If memory is short, marks the clone as lost, so that
+/// every use of it is denied.
 pub(crate) fn cloned(parent: SockRef<'_>, is_mediated: bool, child: &Cloned<'_>) {
     let kept = ptrmap::read(|held| match is_mediated {
         true => sockets::clone(parent, child.sock(), held),
@@ -58,15 +61,17 @@ pub(crate) fn cloned(parent: SockRef<'_>, is_mediated: bool, child: &Cloned<'_>)
     }
 }
 
-/// An SCTP socket has been accepted or peeled off. Some kernels do not make it by cloning.
+/// Gives an accepted or peeled-off SCTP socket its parent's owner. Some kernels create these
+/// without cloning.
 pub(crate) fn branched(parent: SockRef<'_>, child: &Cloned<'_>) {
     if ptrmap::read(|held| sockets::other(child.sock().key(), held).is_none()) {
         cloned(parent, false, child);
     }
 }
 
-/// A clone has become the passive end of a connection from an address. `reserve` makes room for labels, if each packet is to
-/// have one, and in a `part` of another socket, which has nobody to ask for it before a large message.
+/// Sets up the state of a newly accepted TCP connection, and binds it to the label of its
+/// handshake. Calls `reserve` to reserve label space if every segment needs a label, or if the
+/// socket is an MPTCP subflow (`part`), which sees no send call that could do so.
 #[inline(always)]
 pub(crate) fn accepted(
     child: SockRef<'_>,
@@ -97,7 +102,8 @@ pub(crate) fn accepted(
         );
         if let Some((label, generation)) = label.filter(|(label, _)| label.seal.label.stream) {
             counters::add(Event::FlowBound);
-            // The listener was asked about that label as the socket would be.
+            // The listener's verdict on the handshake's label also holds for the new socket, so
+            // cache it.
             if generation != 0 {
                 tcp.connection.allow_label(state, generation, &label.seal);
             }
@@ -106,8 +112,9 @@ pub(crate) fn accepted(
     });
 }
 
-/// A socket that the kernel has made is a part of a process' one. A part connects, unless it is seen to wait for connections.
-/// `reserve` makes room for labels. Sleeps.
+/// Gives an MPTCP subflow (`part`), which the kernel has created, to the owner of its MPTCP socket.
+/// The subflow counts as a client until it is seen to listen. `reserve` reserves label space.
+/// Sleeps.
 pub(crate) fn adopt_part(
     whole: SockRef<'_>,
     part: SockRef<'_>,
@@ -121,7 +128,8 @@ pub(crate) fn adopt_part(
     });
     let owner = owner.ok_or(ENOMEM)?;
     if !is_known {
-        // It was made before that could be seen: hooks come and go one after the other.
+        // The subflow was created while its hook was not registered: hooks are added and removed
+        // one at a time.
         let _inside = ptrmap::read(|_| Sleeper::enter());
         sockets::insert(part, owner, Context::Process)?;
     }

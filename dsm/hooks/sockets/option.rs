@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process touch what labels are kept in: a socket's IP options and IPv6 extension headers, a
-//! file's attribute?
-//! Corresponds to `security_socket_setsockopt()`, `security_socket_getsockopt()`,
-//! `security_inode_setxattr()` and `security_inode_removexattr()`.
+//! Protects the places where labels are stored: a socket's IP options and IPv6 extension headers,
+//! and a file's extended attribute. Corresponds to `security_socket_setsockopt()`,
+//! `security_socket_getsockopt()`, `security_inode_setxattr()` and `security_inode_removexattr()`.
 //!
-//! Process context, may sleep. With or without a policy: these guard the labels themselves.
+//! Process context; may sleep. These checks apply with or without a policy.
 
 use crate::engine::{xattr, ScId};
 use crate::hooks::{Refused, Verdict};
@@ -32,8 +31,8 @@ const IPV6_RTHDR: i32 = 57;
 const IPV6_RECVDSTOPTS: i32 = 58;
 const IPV6_DSTOPTS: i32 = 59;
 
-/// May the process set the option? Not the IP options of a socket that holds room for labels, nor,
-/// if it is of an administrator's zone, any that show or set them.
+/// Decides whether the process may set a socket option. No process may replace IP options that hold
+/// reserved label space. A policy's zones may use no option that sets or reveals IP options.
 pub(crate) fn set(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     let replaces = match (level, name) {
         (SOL_IP, IP_OPTIONS) => view.reserved(Family::V4),
@@ -56,7 +55,8 @@ pub(crate) fn set(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     }
 }
 
-/// The same of a socket for ICMP's questions and answers, which holds no room for labels.
+/// Decides whether the process may set an option on a ping socket, which has no reserved label
+/// space. A policy's zones may not set or reveal IP options.
 pub(crate) fn set_bare(level: i32, name: i32) -> Verdict {
     match (level, name) {
         (SOL_IP, IP_OPTIONS | IP_RECVOPTS | IP_RETOPTS) if is_of_zone() => Err(Refused),
@@ -64,26 +64,29 @@ pub(crate) fn set_bare(level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Whether the process is of an administrator's zone.
+/// Whether the process runs in a zone that a policy defines, rather than in `default` or an exempt
+/// zone.
 fn is_of_zone() -> bool {
     ptrmap::read(tasks::current).0 > ScId::DEFAULT.0
 }
 
-/// Whether asking for the option receives data: TCP_ZEROCOPY_RECEIVE.
+/// Whether reading this socket option also receives data, as TCP_ZEROCOPY_RECEIVE does.
 pub(crate) fn receives(level: i32, name: i32) -> bool {
     const IPPROTO_TCP: i32 = 6;
     const TCP_ZEROCOPY_RECEIVE: i32 = 35;
     level == IPPROTO_TCP && name == TCP_ZEROCOPY_RECEIVE
 }
 
-/// Whether setting the option lets a packet socket receive without further calls: PACKET_RX_RING.
+/// Whether setting this option lets a packet socket receive without further system calls, as
+/// PACKET_RX_RING does.
 pub(crate) fn maps_ring(level: i32, name: i32) -> bool {
     const SOL_PACKET: i32 = 263;
     const PACKET_RX_RING: i32 = 5;
     level == SOL_PACKET && name == PACKET_RX_RING
 }
 
-/// May the process see the option? A socket's room for labels is not its options.
+/// Decides whether the process may read a socket option. IP options that only hold reserved label
+/// space are hidden.
 pub(crate) fn get(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     let shows = match (level, name) {
         (SOL_IP, IP_OPTIONS) => view.reserved(Family::V4),
@@ -97,13 +100,13 @@ pub(crate) fn get(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Whether a file's attribute is its label, which is guarded here and nowhere else.
+/// Whether an extended attribute is the file's DSI label, which only this module protects.
 pub(crate) fn is_label(name: &CStr) -> bool {
     name.to_bytes() == xattr::NAME.as_bytes()
 }
 
-/// May the process change this attribute of a file? The label's takes CAP_MAC_ADMIN, and with it
-/// the permission `label` (see `machine`).
+/// Decides whether the process may change a file's extended attribute. Changing the DSI label needs
+/// CAP_MAC_ADMIN, and therefore the system permission `label`.
 pub(crate) fn attribute(name: &CStr) -> Verdict {
     if is_label(name) && !task::may_label() {
         Err(Refused)

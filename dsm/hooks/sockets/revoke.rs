@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May this established TCP connection go on, and may this datagram be read that lies in a queue? Asked of
-//! each one after a change that may forbid it, before the command that made the change is answered, and when the
-//! time of a rule is out. No packet
-//! that comes in later and is now forbidden is delivered in any case; who waits for one learns by this that none
-//! will come, and what came before and was not read yet is not read any more.
+//! Revocation: aborts the TCP connections and discards the queued datagrams that are no longer
+//! allowed. It runs when a rule expires, and after each change that may forbid traffic, before the
+//! command returns. New packets are denied in any case. Revocation also wakes a process that waits
+//! for them, and removes data that arrived earlier but is still unread.
 //!
-//! Process context, no locks held; sleeps. In permissive mode every connection goes on.
+//! Process context; no lock is held; sleeps. Permissive mode aborts no connection.
 
 use crate::engine::flow::tcp::{Role, State};
 use crate::engine::host::HostId;
@@ -27,16 +26,19 @@ use crate::sys::task::TaskRef;
 use core::sync::atomic::{fence, Ordering};
 use kernel::prelude::*;
 
-/// Ends the connections that may not go on as things now are, and takes the datagrams back that may not be read.
+/// Aborts every connection that the current policy forbids, and discards every queued datagram that
+/// it forbids.
 pub(crate) fn revoke_forbidden() {
     let mut sweep = Sweep::begin();
     let mut withdrawn: u64 = 0;
     let mut any_ended = false;
-    // One at a time: a socket that another command has marked has then been seen to.
+    // Sweeps run one at a time, so a socket that another command has marked is already dealt with.
     let one = lock::SWEEP.lock();
-    // Whoever was asked before the change has let its packet through by now, and bound its peer.
+    // Wait until the hooks that saw the old state have delivered their packets and bound their
+    // peers.
     ptrmap::wait_for_readers();
-    // And whoever queues a datagram in the name of one of those (udp_prod_queue) has done so, too.
+    // Wait again, for a CPU that queues a datagram on behalf of one of those hooks
+    // (udp_prod_queue).
     ptrmap::wait_for_readers();
     sockets::sweep::for_each(|sock, is_stream| {
         if is_stream {
@@ -56,7 +58,7 @@ pub(crate) fn revoke_forbidden() {
     }
 }
 
-/// A second has passed. What a rule allowed until now ends as by a new policy, and idle flows expire.
+/// Runs once a second: revokes the traffic of rules that have expired, and expires idle UDP flows.
 pub(crate) fn each_second() {
     if policy::with(|policy, _| policy.is_none()) {
         return;
@@ -67,13 +69,14 @@ pub(crate) fn each_second() {
     let now = clock::tick();
     udp::age(now);
     if now % 60 == 0 {
-        // Flows that are in use miss the caches once, and are renewed.
+        // Invalidate the caches once a minute, so that each active flow takes the general path once
+        // and is renewed.
         state::changed();
         workload::assign_unit_sockets();
     }
 }
 
-/// Ends the connections that a process alone holds, and may not use as the ScID that it now has.
+/// Aborts the connections that only this process holds, if its new ScID may not use them.
 pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     let mut sweep = Sweep::begin();
     let mut any_ended = false;
@@ -83,15 +86,17 @@ pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     finish(sweep, any_ended);
 }
 
-/// Ends the connection of a socket if it may not go on, used by this ScID or else by those that last used it. What
-/// lies in its queue is not read any more. Whether it was ended just now.
+/// Aborts a socket's connection if it is no longer allowed, which also blocks its unread data.
+/// Checks the ScID `user`, or else the zones that last used the socket. Returns whether this call
+/// aborted it.
 fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
     let ended = ptrmap::read(|held| {
         let Some(tcp) = sockets::tcp(sock.sock(), held) else {
             return false;
         };
         let state = tcp.connection.state();
-        // Of a connection that is older than the module, nothing is known until its peer shows a label.
+        // A connection that is older than the module cannot be evaluated until its peer sends a
+        // label.
         let is_known =
             user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
         let is_forbidden = |at| !may_continue((tcp, state), &at, user, held);
@@ -99,7 +104,8 @@ fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> 
             && revoke::established(&sock).is_some_and(is_forbidden)
             && tcp.connection.end(state);
         if ended {
-            // Whoever asks now whether it may receive sees that, or what it caches goes here.
+            // Pairs with the fence in `Call::allow`: a concurrent receive either sees the abort, or
+            // has its cached permission cleared here.
             fence(Ordering::SeqCst);
             tcp.forget_uses();
         }
@@ -111,10 +117,10 @@ fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> 
     ended
 }
 
-/// Waits until what was ended stays so.
+/// Waits until the aborts of a sweep have taken effect, and logs their number.
 fn finish(sweep: Sweep, any_ended: bool) {
     if any_ended {
-        // Whoever was about to cache that it may receive has removed that by now.
+        // Wait until every receive call that raced with an abort has cleared its cached permission.
         ptrmap::wait_for_readers();
     }
     let ended = sweep.end();
@@ -123,7 +129,7 @@ fn finish(sweep: Sweep, any_ended: bool) {
     }
 }
 
-/// Whether a connection may go on.
+/// Whether the current policy still allows an established TCP connection and its users.
 fn may_continue(
     (tcp, state): (&Tcp, State),
     at: &Established,
@@ -133,7 +139,8 @@ fn may_continue(
     let (owner, own_port, policy) = (tcp.owner(), tcp.ruled_port(at.port), policy::get(held));
     let policy = policy.as_ref();
     let scid = policy::socket_scid(policy, owner, TCP, own_port);
-    // A process may be waiting in a call that was allowed.
+    // Check the socket permissions too: a process may be blocked in a call that was allowed
+    // earlier.
     let may = |user: ScId, permission| {
         decide(policy, user, |policy| {
             policy.socket(user, nodes::own(), scid, permission)
@@ -153,11 +160,11 @@ fn may_continue(
         (Some(peer), _) if sender::check_peer_address(state, at.remote, peer, held).is_none() => {
             peer
         }
-        // The node is expelled, or has another address.
+        // The peer's node has been removed from the cluster, or has changed its address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
-        // From behind NAT a node is outside.
+        // If the local address is not in the node map, as behind NAT, the peer counts as outside.
         (None, Some(_)) if nodes::is_unmapped(at.local, held) => Peer::OUTSIDE,
-        // It has shown no label yet; its next packet is asked for one.
+        // The peer has sent no label yet. Its next packet will be checked for one.
         (None, Some(_)) => return true,
         (None, None) => Peer::OUTSIDE,
     };
@@ -188,7 +195,8 @@ fn may_continue(
     };
     let (decision, pattern) = host.decide(policy, held, &|policy| ask(Some(policy)));
     if pattern != HostId::NONE {
-        // An earlier rule may have allowed it by its address.
+        // Remember the host-name pattern: until now, a rule may have allowed the connection by its
+        // address.
         tcp.connection.set_host(state, pattern);
     }
     decision.permit

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Reserves room for labels in a socket's packets, if they may be too large to take one otherwise, and gives it back.
-//! Process context; sleeps.
+//! Reserves space for a label in a socket's packets if they may be too large to insert one later,
+//! and releases it again. Process context; sleeps.
 
 use crate::state::sockets::{self, Socket};
 use crate::state::{self, nodes, policy};
@@ -9,12 +9,12 @@ use crate::sys::net::{Destination, Family, Sleeper, SockView};
 use crate::sys::sync::ptrmap::{self, Held};
 use core::net::IpAddr;
 
-/// Whether packets to there are labelled.
+/// Whether packets to this address get labels: it belongs to a node, and this node has an SnID.
 pub(super) fn is_labelling(address: IpAddr, held: &Held<'_>) -> bool {
     !nodes::own().is_none() && nodes::get(address, held).is_some()
 }
 
-/// Does what a call to connect or to send needs.
+/// Reserves or releases a socket's label space as needed, before it connects or sends.
 #[inline(always)]
 pub(super) fn adjust(view: &SockView<'_>) {
     let is_idle = match view.is_stream() {

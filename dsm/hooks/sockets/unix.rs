@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! May a process talk to another zone over AF_UNIX or netlink, or take a socket of another zone's?
+//! Checks AF_UNIX and netlink traffic between zones, and the passing of sockets between them.
 //! Corresponds to `security_unix_stream_connect()`, `security_unix_may_send()`,
-//! `security_sock_rcv_skb()` of netlink and `security_file_receive()`.
+//! `security_file_receive()`, and `security_sock_rcv_skb()` for netlink.
 //!
-//! Process context, that of who sends; some under spinlocks, so nothing here sleeps. Without a policy
-//! everything goes ahead, on an enrolled node only what stays within a zone, and the management's.
+//! Runs in the sender's process context, partly under spinlocks, so nothing here sleeps. Without a
+//! policy everything is allowed, except that an enrolled node allows only the management zone and
+//! traffic within a zone.
 
 use super::identity;
 use crate::engine::{Decision, ProcessPermission, ScId};
@@ -18,8 +19,8 @@ use crate::sys::task::TaskRef;
 use crate::sys::{local::UnixName, task};
 use core::sync::atomic::Ordering;
 
-/// Asks whether the running process may do something to the owner of a socket, which is not known
-/// where it could not be kept.
+/// Checks a permission of the running process on a socket's owner. `target` is `None` if the owner
+/// was lost for lack of memory, which is denied.
 fn check_owner(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());
@@ -31,7 +32,8 @@ fn check_owner(target: Option<ScId>, permission: ProcessPermission, hook: &'stat
     }
 }
 
-/// The name by which rules know a socket. A relative name stands for the path of its file, as PID 1 sees it.
+/// Returns the AF_UNIX socket name that rules match. A relative name is replaced by the path of its
+/// file as PID 1 sees it.
 fn name_of(sock: SockRef<'_>) -> UnixName {
     let mut name = sock.unix_name();
     if name
@@ -46,7 +48,7 @@ fn name_of(sock: SockRef<'_>) -> UnixName {
     name
 }
 
-/// A client's use of a server's AF_UNIX socket, and the decision on it.
+/// A client's access to a server's AF_UNIX socket, with the policy's decision on it.
 struct Access {
     ends: (ScId, ScId),
     permission: ProcessPermission,
@@ -55,8 +57,8 @@ struct Access {
 }
 
 impl Access {
-    /// `server` is the listener, the receiver, or the server's end of a connection. `is_activated` says whether systemd
-    /// set it up.
+    /// Evaluates the policy for an access to `server`: a listener, a datagram's receiver, or the
+    /// server's end of a connection. `is_activated` returns whether systemd created that socket.
     fn check(
         ends @ (subject, target): (ScId, ScId),
         permission: ProcessPermission,
@@ -96,7 +98,7 @@ impl Access {
     }
 }
 
-/// As [`ask`], of an AF_UNIX socket, whose name counts too.
+/// Checks a permission of the running process on an AF_UNIX socket, by the socket's owner and name.
 fn check_owner_and_name(
     (server, owner): (SockRef<'_>, Option<ScId>),
     permission: ProcessPermission,
@@ -110,8 +112,8 @@ fn check_owner_and_name(
     Access::check((subject, owner), permission, server, is_activated).enforce_decision(hook)
 }
 
-/// May the process connect to a socket that waits for connections? The other end of the connection
-/// is then whose that one is.
+/// Decides whether the process may connect to an AF_UNIX listener. The server's end of the new
+/// connection gets the listener's owner.
 pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(listener, held));
     check_owner_and_name(
@@ -126,7 +128,8 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
     sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
 }
 
-/// Whether [`go_on`] is known to allow a task to send. `peer` is the address of the other end.
+/// The fast path of [`check_send_on_connection`]: whether it is already known to allow this task to
+/// send. `peer` is the kernel address of the other end.
 #[inline(always)]
 pub(crate) fn is_send_cached(
     own: SockRef<'_>,
@@ -143,9 +146,9 @@ pub(crate) fn is_send_cached(
     }
 }
 
-/// May the process go on sending over a connection to a peer? One of the two zones may connect to the
-/// other. A socket that the process has from somebody else is whoever's it was: what is inherited or
-/// handed over has been asked about there.
+/// Decides whether the process may still send on an AF_UNIX connection: one of the two zones must
+/// be allowed to connect to the other. Another zone's socket is not checked here, because that
+/// happened when it was inherited or passed.
 pub(crate) fn check_send_on_connection(
     own: SockRef<'_>,
     peer: SockRef<'_>,
@@ -166,7 +169,7 @@ pub(crate) fn check_send_on_connection(
         if theirs != ours {
             check_either_direction([(own, ours), (peer, theirs)], hook)?;
         }
-        // A connection keeps its peer, and both ends keep their zones.
+        // The result holds for the whole generation, because the peer and both owners never change.
         ptrmap::read(|held| {
             sockets::other(own.key(), held)
                 .map(|own| own.allowed.store(generation, Ordering::Relaxed))
@@ -175,8 +178,9 @@ pub(crate) fn check_send_on_connection(
     Ok(())
 }
 
-/// May the owner of either end of a connection connect to the other end? Which one did is not recorded.
-#[inline(never)] // The names take room on the stack.
+/// Allows an AF_UNIX connection if either owner may connect to the other end. The module does not
+/// record which of them connected.
+#[inline(never)] // Keeps the name buffers out of the caller's stack frame.
 fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
         let permission = ProcessPermission::UnixConnect;
@@ -189,7 +193,7 @@ fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static 
         return Ok(());
     }
     let back = check(peer, own);
-    // Where the decisions are alike, the end that has a name is the server.
+    // If both directions get the same decision, report the end that has a name as the server.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
     let (first, second) = if is_server {
         (back, forth)
@@ -204,7 +208,7 @@ fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static 
     access.enforce_decision(hook)
 }
 
-/// May the process send datagrams to a socket?
+/// Decides whether the process may send datagrams to an AF_UNIX socket.
 pub(crate) fn send(from: SockRef<'_>, to: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(to, held));
     if to.is_connected_to(from) && owner.is_some_and(|client| is_reply(from, client)) {
@@ -213,8 +217,9 @@ pub(crate) fn send(from: SockRef<'_>, to: SockRef<'_>) -> Verdict {
     check_owner_and_name((to, owner), ProcessPermission::UnixSend, "unix_may_send")
 }
 
-/// Whether the running process owns a server's socket, to whose name a rule lets the client's zone send.
-#[inline(never)] // The name takes room on the stack.
+/// Whether an AF_UNIX datagram is a server's reply: the running process owns the sending socket,
+/// and a rule lets the client's zone send to that socket's name.
+#[inline(never)] // Keeps the name buffer out of the caller's stack frame.
 fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
     let (subject, owner) =
         ptrmap::read(|held| (tasks::current(held), sockets::owner(server, held)));
@@ -225,14 +230,14 @@ fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
         })
 }
 
-/// May the process send a message to a netlink socket, which is not the kernel's?
+/// Decides whether the process may send a message to another process's netlink socket.
 pub(crate) fn message(to: SockRef<'_>) -> Verdict {
     let owner = ptrmap::read(|held| sockets::owner(to, held));
     check_owner(owner, ProcessPermission::UnixSend, "socket_sock_rcv_skb")
 }
 
-/// May the process have a socket that another one hands to it, or that it takes from another one?
-/// PID 1 holds sockets for the services of all workloads, and those of socket units under any policy.
+/// Decides whether the process may receive a socket from another process, or take one from it. PID
+/// 1 may hold the sockets of socket units, and any socket if the policy has workloads.
 pub(crate) fn receive_socket(sock: SockRef<'_>) -> Verdict {
     if task::is_init() && (workload::assign_unit_socket(sock) || workload::are_selected()) {
         return Ok(());

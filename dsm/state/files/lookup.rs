@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Answers what the engine's resolver asks about PID 1's paths, without ever waiting for a server or an automount.
+//! Looks up PID 1's paths for the engine's link resolver, without ever waiting for a file server or
+//! an automount.
 //!
-//! So it cannot read a symbolic link on a remote file system. A process that follows such a link on a listed path reads it
-//! instead, and passes the target here.
+//! It therefore cannot read a symbolic link on a network file system. Instead, a process that
+//! follows such a link on a listed path reads the target and passes it here.
 
 use crate::engine::files::{Component, PathBuf};
 use crate::engine::ScId;
@@ -18,17 +19,19 @@ use kernel::prelude::*;
 
 const SLOTS: usize = 64;
 
-/// The [versions](crate::sys::files::Inode::version) of the links that were last followed on listed paths.
+/// The [inode versions](crate::sys::files::Inode::version) of the links that processes most
+/// recently followed on the policy's paths.
 static SEEN: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 
-/// Their targets, in the same order. An empty one could not be read.
+/// The targets of the links in [`SEEN`], in the same order. A target that could not be read is
+/// empty.
 pub(super) struct Targets {
     targets: [KVVec<u8>; SLOTS],
     versions: [u64; SLOTS],
     next: usize,
 }
 
-/// Whether the listed paths have been resolved since this link was last followed. Any context.
+/// Whether the policy's paths have already been resolved with this version of a link. Any context.
 pub(crate) fn is_seen(version: u64) -> bool {
     SEEN.iter().any(|it| it.load(Ordering::Acquire) == version)
 }
@@ -42,7 +45,7 @@ impl Targets {
         }
     }
 
-    /// Adds a link in place of the oldest one.
+    /// Stores a link's target, replacing the oldest entry.
     pub(super) fn add(&mut self, version: u64, target: &[u8]) -> Result {
         let mut copy = KVVec::new();
         copy.extend_from_slice(target, GFP_KERNEL)?;
@@ -57,14 +60,14 @@ impl Targets {
         Ok(())
     }
 
-    /// The view now has all of them.
+    /// Marks all stored links as seen. Called once the published view includes them.
     pub(super) fn publish(&self) {
         SEEN.iter()
             .zip(&self.versions)
             .for_each(|(to, from)| to.store(*from, Ordering::Release));
     }
 
-    /// Frees them.
+    /// Frees the stored link targets.
     pub(super) fn clear(&mut self) {
         self.targets
             .iter_mut()
@@ -81,7 +84,8 @@ impl Targets {
     }
 }
 
-/// What a path of PID 1's is. Without `targets`, the caller may hold locks of files, so only the kernel's cache is used.
+/// Looks up a path as PID 1, and reports whether it is a directory, a link or something else.
+/// Without `targets`, the caller may hold file locks, so only the kernel's dentry cache is used.
 pub(super) fn inspect(
     init: TaskRef<'_>,
     path: &PathBuf,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The node map's records for a successor, in an order in which commands could have set it.
+//! Exports and imports the node map for a module replacement. The records are in an order in which
+//! netlink commands could have built the map.
 
 use super::{NodeSet, MAP};
 use crate::engine::SnId;
@@ -12,7 +13,7 @@ use crate::sys::secret::Secret;
 use core::net::{IpAddr, Ipv6Addr};
 use kernel::{alloc::KVec, prelude::*};
 
-/// Passes on the node's identity, its keys, the nodes and their networks.
+/// Exports this node's identity and secrets, and all nodes with their keys and networks.
 pub(crate) fn export(sink: &mut Sink) -> Result {
     let map = MAP.lock();
     let map = map.as_ref().ok_or(EINVAL)?;
@@ -50,7 +51,7 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
     map.networks.export(sink)
 }
 
-/// Takes one of these records.
+/// Imports one record of the previous module's node map.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     let mut map = MAP.lock();
     let map = map.as_mut().ok_or(Refusal::NoMemory)?;

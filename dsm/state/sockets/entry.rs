@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The entries of TCP and UDP sockets.
+//! The state that the module keeps for each TCP and UDP socket.
 
 use super::flow::Flow;
 use super::owner::Borrowers;
@@ -17,60 +17,63 @@ use core::sync::atomic::{
     Ordering::Release,
 };
 
-/// A call that a socket gets again and again.
+/// A frequent socket call whose permission the socket's entry caches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
-    /// It sends.
+    /// Sending on the socket.
     Send = 1,
-    /// It receives.
+    /// Receiving on the socket.
     Receive = 2,
-    /// It accepts a connection.
+    /// Accepting a connection on the socket.
     Accept = 4,
 }
 
-/// What both kinds of entry have.
+/// The state that TCP and UDP sockets have in common.
 pub(crate) struct Socket {
     owner: AtomicU32,
     pub(super) borrowers: Borrowers,
-    /// The generation and local port for which its owner has been allowed a [`Use`], and their bits.
+    /// The owner's cached permissions: one bit for each allowed [`Use`], with the generation and
+    /// local port for which they hold.
     uses: AtomicU64,
-    /// The zones that last sent and received; the kernel if none has.
+    /// The zones that last sent and last received on the socket; `ScId::KERNEL` if none has.
     pub(super) users: [AtomicU32; 2],
-    /// The process, port and period that were last recorded for it.
+    /// The process, port and period that were last recorded as using the socket.
     pub(crate) recorded_user: AtomicU64,
-    /// The last period in which its connection was recorded.
+    /// The last period in which the socket's connection got a flow record.
     recorded: AtomicU16,
-    /// The server's port, if it is a proxy's socket for one; otherwise 0.
+    /// If the socket belongs to a proxy, the port of the server behind it; otherwise 0.
     pub(super) proxied: AtomicU16,
-    /// The families that room for labels has been asked for, successfully or not.
+    /// The IP versions for which label space has been requested, whether or not that succeeded.
     pub(super) reserved: AtomicU8,
-    /// Whether a reference may be taken: not while a clone is being made.
+    /// Whether a sweep may take a reference on the socket. False while the kernel is still cloning
+    /// it.
     pub(super) live: AtomicBool,
-    /// The last sweep that has visited it.
+    /// The number of the last sweep that visited the socket.
     pub(super) swept: AtomicU8,
 }
 
 /// The entry of a TCP or MPTCP socket.
 pub(crate) struct Tcp {
     pub(super) socket: Socket,
-    /// Its connection.
+    /// The state of the socket's TCP connection.
     pub(crate) connection: Connection,
 }
 
 /// The entry of a UDP socket.
 pub(crate) struct Udp {
     pub(super) socket: Socket,
-    /// No other socket has ever had it.
+    /// A unique ID that no other socket has had.
     pub(in crate::state) id: u64,
-    /// The socket's address.
+    /// The socket's kernel address.
     pub(in crate::state) key: usize,
-    /// Whether it may have sent to a group.
+    /// Whether the socket may have sent to a multicast or broadcast group.
     pub(in crate::state) has_groups: AtomicBool,
-    /// Whether it may have flows in the table.
+    /// Whether the socket may have flows in the shared flow table.
     pub(in crate::state) has_further: AtomicBool,
-    /// The pattern by which its first flow was allowed.
+    /// The host-name pattern that allowed the socket's first flow.
     pub(super) host: AtomicU32,
-    /// The flow with its first peer, which is the only peer of most clients. Nothing evicts it.
+    /// The flow with the socket's first peer, which for most clients is the only one. It is never
+    /// evicted.
     pub(crate) first: Flow,
 }
 
@@ -83,7 +86,8 @@ impl Tcp {
         }
     }
 
-    /// It is about to connect or to listen.
+    /// Resets the connection state and the cached permissions, because the socket is about to
+    /// connect or to listen.
     #[inline(always)]
     pub(crate) fn begin(&self, role: Role) {
         self.connection.begin(role);
@@ -106,7 +110,8 @@ impl Udp {
         }
     }
 
-    /// The pattern by which its flow with a peer was allowed. Only the first flow has one.
+    /// Returns the host-name pattern that allowed the flow with a peer. Only the socket's first
+    /// flow remembers one.
     pub(crate) fn host(&self, peer: Endpoint) -> HostId {
         if self.first.state.is_with(peer) {
             HostId::new(self.host.load(Relaxed))
@@ -115,7 +120,8 @@ impl Udp {
         }
     }
 
-    /// Records that.
+    /// Remembers the host-name pattern that allows the flow with a peer, if that is the socket's
+    /// first flow.
     pub(crate) fn set_host(&self, peer: Endpoint, host: HostId) {
         if self.first.state.is_with(peer) {
             self.host.store(host.get(), Relaxed);
@@ -163,7 +169,8 @@ impl Socket {
         }
     }
 
-    /// What a listener's clone starts with. IPv6 hands the listener's room for labels down.
+    /// Returns the initial state for a socket cloned from this listener. It inherits the
+    /// reservation flags, because IPv6 copies the listener's label space to the clone.
     #[inline(always)]
     pub(super) fn for_clone(&self) -> Self {
         Self {
@@ -174,7 +181,7 @@ impl Socket {
         }
     }
 
-    /// A clone is complete.
+    /// Marks a cloned socket as complete, so that sweeps may visit it.
     pub(crate) fn set_live(&self) {
         self.live.store(true, Release);
     }
@@ -183,7 +190,8 @@ impl Socket {
         self.live.load(Acquire)
     }
 
-    /// The zone whose socket it is to the policy, which may count the kernel's as the default zone's.
+    /// Returns the zone that owns the socket for the policy, which may count the kernel's sockets
+    /// as the default zone's.
     #[inline(always)]
     pub(crate) fn owner(&self) -> ScId {
         match self.creator() {
@@ -192,29 +200,31 @@ impl Socket {
         }
     }
 
-    /// The ScID of the process that made it, or that it was given to.
+    /// Returns the ScID that created the socket, or to which it was later given.
     #[inline(always)]
     pub(crate) fn creator(&self) -> ScId {
         ScId(self.owner.load(Relaxed))
     }
 
-    /// Whether the kernel made it for its own use, as for an NFS mount.
+    /// Whether the kernel created the socket for its own use, as for an NFS mount.
     #[inline(always)]
     pub(crate) fn is_kernel(&self) -> bool {
         self.creator() == ScId::KERNEL
     }
 
-    /// Gives it to another zone.
+    /// Makes another zone the socket's owner.
     pub(crate) fn give_to(&self, owner: ScId) {
         self.owner.store(owner.0, Relaxed);
     }
 
-    /// Makes it a proxy's socket for a server with this port, which rules then name. Its connections inherit that.
+    /// Marks the socket as a proxy for a server on `port`, so that rules match that port instead of
+    /// its own. Accepted connections inherit this.
     pub(crate) fn set_proxied_port(&self, port: u16) {
         self.proxied.store(port, Relaxed);
     }
 
-    /// The port that rules name for it, if it has this one.
+    /// Returns the port that rules match for this socket: the proxied server's if there is one, and
+    /// otherwise `port`.
     #[inline(always)]
     pub(crate) fn ruled_port(&self, port: u16) -> u16 {
         match self.proxied.load(Relaxed) {
@@ -223,14 +233,16 @@ impl Socket {
         }
     }
 
-    /// Whether a zone is its owner, and has been allowed this use in a generation, on this local port.
+    /// Whether `subject` owns the socket and has this use cached as allowed, for this generation
+    /// and local port.
     #[inline(always)]
     pub(crate) fn may(&self, subject: ScId, what: Use, generation: u64, port: u16) -> bool {
         self.uses.load(Relaxed) & (!7 | what as u64) == use_stamp(generation, port) | what as u64
             && subject == self.creator()
     }
 
-    /// Records who uses it, for a revocation, and caches that the owner may. Another zone asks each time.
+    /// Records the zone that uses the socket, for revocation. Caches the permission only for the
+    /// owner; other zones are checked on every call.
     #[inline(always)]
     pub(crate) fn allow(&self, subject: ScId, what: Use, generation: u64, port: u16) {
         if let Some(user) = self.users.get(what as usize - 1) {
@@ -253,29 +265,30 @@ impl Socket {
         );
     }
 
-    /// Invalidates that cache.
+    /// Clears the owner's cached permissions on the socket.
     pub(crate) fn forget_uses(&self) {
         self.uses.store(0, Relaxed);
     }
 
-    /// The zones that last sent and received through it; the kernel if none has.
+    /// Returns the zones that last sent and last received on the socket; `ScId::KERNEL` if none
+    /// has.
     pub(crate) fn users(&self) -> [ScId; 2] {
         self.users.each_ref().map(|user| ScId(user.load(Relaxed)))
     }
 
-    /// A process of a zone has been allowed to send through it, and is about to.
+    /// Records that a zone has been allowed to send on the socket, and is about to.
     #[inline(always)]
     pub(crate) fn sends_for(&self, subject: ScId) {
         self.borrowers.note(self.creator(), subject);
     }
 
-    /// Whether another zone has been allowed that.
+    /// Whether a zone other than the owner has ever been allowed to send on the socket.
     #[inline(always)]
     pub(crate) fn is_lent(&self) -> bool {
         !self.borrowers.is_empty()
     }
 
-    /// As [`Borrowers::speaker`].
+    /// Returns the zone that sends a datagram on this socket; see [`Borrowers::sending_zone`].
     #[inline(always)]
     pub(crate) fn sending_zone(
         &self,
@@ -285,14 +298,14 @@ impl Socket {
         self.borrowers.sending_zone(self.creator(), running, may)
     }
 
-    /// Whether its connection has been recorded in this period.
+    /// Whether the socket's connection has a flow record in this period.
     #[inline(always)]
     pub(crate) fn is_recorded(&self) -> bool {
         self.recorded.load(Relaxed) == records::period()
     }
 
-    /// Whether its connection has yet to be recorded in this period, and `is_recorder` says that this packet does it.
-    /// Afterwards it has been.
+    /// Whether this packet must record the connection: it has no flow record in this period, and
+    /// `is_recorder` agrees. If so, marks it as recorded.
     #[inline(always)]
     pub(crate) fn is_due(&self, is_recorder: impl FnOnce() -> bool) -> bool {
         let is_due = !self.is_recorded() && is_recorder();
@@ -302,19 +315,21 @@ impl Socket {
         is_due
     }
 
-    /// Whether room for labels of a family has to be asked for; says so once.
+    /// Whether the caller must reserve label space for this IP version. Returns true only once,
+    /// until the space is released.
     pub(crate) fn to_reserve(&self, family: Family) -> bool {
         let bit = family as u8;
         self.reserved.load(Relaxed) & bit == 0 && self.reserved.fetch_or(bit, Relaxed) & bit == 0
     }
 
-    /// Whether it may hold room for labels.
+    /// Whether the socket may have label space reserved.
     #[inline(always)]
     pub(crate) fn may_hold_room(&self) -> bool {
         self.reserved.load(Relaxed) != 0
     }
 
-    /// The same, but says so once.
+    /// Whether the caller must release the socket's label space. Returns true only once for each
+    /// reservation.
     pub(crate) fn to_unreserve(&self) -> bool {
         self.reserved.swap(0, Relaxed) != 0
     }

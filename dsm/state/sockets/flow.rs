@@ -1,22 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A UDP flow, and the verdicts that are cached for it. Each holds all that it depends on, including the generation. One of IPv4
-//! holds the peer too, and one of IPv6 is valid only for the flow's own.
+//! A UDP flow with its cached verdicts. Each cache key includes everything that its verdict depends
+//! on, including the generation. An IPv4 key includes the peer's address; an IPv6 key does not, so
+//! it is valid only for the flow's own peer.
 
 use crate::engine::flow::udp::UdpFlow;
 use crate::engine::packet::{Ends, LabelWords, Tuple};
 use crate::sys::sync::seqcell::SeqCell;
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// Stands for the label of a datagram that has none.
+/// The label value that means a datagram has no label.
 pub(crate) const NO_LABEL: LabelWords = [0; 3];
-/// Added to the generation in a key of IPv6, and in that of a call to send to a group.
+/// A bit that is flipped in a cache key's generation, to distinguish IPv6 from IPv4, and sending to
+/// a group from sending to one peer.
 const OTHER_KIND: u64 = 1 << 47;
 
-/// See above.
+/// A UDP flow's state, with its caches for send calls, incoming datagrams and the outgoing label.
 #[derive(Default)]
 pub(crate) struct Flow {
-    /// Its state.
+    /// The flow's peer, the local socket's side, and the time of last use.
     pub(crate) state: UdpFlow,
     sent: AtomicU64,
     inbound: SeqCell<6>,
@@ -26,9 +28,9 @@ pub(crate) struct Flow {
 /// The addresses and ports of a datagram.
 #[derive(Clone, Copy)]
 pub(crate) enum Datagram {
-    /// Over IPv4.
+    /// The addresses and ports of an IPv4 datagram.
     V4(Ends),
-    /// Over IPv6, with the number of its next header.
+    /// The addresses and ports of an IPv6 datagram, and its next-header number.
     V6(Tuple, u8),
 }
 
@@ -89,7 +91,7 @@ fn call(generation: u64, port: u16, to_group: bool) -> u64 {
 }
 
 impl Flow {
-    /// One in this state.
+    /// Creates a flow in this state, with empty caches.
     #[inline(always)]
     pub(crate) fn new(state: UdpFlow) -> Self {
         Self {
@@ -98,20 +100,21 @@ impl Flow {
         }
     }
 
-    /// Whether the socket's owner may send to the peer from this port.
+    /// Whether the flow has cached that the socket's owner may send to the peer from this port.
     #[inline(always)]
     pub(crate) fn may_send(&self, generation: u64, port: u16, to_group: bool) -> bool {
         self.sent.load(Ordering::Relaxed) == call(generation, port, to_group)
     }
 
-    /// Caches that.
+    /// Caches that the socket's owner may send to the peer from this port.
     #[inline(always)]
     pub(crate) fn allow_send(&self, generation: u64, port: u16, to_group: bool) {
         self.sent
             .store(call(generation, port, to_group), Ordering::Relaxed);
     }
 
-    /// Whether a datagram with this label may arrive.
+    /// Whether the flow has cached that a datagram with these addresses and this label may be
+    /// received.
     #[inline(always)]
     pub(crate) fn may_arrive(
         &self,
@@ -125,7 +128,7 @@ impl Flow {
         }
     }
 
-    /// Caches that.
+    /// Caches that a datagram with these addresses and this label may be received.
     #[inline(always)]
     pub(crate) fn allow_arrival(&self, generation: u64, datagram: Datagram, label: LabelWords) {
         match datagram {
@@ -136,19 +139,21 @@ impl Flow {
         }
     }
 
-    /// Removes both verdicts. No generation is 0.
+    /// Clears the cached verdicts for sending and receiving, by storing generation 0, which is
+    /// never current.
     pub(crate) fn forget_verdicts(&self) {
         self.allow_send(0, 0, false);
         self.inbound.set_both([0], []);
     }
 
-    /// The label that the owner's datagram leaves with; [`NO_LABEL`] if it may go outside.
+    /// Returns the cached label for the owner's outgoing datagram. [`NO_LABEL`] means that it is
+    /// allowed to leave the cluster.
     #[inline(always)]
     pub(crate) fn label(&self, generation: u64, datagram: Datagram) -> Option<LabelWords> {
         self.outbound.behind(&outbound(generation, datagram))
     }
 
-    /// Caches it.
+    /// Caches the label for the owner's outgoing datagrams with these addresses and ports.
     #[inline(always)]
     pub(crate) fn set_label(&self, generation: u64, datagram: Datagram, label: LabelWords) {
         self.outbound
@@ -157,7 +162,7 @@ impl Flow {
 }
 
 impl Datagram {
-    /// Those of a family's tuple.
+    /// Converts a packet's tuple to the form for its IP version.
     #[inline(always)]
     pub(crate) fn of(ipv4: bool, tuple: Tuple, next: u8) -> Self {
         if ipv4 {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The sockets' records for a successor. The values of `Borrowers` and `Family` are part of the format.
+//! Exports and imports the sockets' entries for a module replacement. The numeric values of
+//! `Borrowers` and `Family` are part of the record format.
 
 use super::entry::{Socket, Tcp, Udp};
 use super::flow::Flow;
@@ -13,26 +14,28 @@ use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-/// TCP sockets. Their records are of one kind with those of UDP sockets.
+/// The TCP sockets, for export to a replacement module. Their records have the same kind as those
+/// of UDP sockets.
 pub(crate) static TCP_TABLE: &dyn Table = &STREAMS;
-/// UDP sockets.
+/// The UDP sockets, for export to a replacement module.
 pub(crate) static UDP_TABLE: &dyn Table = &DATAGRAMS;
-/// All others.
+/// The sockets that are neither TCP nor UDP, for export to a replacement module.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
-/// Passes on the highest id of a socket. The table of flows holds these ids.
+/// Exports the highest socket ID, so that the next module does not reuse an ID that the flow table
+/// refers to.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LAST_SOCKET, &[live::highest_id()], &[]);
 }
 
-/// Takes it.
+/// Imports the previous module's highest socket ID. New IDs start above it.
 pub(crate) fn import(record: &Record<'_>) {
     let [id] = record.first();
     live::skip_ids(id);
 }
 
 impl Socket {
-    /// The words that the records of both kinds start with.
+    /// Encodes the words with which both TCP and UDP socket records start.
     fn to_words(
         &self,
         object: u64,
@@ -108,7 +111,7 @@ impl Entry for Udp {
         );
     }
 
-    /// Version 2 has none of the last six words.
+    /// Imports a UDP socket. A record of handover version 2 lacks the last six words.
     fn import(record: &Record<'_>) -> Self {
         let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));

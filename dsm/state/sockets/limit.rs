@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The limit on sockets with an entry. It is compared with an estimate, so that no processor has to add up the others' counts.
+//! Limits the number of sockets with an entry. The limit is compared with an estimate, so that no
+//! CPU has to sum the other CPUs' counters.
 
 use crate::counters::{self, Event};
 use crate::engine::ScId;
@@ -8,10 +9,11 @@ use crate::sys::{params, sync::size::Size};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::prelude::*;
 
-/// Set from when there is no room until there is some again, so that each time is logged once.
+/// Set from when the socket limit is reached until the count has fallen well below it, so that each
+/// episode is logged once.
 static FULL: AtomicBool = AtomicBool::new(false);
 
-/// Whether there is room for one more. The kernel and the management always have some.
+/// Fails if the socket limit is reached. The kernel and the management zone are exempt.
 #[inline(always)]
 pub(super) fn check(owner: impl FnOnce() -> ScId) -> Result {
     let count = Size::estimate_sockets();

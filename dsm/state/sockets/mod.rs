@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Finds a socket's entry, and says whose the socket is. One without an entry is of the default zone: it is older than the
-//! module, or neither TCP nor UDP.
+//! Looks up a socket's entry and owner. A socket without an entry belongs to the default zone: it
+//! is older than the module, or is neither TCP nor UDP.
 
 mod entry;
 mod flow;
@@ -23,41 +23,41 @@ use crate::sys::sync::size::Size;
 use kernel::prelude::*;
 use tables::{DATAGRAMS, OTHERS, STREAMS};
 
-/// How many TCP and UDP sockets have an entry.
+/// Returns the number of TCP and UDP sockets that have an entry.
 pub(crate) fn count() -> u64 {
     Size::Sockets.exact()
 }
 
-/// The entry of a TCP or MPTCP socket.
+/// Returns the entry of a TCP or MPTCP socket.
 #[inline(always)]
 pub(crate) fn tcp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Tcp> {
     STREAMS.get(sock.key(), held)
 }
 
-/// The entry of a UDP socket.
+/// Returns the entry of a UDP socket.
 #[inline(always)]
 pub(crate) fn udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.get(sock.key(), held)
 }
 
-/// As [`tcp`], for a fast path: it may miss the entry.
+/// Looks up a TCP socket's entry for a fast path. Unlike [`tcp`], it may miss an entry that exists.
 #[inline(always)]
 pub(crate) fn peek_tcp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Tcp> {
     STREAMS.peek(sock.key(), held)
 }
 
-/// The same for [`udp`].
+/// Looks up a UDP socket's entry for a fast path. Unlike [`udp`], it may miss an entry that exists.
 #[inline(always)]
 pub(crate) fn peek_udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.peek(sock.key(), held)
 }
 
-/// The entry of the UDP socket that is at this address now.
+/// Returns the entry of the UDP socket that currently has this kernel address.
 pub(super) fn udp_at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.get(key, held)
 }
 
-/// What the entries of both kinds have in common.
+/// Returns the common part of a TCP or UDP socket's entry.
 #[inline(always)]
 pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
     let key = sock.key();
@@ -67,19 +67,20 @@ pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socke
         .or_else(|| DATAGRAMS.get(key, held).map(|udp| &**udp))
 }
 
-/// The entry of the socket at this address, if it is neither TCP nor UDP, nor the default zone's.
+/// Returns the entry of a socket that is neither TCP nor UDP, by its kernel address. The default
+/// zone's sockets have none.
 #[inline(always)]
 pub(crate) fn other<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Other> {
     OTHERS.get(key, held)
 }
 
-/// Whether there is room for the socket of a listener's next connection.
+/// Fails if the socket limit leaves no room for a listener's next connection.
 #[inline]
 pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
     limit::check(|| ptrmap::read(|held| owner_at(listener.key(), held)))
 }
 
-/// Makes the entry of a new TCP or UDP socket.
+/// Creates the entry of a new TCP or UDP socket.
 #[inline(never)]
 pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
     limit::check(|| owner)?;
@@ -91,7 +92,7 @@ pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result
     }
 }
 
-/// Makes the entry of a listener's clone. Softirq.
+/// Creates the entry of a socket that is cloned from a listener. Softirq.
 pub(crate) fn clone(parent: SockRef<'_>, child: SockRef<'_>, held: &Held<'_>) -> Result {
     let socket = match tcp(parent, held) {
         Some(parent) => parent.for_clone(),
@@ -120,7 +121,8 @@ pub(crate) fn own(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
     })
 }
 
-/// Gives a socket without a connection to a zone. The caller then invalidates the cached verdicts. Does not sleep.
+/// Makes a zone the owner of an unconnected socket. The caller must then invalidate the cached
+/// verdicts. Does not sleep.
 pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
     if !sock.is_mediated() {
         limit::check(|| zone)?;
@@ -128,19 +130,21 @@ pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
             OTHERS.remove(sock.key());
             return Ok(());
         }
-        // In one step: a socket without an entry belongs to the default zone.
+        // Replace the entry atomically: without one, the socket would briefly belong to the default
+        // zone.
         return OTHERS.replace(sock.key(), Context::Atomic, || Other::new(zone, true));
     }
     let set = || ptrmap::read(|held| get(sock, held).map(|socket| socket.give_to(zone)));
     if set().is_none() {
-        // It is older than the module. A call on it may create its entry first.
+        // The socket is older than the module. A concurrent call may create its entry first, so set
+        // the owner again afterwards.
         insert(sock, zone, Context::Atomic)?;
         set();
     }
     Ok(())
 }
 
-/// Whose a socket of any kind is; `None` if that could not be kept.
+/// Returns the owner of a socket of any kind; `None` if it was lost for lack of memory.
 pub(crate) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
     let other = || other(sock.key(), held).map(|other| other.owner);
     get(sock, held)
@@ -149,12 +153,13 @@ pub(crate) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
         .or_else(|| (!sock.is_lost()).then_some(ScId::DEFAULT))
 }
 
-/// The same, for a caller outside an RCU read section.
+/// Returns a socket's owner like [`owner`], for a caller that does not hold the RCU read lock.
 pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
     ptrmap::read(|held| owner(sock, held))
 }
 
-/// Whose the TCP or UDP socket at this address is. It may be freed meanwhile, and its entry may become another socket's.
+/// Returns the owner of the TCP or UDP socket at this kernel address. The caller need not hold the
+/// socket, which may be freed, and its entry reused, during the lookup.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
     let of_udp = || DATAGRAMS.sample(key, held, |udp| udp.owner());
     STREAMS
@@ -163,13 +168,14 @@ pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
         .unwrap_or(ScId::DEFAULT)
 }
 
-/// Whose a TCP or UDP socket is.
+/// Returns the owner of a TCP or UDP socket, which is the default zone if it has no entry.
 #[inline(always)]
 pub(crate) fn owner_of(socket: Option<&Socket>) -> ScId {
     socket.map_or(ScId::DEFAULT, Socket::owner)
 }
 
-/// The ScID that made a TCP or UDP socket or was given it; `None` if that could not be kept.
+/// Returns the ScID that created a TCP or UDP socket or was given it; `None` if that was lost for
+/// lack of memory.
 pub(crate) fn creator(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
     match get(sock, held) {
         Some(socket) => Some(socket.creator()),

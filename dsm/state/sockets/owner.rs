@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Which zones beside its owner send through a socket, and the entry of a socket that is neither TCP nor UDP.
+//! Tracks the zones other than its owner that send on a socket, and defines the entry for sockets
+//! that are neither TCP nor UDP.
 
 use crate::engine::ScId;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicU8, Ordering};
 
-/// The other zones that have ever been allowed to send through a socket: one, [`Self::NONE`] or [`Self::MANY`].
+/// The zones other than the owner that have ever been allowed to send on a socket: one ScID,
+/// [`Self::NONE`] or [`Self::MANY`].
 pub(super) struct Borrowers(pub(super) AtomicU32);
 
 impl Borrowers {
-    /// A kernel thread sends for the owner.
+    /// No other zone has sent. The kernel's ScID is free for this, because a kernel thread sends as
+    /// the owner.
     const NONE: u32 = ScId::KERNEL.0;
     const MANY: u32 = u32::MAX;
 
@@ -22,7 +25,8 @@ impl Borrowers {
         self.0.load(Ordering::Relaxed) == Self::NONE
     }
 
-    /// A process of a zone has been allowed to send, and is about to.
+    /// Records that `subject` has been allowed to send on the socket, if it is another zone than
+    /// the owner.
     #[inline(always)]
     pub(super) fn note(&self, owner: ScId, subject: ScId) {
         if subject != owner
@@ -41,8 +45,10 @@ impl Borrowers {
         }
     }
 
-    /// The zone that a datagram is sent for, while a process of `running` runs. `None` if nobody knows: a packet that was
-    /// queued to a filter in user space goes on in the filter's process. `may`: whether one of many may still send.
+    /// Returns the zone that sends a datagram: the running zone if it may use the socket, or the
+    /// owner if only the owner does or the kernel runs. `None` if the sender is unknown, as when a
+    /// packet that was queued to a user-space filter continues in the filter's process. If many
+    /// zones use the socket, `may` checks the running one.
     #[inline(always)]
     pub(super) fn sending_zone(
         &self,
@@ -64,14 +70,15 @@ impl Borrowers {
 
 /// The entry of a socket that is neither TCP nor UDP.
 pub(crate) struct Other {
-    /// Its zone.
+    /// The zone that owns the socket.
     pub(crate) owner: ScId,
     pub(super) borrowers: Borrowers,
-    /// Whether a reference may be taken. No raw or ICMP socket is a clone.
+    /// Whether a sweep may take a reference on the socket. Raw and ICMP sockets always allow it,
+    /// because they are never cloned.
     pub(super) is_live: bool,
-    /// The last sweep that has visited it.
+    /// The number of the last sweep that visited the socket.
     pub(super) swept: AtomicU8,
-    /// The last generation in which its owner was allowed to send on its AF_UNIX connection.
+    /// The last generation in which the owner was allowed to send on this AF_UNIX connection.
     pub(crate) allowed: AtomicU64,
 }
 
@@ -86,12 +93,13 @@ impl Other {
         }
     }
 
-    /// A process of a zone has been allowed to send through it, and is about to.
+    /// Records that a zone has been allowed to send on the socket, and is about to.
     pub(crate) fn sends_for(&self, subject: ScId) {
         self.borrowers.note(self.owner, subject);
     }
 
-    /// The zone that its packet is sent for, while a process of `running` runs; `None` if nobody knows.
+    /// Returns the zone that sends a packet on this socket while a process of `running` runs;
+    /// `None` if the sender is unknown.
     pub(crate) fn sending_zone(&self, running: ScId) -> Option<ScId> {
         self.borrowers
             .sending_zone(self.owner, || running, |_| true)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Visits all sockets. Process context; sleeps.
+//! Iterates over all sockets that have an entry. Process context; sleeps.
 
 use super::entry::Socket;
 use super::tables::{DATAGRAMS, OTHERS, STREAMS};
@@ -10,10 +10,12 @@ use crate::sys::sockets::hold;
 use crate::sys::sync::ptrmap::{Object, PtrMap};
 use core::sync::atomic::{AtomicU8, Ordering};
 
-/// The number of the last sweep. It is odd, and a new entry has 0.
+/// The number of the last sweep over the sockets. It is always odd, so it never equals the 0 in a
+/// new entry.
 static SWEEP: AtomicU8 = AtomicU8::new(1);
 
-/// Calls `f` with each complete TCP and UDP socket and its peer, while its bucket is locked. `f` must not sleep.
+/// Calls `f` with each fully created TCP and UDP socket and its peer. The table's bucket is locked,
+/// so `f` must not sleep.
 pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket, Option<Peer>)) {
     STREAMS.for_each(|object, tcp| {
         if tcp.is_live() {
@@ -23,7 +25,8 @@ pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket, Option<Peer>)) {
     DATAGRAMS.for_each(|object, udp| f(object, udp, None));
 }
 
-/// Calls `f` with each socket that `claim` accepts. It must accept none twice.
+/// Calls `f` with a reference to each socket that `claim` accepts. `claim` must not accept a socket
+/// twice.
 fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(
     table: &PtrMap<E, BUCKETS, CACHE>,
     claim: impl Fn(&E) -> bool,
@@ -36,7 +39,8 @@ fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(
     );
 }
 
-/// Calls `f` with each socket, and whether it is a TCP socket. One sweep runs at a time.
+/// Calls `f` with each socket, and with whether it is a TCP socket. Only one sweep may run at a
+/// time.
 pub(crate) fn for_each(mut f: impl FnMut(HeldSock, bool)) {
     let sweep = SWEEP.fetch_add(2, Ordering::Relaxed).wrapping_add(2);
     let is_new = |swept: &AtomicU8| swept.swap(sweep, Ordering::Relaxed) != sweep;
@@ -53,7 +57,7 @@ pub(crate) fn for_each(mut f: impl FnMut(HeldSock, bool)) {
     );
 }
 
-/// Takes the room for labels back from all sockets.
+/// Releases the reserved label space of all sockets.
 pub(crate) fn unreserve_all() {
     visit(
         &STREAMS,

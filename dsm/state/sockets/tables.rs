@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The three tables of sockets, by address. A hook holds its socket, so the entries of TCP and UDP are recycled at once.
+//! The tables of TCP, UDP and other sockets, keyed by kernel address. A hook holds a reference on
+//! its socket, so freed TCP and UDP entries are reused without an RCU grace period.
 
 use super::entry::{Tcp, Udp};
 use super::owner::Other;
@@ -11,7 +12,7 @@ pub(super) static STREAMS: PtrMap<Tcp, { 1 << 15 }, TCP_CACHE> = PtrMap::new(Siz
 pub(super) static DATAGRAMS: PtrMap<Udp, { 1 << 14 }, UDP_CACHE> = PtrMap::new(Size::Sockets);
 pub(super) static OTHERS: PtrMap<Other, { 1 << 12 }> = PtrMap::new(Size::OtherSockets);
 
-/// Frees them; no hook runs any more.
+/// Frees the socket tables. Called at unload, after all hooks have stopped.
 pub(crate) fn exit() {
     STREAMS.destroy();
     DATAGRAMS.destroy();
