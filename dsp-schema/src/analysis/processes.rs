@@ -44,7 +44,7 @@ impl Job {
 
 /// One process from each class that the conditions of the policies distinguish, among the processes in `asked`.
 pub(super) fn jobs(policies: &[Vec<&ProcessFilter>], asked: &ProcessFilter) -> Vec<Job> {
-    let names = Names::of(policies, asked);
+    let names = Selectors::of(policies, asked);
     let (cgroups, units): (Vec<&str>, Vec<&str>) = names
         .said
         .keys()
@@ -92,7 +92,7 @@ struct Users {
 }
 
 /// The units and cgroups that conditions name, and the one in the question.
-struct Names<'w> {
+struct Selectors<'w> {
     said: BTreeMap<&'w str, Users>,
     by_hash: HashMap<u64, Vec<&'w str>>,
     /// How many of the analysed policies have conditions on processes. A policy without any treats all processes alike.
@@ -101,7 +101,7 @@ struct Names<'w> {
     other: u32,
 }
 
-impl<'w> Names<'w> {
+impl<'w> Selectors<'w> {
     fn of(policies: &[Vec<&'w ProcessFilter>], asked: &'w ProcessFilter) -> Self {
         let mut said: BTreeMap<&str, Users> = BTreeMap::new();
         said.entry("").or_default();
@@ -143,7 +143,7 @@ impl<'w> Names<'w> {
 
 /// Collects the classes of processes.
 struct Kinds<'a> {
-    names: &'a Names<'a>,
+    names: &'a Selectors<'a>,
     asked: &'a ProcessFilter,
     looked_at: usize,
     found: Vec<Job>,
