@@ -23,14 +23,8 @@ unsafe fn on_use(object: *const kern_ipc_perm, hook: &'static str) -> c_int {
         return 0;
     }
     // SAFETY: by the caller's promise.
-    errno(
-        shared::use_ipc(
-            object as u64,
-            unsafe { bindings::dsm_ipc_user(object) },
-            hook,
-        ),
-        EACCES,
-    )
+    let user = unsafe { bindings::dsm_ipc_user(object) };
+    errno(shared::use_ipc(object as u64, user, hook), EACCES)
 }
 
 entries! {
