@@ -64,6 +64,7 @@ pub const ALL: &[Suite] = &[
 
 /// Slow tests of [`ALL`], which `make check` leaves to `make check-all`.
 pub const SLOW: &[&str] = &[
+    "files/set-id-program-in-a-deep-directory-denied-plain-ok",
     "installed/nginx-serves-through-the-token-after-reloads-and-a-crash-of-smd-ok",
     "installed/upgrade-loses-no-request-ok",
     "installed/server-that-is-killed-comes-back-ok",

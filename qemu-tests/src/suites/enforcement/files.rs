@@ -41,6 +41,7 @@ pub const SUITE: Suite = Suite {
         "planted-link-denied-link-within-its-paths-ok" => names::planted,
         "link-that-a-zone-made-or-borrows-denied-that-of-root-ok" => backup::links,
         "copied-set-id-program-and-device-denied-copying-ok" => backup::set_id_and_devices,
+        "set-id-program-in-a-deep-directory-denied-plain-ok" => backup::deep_directory,
         "keys-of-an-account-denied-copy-of-them-ok" => backup::keys,
         "swapped-link-ok-link-to-another-zone-denied" => lapses::swapped,
         "listed-link-that-a-zone-can-have-made-denied-another-ok" => lapses::made_by_a_zone,

@@ -1,7 +1,7 @@
 //! A zone copies whatever it can read into its private path, and the copy gives it nothing.
 
 use super::{
-    CONFINED, DEFAULT, LEGACY, WEB, attempt, confine, install_policy, logged_as, zones_with,
+    CONFINED, DEFAULT, LEGACY, WEB, attempt, confine, install_policy, logged_as, python, zones_with,
 };
 use dsi_harness::cluster::Cluster;
 use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
@@ -55,6 +55,36 @@ pub fn set_id_and_devices(cluster: &mut Cluster) -> TestResult {
         ok: web/copy/user && {own} | grep euid=0
         ok: cp -a web/copy/user other/restored && {restored} | grep euid=0"
         ),
+    )
+}
+
+/// A zone can move a file deeper than the module follows directories upwards.
+pub fn deep_directory(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster)?;
+    let descend =
+        |levels: u32, step: &str| format!(r#"[({step}os.chdir("d")) for _ in range({levels})]"#);
+    let dig = descend(2100, r#"os.mkdir("d"), "#);
+    let plant = python(&format!(
+        r#"import shutil; os.chdir("web/lower"); {dig}; [shutil.copy("/usr/bin/id", it) for it in ("plain", "planted")]; os.chmod("planted", 0o4755)"#
+    ));
+    let bury = python(&format!(
+        r#"os.chdir("web/upper"); {dig}; os.rename("/srv/web/lower/d", "d")"#
+    ));
+    attempt(
+        node,
+        WEB,
+        &format!("ok: mkdir web/lower web/upper\nok: {plant}\nok: {bury}"),
+    )?;
+    let [plain, planted] = ["plain", "planted"].map(|name| {
+        let down = descend(4200, "");
+        python(&format!(
+            r#"os.chdir("web/upper"); {down}; os.setuid(33); os.execv("./{name}", ["id"])"#
+        ))
+    });
+    attempt(
+        node,
+        DEFAULT,
+        &format!("ok: {plain}\ndenied: {planted}\nok: rm -r web/lower web/upper"),
     )
 }
 

@@ -41,10 +41,14 @@ pub fn kernel_files(cluster: &mut Cluster) -> TestResult {
         ok: ls /mnt/control && cat /sys/fs/cgroup/kept/cgroup.procs
         ok: cd /sys/fs/cgroup/given; setpriv --reuid 33 sh -c 'mkdir own && rmdir own'",
     )?;
+    // Process accounting has the kernel write a file of the caller's choice.
+    let accounting = |result: i32| python(&format!("assert c.acct(None) == {result}"));
+    attempt(node, WEB, &format!("ok: {}", accounting(-1)))?;
     let permitted = zones_with(WEB, r#"<files write="/mnt/control"/>"#)
         + "<rules><system_permission><source_ScID>web</source_ScID><grant>sys_admin</grant></system_permission></rules>";
     install_policy(cluster, CONFINED, &permitted)?;
     attempt(node, WEB, &(changes("ok") + "ok: chmod 755 /mnt/control"))?;
+    attempt(node, WEB, &format!("ok: {}", accounting(0)))?;
     node.sh("umount /mnt/control")?.ok().map(drop)
 }
 

@@ -68,6 +68,25 @@ pub fn main_process(cluster: &mut Cluster) -> TestResult {
             run(node, "systemctl stop web; rm /tmp/claimed")?;
         }
     }
+    // Through a FIFO, the zone could send the number after any check of the file.
+    let mark = node.kernel_mark();
+    let script = format!(
+        "mkfifo /run/web.pid; echo {} >/run/web.pid &",
+        victim.trim()
+    );
+    node.write("/run/script", script)?;
+    run(
+        node,
+        "rm -f /run/web.pid; systemd-run --no-block --collect --unit web --service-type forking -p PIDFile=/run/web.pid sh /run/script",
+    )?;
+    node.wait_kernel_line(mark, " perm=main_pid ")?;
+    run(
+        node,
+        &format!(
+            r#"test "$({})" = 0; systemctl stop web; rm -f /run/web.pid"#,
+            main("web")
+        ),
+    )?;
     run(
         node,
         &format!("kill -0 {}; systemctl stop db", victim.trim()),
