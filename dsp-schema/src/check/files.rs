@@ -25,7 +25,7 @@ pub(crate) const MAX_PATH_BYTES: usize = 3 << 20;
 
 /// Reports the errors of a policy's file rules.
 pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
-    let modes = policy.file_modes().len();
+    let modes = policy.file_modes.len();
     let room = FileEntry::MAX_COUNT.saturating_sub(modes + 1);
     let bytes: usize = policy
         .paths()
@@ -221,8 +221,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
             found.push(Report::new("way-out", message, help, span.clone()));
         }
     }
-    let modes = policy.file_modes();
-    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !modes.contains_key(&zone);
+    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !policy.file_modes.contains_key(&zone);
     let mut open = policy
         .contexts
         .iter()

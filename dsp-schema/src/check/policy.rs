@@ -6,7 +6,7 @@ use super::consent::Sides;
 use super::size::{Size, crowded};
 use super::{containers, delegation, files, hosts, nodes, workloads};
 use crate::diagnostics::Collector;
-use crate::policy::{Body, Policy, Rule};
+use crate::policy::{Policy, Rule};
 
 /// Reports the errors of a policy as a whole, and returns the size of its rules.
 pub(crate) fn errors(policy: &Policy, faults: &mut Collector) -> Size {
@@ -36,11 +36,9 @@ pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collect
         let (sides, mut size) = (Sides::of(policy), Size::default());
         for rule in &policy.rules {
             let mut overflow = None;
-            let mut add = |extent| overflow = overflow.take().or_else(|| size.add(rule, &extent));
-            match &rule.body {
-                Body::Permission(_) | Body::Access(_) => sides.effects(rule, |it| add(it.extent())),
-                body => add(body.extent()),
-            }
+            sides.effects(rule, |piece| {
+                overflow = overflow.take().or_else(|| size.add(rule, &piece.extent()));
+            });
             if let Some(fault) = overflow {
                 return faults.push(fault);
             }

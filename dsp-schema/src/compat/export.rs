@@ -37,7 +37,7 @@ impl From<&Policy> for Document {
         document.sets = policy.sets.clone();
         document.resolvers = policy.resolvers.clone();
         document.files.mode = policy.file_mode;
-        document.files.zone_modes = policy.file_modes();
+        document.files.zone_modes = policy.file_modes.clone();
         document.files.root = policy.root.clone();
         document.files.delegated = policy.parts.iter().map(|it| it.paths.clone()).collect();
         for rule in &policy.rules {

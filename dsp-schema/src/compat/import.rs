@@ -9,7 +9,7 @@ use std::sync::Arc;
 impl From<&Dsp> for Policy {
     fn from(dsp: &Dsp) -> Self {
         let (files, scope) = (Files::default(), Scope::default());
-        let rules = dsp.rules.iter().map(|it| rule(it, &scope, None, &files));
+        let rules = dsp.rules.iter().map(|it| rule(it, &scope, None));
         policy(dsp, &files, rules.collect())
     }
 }
@@ -19,7 +19,7 @@ impl From<&Document> for Policy {
         let (files, none) = (&document.files, Scope::default());
         let rules = document.dsp.rules.iter().map(|it| {
             let scope = document.scopes.get(&it.id).unwrap_or(&none);
-            rule(it, scope, document.protocols.get(&it.id), files)
+            rule(it, scope, document.protocols.get(&it.id))
         });
         let rules = rules.chain(files.rules.iter().map(file_rule));
         Self {
@@ -56,6 +56,7 @@ fn policy(dsp: &Dsp, files: &Files, rules: Vec<Rule>) -> Policy {
         node_groups: dsp.node_groups.clone(),
         source_sha256: dsp.source_sha256,
         file_mode: files.mode,
+        file_modes: files.zone_modes.clone(),
         root: files.root.clone(),
         parts: parts.collect(),
         rules,
@@ -77,7 +78,7 @@ fn file_rule(rule: &FileRule) -> Rule {
     }
 }
 
-fn rule(rule: &dsp::Rule, scope: &Scope, protocols: Option<&ProtocolRule>, files: &Files) -> Rule {
+fn rule(rule: &dsp::Rule, scope: &Scope, protocols: Option<&ProtocolRule>) -> Rule {
     Rule {
         id: rule.id,
         part: rule.part,
@@ -88,11 +89,11 @@ fn rule(rule: &dsp::Rule, scope: &Scope, protocols: Option<&ProtocolRule>, files
         span: rule.span.clone(),
         condition: rule.condition,
         encrypted: rule.encrypted,
-        ..Rule::of(body(rule.body.clone(), scope, protocols, files))
+        ..Rule::of(body(rule.body.clone(), scope, protocols))
     }
 }
 
-fn body(body: RuleBody, scope: &Scope, protocols: Option<&ProtocolRule>, files: &Files) -> Body {
+fn body(body: RuleBody, scope: &Scope, protocols: Option<&ProtocolRule>) -> Body {
     let permission =
         |class, ends, permissions| Body::Permission(Permission::new(class, ends, permissions));
     match body {
@@ -168,7 +169,6 @@ fn body(body: RuleBody, scope: &Scope, protocols: Option<&ProtocolRule>, files: 
             nodes,
             signed,
             mode: scope.mode,
-            file_mode: files.zone_modes.get(&zone).copied(),
         },
         RuleBody::Program { zone, sha256 } => Body::Program { zone, sha256 },
         RuleBody::Workload { zone, selector } => {

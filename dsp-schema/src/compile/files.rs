@@ -9,7 +9,7 @@ use dsi_engine::image::{FileEntry, FileRole};
 pub(super) fn entries(policy: &Policy) -> Vec<FileEntry<'_>> {
     let general = policy.file_mode.unwrap_or_default();
     let every = (general != FileMode::Open).then_some((FileEntry::EVERY_ZONE, general));
-    let own = policy.file_modes().into_iter();
+    let own = policy.file_modes.iter().map(|(zone, mode)| (*zone, *mode));
     let modes = every
         .into_iter()
         .chain(own.filter(|(_, it)| *it != general));

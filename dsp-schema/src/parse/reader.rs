@@ -156,6 +156,8 @@ pub(crate) struct Reader<'s> {
     pub(super) edition: Edition,
     /// The attribute `files` of `<DSP>`, and the location of that element's name.
     pub(super) general_file_mode: (FileMode, Range<usize>),
+    /// That attribute of each `<zone>` that has it.
+    pub(super) file_modes: BTreeMap<ScId, FileMode>,
 }
 
 impl<'s> Reader<'s> {
@@ -171,6 +173,7 @@ impl<'s> Reader<'s> {
             meant: Vec::new(),
             edition,
             general_file_mode: Default::default(),
+            file_modes: BTreeMap::new(),
         }
     }
 

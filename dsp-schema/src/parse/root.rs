@@ -129,6 +129,7 @@ impl Reader<'_> {
         let contexts = read.into_iter().flat_map(|read| read.contexts).collect();
         let mut policy = Policy {
             resolvers,
+            file_modes: std::mem::take(&mut self.file_modes),
             contexts,
             groups,
             nodes,

@@ -53,12 +53,12 @@ impl Reader<'_> {
             None => Nodes::any(),
         };
         let zone = self.declared_zone(node)?;
+        self.file_modes.extend(file_mode.map(|it| (zone, it)));
         Some(Body::Zone {
             zone,
             nodes,
             signed,
             mode,
-            file_mode,
         })
     }
 

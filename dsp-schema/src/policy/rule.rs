@@ -10,7 +10,6 @@ use super::process::{ProcessFilter, Selector};
 use super::program::ProgramDigest;
 use super::sets::PortRange;
 use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::files::FileMode;
 use dsi_engine::image::NodeLimit;
 use dsi_engine::{Condition, Mode, ScId};
 use std::ops::Range;
@@ -173,8 +172,6 @@ pub enum Body {
         signed: bool,
         /// The attribute `mode`.
         mode: Option<Mode>,
-        /// The attribute `files`.
-        file_mode: Option<FileMode>,
     },
     /// A `<program>`: a program that its zone pins.
     #[non_exhaustive]

@@ -39,6 +39,7 @@ pub struct Policy {
     /// The zones and networks whose DNS answers count for `names`, if the policy lists them.
     pub(crate) resolvers: Option<Peers>,
     pub(crate) contexts: Vec<Context>,
+    pub(crate) file_modes: BTreeMap<ScId, FileMode>,
     pub(crate) groups: Vec<Group<Zones>>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) node_groups: Vec<Group<Nodes>>,
@@ -67,6 +68,7 @@ impl Policy {
             file_mode: None,
             resolvers: None,
             contexts: Vec::new(),
+            file_modes: BTreeMap::new(),
             groups: Vec::new(),
             nodes: Vec::new(),
             node_groups: Vec::new(),
@@ -185,13 +187,7 @@ impl Policy {
     }
 
     /// The attribute `files` of each `<zone>` that has it.
-    pub fn file_modes(&self) -> BTreeMap<ScId, FileMode> {
-        let modes = self.rules.iter().filter_map(|rule| match rule.body {
-            Body::Zone {
-                zone, file_mode, ..
-            } => Some((zone, file_mode?)),
-            _ => None,
-        });
-        modes.collect()
+    pub const fn file_modes(&self) -> &BTreeMap<ScId, FileMode> {
+        &self.file_modes
     }
 }

@@ -67,14 +67,6 @@ fn content(rule: &Rule) -> String {
             let paths = BTreeSet::from_iter(paths.iter().map(|it| (it.role, &it.path)));
             format!("{:?}", (zone, paths))
         }
-        // The file mode changes nothing that the zone's own rule decides.
-        Body::Zone {
-            zone,
-            nodes,
-            signed,
-            mode,
-            ..
-        } => format!("{:?}", (zone, nodes, signed, mode)),
         body => format!("{body:?}"),
     }
 }

@@ -108,10 +108,8 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
         found: BTreeMap::new(),
     };
     // Only a zone with a rule or a mode of its own can differ from one that neither policy mentions.
-    let own = policies
-        .iter()
-        .flat_map(|it| it.model.file_modes().into_keys());
-    let own: BTreeSet<ScId> = own.collect();
+    let own = policies.iter().flat_map(|it| it.model.file_modes.keys());
+    let own: BTreeSet<ScId> = own.copied().collect();
     let with_rules = policies.iter().flat_map(|it| it.model.paths());
     let with_rules: BTreeSet<ScId> = with_rules.map(|(_, zone, _)| zone).collect();
     let mut zones = (ScId::DEFAULT.0 + 1..).map(ScId);

@@ -156,8 +156,12 @@ pub fn propose(
     let policy = existing.map(|it| it.compiled().model());
     let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
     let general = policy.and_then(|it| it.file_mode());
-    let modes = policy.map(|it| it.file_modes()).unwrap_or_default();
-    let mode_of = |zone| modes.get(&zone).copied().or(general).unwrap_or_default();
+    let mode_of = |zone| {
+        policy
+            .and_then(|it| it.file_modes().get(&zone).copied())
+            .or(general)
+            .unwrap_or_default()
+    };
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
     let (mut wanted, mut notes) = (BTreeSet::new(), BTreeSet::new());
     for zone in proposal.zones.iter().filter(|it| it.held_back.is_none()) {
