@@ -17,11 +17,9 @@ const FILES: [&str; 12] = [
     "spiffe/workload.proto",
 ];
 
-/// The types of zones.proto, which later releases may extend, as they may all of pools.proto.
-const ZONE_TYPES: &str = "GetZoneFindingsRequest Host Hosts PathLapse PathLapseCause \
-    ReportHostsResponse RestartOrder RestartResult \
-    RestartUnitsRequest RestartUnitsResponse UnselectedContainer \
-    ZoneFindings ZoneReport ZoneUnit ZoneUnitKind";
+/// The messages and enums that were released without `#[non_exhaustive]`, one to a line. All others get that attribute,
+/// so that a later release can add fields and values to them. Add nothing to this list.
+const EXHAUSTIVE: &str = include_str!("exhaustive.txt");
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read `CARGO_MANIFEST_DIR` when the build script runs, because the target directory may have come from another
@@ -38,13 +36,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let encoded = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
     let files = compiler.file_descriptor_set().file;
-    let pools = files.iter().filter(|it| it.name() == "dsi/v1/pools.proto");
-    let pool_types = pools.flat_map(|it| &it.message_type).map(|it| it.name());
-    let extensible = ZONE_TYPES
-        .split(' ')
-        .chain(pool_types)
-        .map(|name| format!(".dsi.v1.{name}"));
-    extensible
+    let types = files.iter().flat_map(|file| {
+        let messages = file.message_type.iter().map(|it| it.name());
+        let names = messages.chain(file.enum_type.iter().map(|it| it.name()));
+        names.map(|name| match file.package() {
+            "" => format!(".{name}"),
+            package => format!(".{package}.{name}"),
+        })
+    });
+    types
+        .filter(|name| !EXHAUSTIVE.lines().any(|it| it == name))
         .fold(tonic_prost_build::configure(), |builder, name| {
             builder.type_attribute(name, "#[non_exhaustive]")
         })
