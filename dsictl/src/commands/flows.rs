@@ -256,7 +256,7 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
         };
         let response = flows::query(&session, request).await?;
         let gaps = Gaps::new(&response, arguments.since, &cache);
-        let hosts = HostNames::fetch(&session, &response.flows).await;
+        let hosts = HostNames::fetch(&session, &response.flows).await?;
         let mut flows = Vec::new();
         for flow in response.flows.into_iter().filter(shows) {
             flows.push(NamedFlow::new(flow, &mut cache, &hosts).await?);
@@ -288,7 +288,7 @@ async fn follow(
         for loss in &response.losses {
             output.line(&Line::Loss(Loss::new(loss, cache)))?;
         }
-        let hosts = HostNames::fetch(session, &response.flows).await;
+        let hosts = HostNames::fetch(session, &response.flows).await?;
         for flow in response.flows.into_iter().filter(&shows) {
             let flow = NamedFlow::new(flow, cache, &hosts).await?;
             output.line(&Line::Flow(Box::new(flow)))?;

@@ -96,7 +96,7 @@ impl Records {
                 reduced_level: levels.is_ok_and(|levels| levels.iter().any(hides)),
                 ..Gaps::new(since_ms, answer.complete_since_unix_ms, &answer.losses)
             },
-            hosts: HostNames::fetch(session, &answer.flows).await,
+            hosts: HostNames::fetch(session, &answer.flows).await?,
             flows: answer.flows,
         })
     }

@@ -8,16 +8,27 @@ use std::{
 
 use dsi_api::{v1, zones::MAX_HOSTS};
 use dsi_engine::host::is_name;
+use tonic::{Code, Response, Status};
 
-use crate::client::session::Session;
+use crate::{client::session::Session, failure::Failure};
 
 /// The names by the client's node and zone, and the server's address.
 #[derive(Default)]
 pub struct HostNames(HashMap<(u32, u32, IpAddr), Vec<String>>);
 
 impl HostNames {
-    /// Asks the leader about these flows. The names only add to them, so an earlier release's refusal is no error.
-    pub async fn fetch(session: &Session, flows: &[v1::Flow]) -> Self {
+    /// Fetches the names for these flows from the leader. A server of an earlier release has none.
+    pub async fn fetch(session: &Session, flows: &[v1::Flow]) -> Result<Self, Failure> {
+        Self::fetch_with(flows, async |hosts| {
+            session.zones().get_host_names(hosts).await
+        })
+        .await
+    }
+
+    async fn fetch_with(
+        flows: &[v1::Flow],
+        get_host_names: impl AsyncFn(v1::Hosts) -> Result<Response<v1::Hosts>, Status>,
+    ) -> Result<Self, Failure> {
         let servers = BTreeSet::from_iter(flows.iter().filter_map(v1::Flow::outside_server));
         let asked = Vec::from_iter(
             servers
@@ -26,20 +37,59 @@ impl HostNames {
         );
         let mut found = HashMap::new();
         for hosts in asked.chunks(MAX_HOSTS).map(<[_]>::to_vec) {
-            let Ok(answer) = session.zones().get_host_names(v1::Hosts::from(hosts)).await else {
-                break;
+            let answer = match get_host_names(hosts.into()).await {
+                Ok(answer) => answer,
+                Err(status) if status.code() == Code::Unimplemented => break,
+                Err(status) => return Err(Failure::server("fetching the host names")(status)),
             };
             found.extend(answer.into_inner().hosts.into_iter().filter_map(|mut it| {
                 it.names.retain(|name| is_name(name.as_bytes()));
                 Some(((it.snid, it.scid, it.address.parse().ok()?), it.names))
             }));
         }
-        Self(found)
+        Ok(Self(found))
     }
 
     /// The names of a flow's server, the newest first.
     pub fn of(&self, flow: &v1::Flow) -> &[String] {
         let names = flow.outside_server().and_then(|it| self.0.get(&it));
         names.map_or(&[], Vec::as_slice)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dsi_engine::ScId;
+
+    use super::*;
+
+    /// The names of a flow's server, if the leader answers with this name or error.
+    async fn names(answer: Result<&str, Code>) -> Result<Vec<String>, Failure> {
+        let flows = [v1::Flow {
+            tscid: ScId::OUTSIDE.0,
+            address: "192.0.2.1".into(),
+            port: 443,
+            ..v1::Flow::default()
+        }];
+        let leader = async |mut request: v1::Hosts| {
+            let name = answer.map_err(|code| Status::new(code, "refused"))?;
+            request.hosts[0].names.push(name.into());
+            Ok(Response::new(request))
+        };
+        let found = HostNames::fetch_with(&flows, leader).await?;
+        Ok(found.of(&flows[0]).to_vec())
+    }
+
+    #[tokio::test]
+    async fn errors_are_reported_except_that_of_an_earlier_release() {
+        assert_eq!(names(Ok("a.example")).await.unwrap(), ["a.example"]);
+        assert!(names(Err(Code::Unimplemented)).await.unwrap().is_empty());
+        for code in [Code::Unavailable, Code::PermissionDenied, Code::Internal] {
+            let failure = names(Err(code)).await.unwrap_err();
+            assert!(
+                matches!(&failure, Failure::Server { status, .. } if status.code() == code),
+                "{failure}"
+            );
+        }
     }
 }

@@ -170,7 +170,7 @@ async fn find(session: &Session, selection: &Selection, for_map: bool) -> Result
         let answer = answer
             .map_err(Failure::server("querying the flows"))?
             .into_inner();
-        let hosts = HostNames::fetch(session, &answer.flows).await;
+        let hosts = HostNames::fetch(session, &answer.flows).await?;
         let rows = answer
             .flows
             .into_iter()
