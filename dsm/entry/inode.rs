@@ -35,8 +35,8 @@ pub(super) fn on_change(file: Dentry<'_>, change: u32, hook: &'static str) -> c_
 ///
 /// `file` is a hook's argument.
 unsafe fn on_attributes(file: *const bindings::dentry, hook: &'static str) -> c_int {
-    // SAFETY: by the caller's promise.
     on_change(
+        // SAFETY: by the caller's promise.
         unsafe { Dentry::from_raw(file) },
         bindings::DSM_CHANGE_ATTRIBUTES,
         hook,
@@ -51,8 +51,8 @@ unsafe fn on_creation(
     creation: Creation,
     hook: &'static str,
 ) -> c_int {
-    // SAFETY: by the caller's promise.
     errno(
+        // SAFETY: by the caller's promise.
         files::create(unsafe { Dentry::from_raw(name) }, creation, hook),
         EACCES,
     )

@@ -22,9 +22,15 @@ unsafe fn on_use(object: *const kern_ipc_perm, hook: &'static str) -> c_int {
     if object.is_null() {
         return 0;
     }
-    // SAFETY: by the caller's promise.
-    let user = unsafe { bindings::dsm_ipc_user(object) };
-    errno(shared::use_ipc(object as u64, user, hook), EACCES)
+    errno(
+        shared::use_ipc(
+            object as u64,
+            // SAFETY: by the caller's promise.
+            unsafe { bindings::dsm_ipc_user(object) },
+            hook,
+        ),
+        EACCES,
+    )
 }
 
 entries! {

@@ -64,8 +64,8 @@ impl<'a> Request<'a> {
     }
 
     fn payload(blob: &'a bindings::dsm_nl_blob) -> Option<&'a [u8]> {
-        // SAFETY: by the promise of `from_raw`, each blob of the request is null or an attribute's payload.
         (!blob.data.is_null())
+            // SAFETY: by the promise of `from_raw`, each blob of the request is null or an attribute's payload.
             .then(|| unsafe { core::slice::from_raw_parts(blob.data, blob.len as usize) })
     }
 

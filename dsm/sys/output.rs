@@ -98,8 +98,8 @@ impl<'a> Outgoing<'a> {
     /// The initial sequence number of its connection's peer, once that is known.
     pub(crate) fn peer_start(&self) -> Option<u32> {
         let mut start = 0;
-        // SAFETY: it is a TCP socket, which is locked while it sends.
         (self.sender() == Sender::Connected
+            // SAFETY: it is a TCP socket, which is locked while it sends.
             && unsafe { bindings::dsm_peer_start(self.0.sk, &mut start) })
         .then_some(start)
     }

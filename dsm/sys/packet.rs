@@ -173,8 +173,8 @@ impl<'a> Packet<'a> {
     /// Whether it leaves for such an address.
     #[inline]
     pub(crate) fn leaves_to_group(&self) -> bool {
-        // SAFETY: the packet lives by the constructors' promise.
         self.has_group_address()
+            // SAFETY: the packet lives by the constructors' promise.
             || self.is_ipv4() && unsafe { bindings::dsm_skb_has_group_route(self.skb) }
     }
 

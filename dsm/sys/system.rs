@@ -111,17 +111,16 @@ unsafe fn of_kernel_file(dentry: *const bindings::dentry) -> Part {
             machine::of_proc(names, || bindings::dsm_is_users_own_sysctl(dentry))
         }
     };
+    let opens_as_root = || {
+        // SAFETY: as above.
+        unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) }
+    };
     match if magic == machine::PROC {
         ptrmap::read(of_proc)
     } else {
         machine::of_file_system(magic)
     } {
-        // SAFETY: as above.
-        Part::Machine(_)
-            if !unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) } =>
-        {
-            Part::None
-        }
+        Part::Machine(_) if !opens_as_root() => Part::None,
         part => part,
     }
 }

@@ -665,8 +665,8 @@ impl<E: Sync, const BUCKETS: usize, const CACHE: usize> PtrMap<E, BUCKETS, CACHE
     /// A node of which only `next` is initialized.
     fn take_spare(&self) -> Option<*mut Node<E>> {
         let node = NonNull::new(self.spare.load(Ordering::Relaxed))?.as_ptr();
-        // SAFETY: `reserve` has allocated it, and has written this field.
         self.spare.store(
+            // SAFETY: `reserve` has allocated it, and has written this field.
             unsafe { (*node).next.load(Ordering::Relaxed) },
             Ordering::Relaxed,
         );
