@@ -1,4 +1,4 @@
-//! Applies committed Raft log entries: decides each command, stores its changes, and then updates the state in memory.
+//! Applies committed Raft log entries: decides each request, stores its changes, and then updates the state in memory.
 
 use std::sync::atomic::Ordering;
 
@@ -14,9 +14,9 @@ use super::policies::PolicyPayload;
 use crate::error::StoreError;
 use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
-use crate::state::{Change, Command, Rejection, receipts};
+use crate::state::{Change, Rejection, receipts};
+use crate::store::log::request::{Request, Update};
 use crate::store::log::types::{Answer, Entry, Proposal};
-use crate::store::schema::identities;
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
     ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, RETENTION, ROOTS, SERVERS,
@@ -25,6 +25,7 @@ use crate::store::schema::records::{
 use crate::store::schema::tables::{
     JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
 };
+use crate::store::schema::{identities, pools};
 
 impl Disk {
     /// Applies committed entries in log order.
@@ -50,15 +51,12 @@ impl Disk {
         if !entry.sealed.is_empty() {
             return Err(self.damaged("log", at.index, "the entry is sealed for an arbiter"));
         }
-        let (command, parts, rest) = match entry.payload {
-            EntryPayload::Normal(Proposal::Command {
-                command,
+        let (request, parts, rest) = match entry.payload {
+            EntryPayload::Normal(Proposal::Request {
+                request,
                 parts,
                 files,
-            }) => (command, parts, files),
-            EntryPayload::Normal(Proposal::Pools(request)) => {
-                return self.apply_to_pools(&request, &at, durability);
-            }
+            }) => (request, parts, files),
             EntryPayload::Blank => {
                 self.write(durability, |transaction| applied(transaction, &at))?;
                 return Ok(Answer::None);
@@ -89,54 +87,53 @@ impl Disk {
             self.write(durability, |transaction| applied(transaction, &at))?;
             return Ok(Answer::Incomplete);
         };
-        let command: Box<Command> = match command {
-            Some(command) => command,
+        let request: Request = match request {
+            Some(request) => request,
             None => record("log", at.index, &long)
                 .map_err(|damage| self.damaged(damage.table, damage.key, damage.fault))?,
         };
-        let decided = {
+        let (answer, update) = {
             let state = self.state.read();
             match state.policies().keys().next() {
                 // The policy delta's base version was dropped from the history, and some servers may have deleted its
                 // files.
-                Some(oldest) if files.has_base_before(*oldest) => Err(Rejection::Overtaken),
-                _ => state.decide(&command),
+                Some(oldest) if files.has_base_before(*oldest) => {
+                    (Answer::Command(Err(Rejection::Overtaken)), None)
+                }
+                _ => request.decide(&state),
             }
         };
-        // A rejected command raises the store's format version too, because the Raft log holds the command.
-        let format = command.format();
-        let changes = decided.as_ref().map_or(&[][..], |(_, changes)| changes);
+        // A rejected request raises the store's format version too, because the Raft log holds the request.
+        let format = request.format();
         self.write(durability, |transaction| {
             if format > self.format() {
                 raise_format(transaction, format)?;
             }
-            if parts > 0 && decided.is_ok() {
-                transaction.open_table(PARTS)?.retain(|_, _| false)?;
-            }
-            for change in changes {
-                persist(transaction, change, &files)?;
+            if let Some(update) = &update {
+                if parts > 0 {
+                    transaction.open_table(PARTS)?.retain(|_, _| false)?;
+                }
+                persist_update(transaction, update, &files)?;
             }
             applied(transaction, &at)
         })?;
         self.format.fetch_max(format, Ordering::Relaxed);
-        let (outcome, changes) = match decided {
-            Ok(decided) => decided,
-            Err(rejection) => return Ok(Answer::Command(Err(rejection))),
-        };
-        if changes.is_empty() {
-            return Ok(Answer::Command(Ok(outcome)));
+        let (changes, rows) = update.unwrap_or_default();
+        if changes.is_empty() && rows.is_empty() {
+            return Ok(answer);
         }
         self.keep(files.whole);
-        let concerns_managers = changes.iter().any(Change::concerns_managers);
+        let concerns_managers = changes.iter().any(|it| request.concerns_managers(it));
         {
             let mut state = self.state.write();
             changes.into_iter().for_each(|change| state.absorb(change));
+            rows.into_iter().for_each(|row| state.absorb_row(row));
         }
         self.notify(concerns_managers);
-        Ok(Answer::Command(Ok(outcome)))
+        Ok(answer)
     }
 
-    /// Reassembles a command's policy files, and the encoded command if it was too long for one entry; none if parts
+    /// Reassembles a request's policy files, and the encoded request if it was too long for one entry; none if parts
     /// are missing or cannot be decoded.
     fn files(
         &self,
@@ -196,6 +193,17 @@ impl Disk {
         })?;
         Ok(own)
     }
+}
+
+pub(super) fn persist_update(
+    transaction: &WriteTransaction,
+    (changes, rows): &Update,
+    files: &PolicyPayload,
+) -> Result<(), redb::Error> {
+    for change in changes {
+        persist(transaction, change, files)?;
+    }
+    rows.iter().try_for_each(|row| pools::put(transaction, row))
 }
 
 pub(super) fn persist(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use redb::{Database, Durability, WriteTransaction};
 
-use super::apply::persist;
+use super::apply::{persist, persist_update};
 use super::log::{lead_alone, put};
 use super::policies::PolicyPayload;
 use super::{Disk, begin, folder};
@@ -95,7 +95,11 @@ impl Disk {
                     for change in [Change::Servers(servers), entry].into_iter().chain(gap) {
                         persist(&transaction, &change, &PolicyPayload::default())?;
                     }
-                    super::pools::persist_all(&transaction, &state.restored_pools())?;
+                    persist_update(
+                        &transaction,
+                        &state.restored_pools(),
+                        &PolicyPayload::default(),
+                    )?;
                     lead_alone(&transaction, 1, id, server, 0)?;
                 }
             }

@@ -10,7 +10,6 @@ pub mod create;
 mod log;
 mod open;
 pub mod policies;
-mod pools;
 mod reader;
 mod snapshots;
 

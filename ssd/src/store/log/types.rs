@@ -8,8 +8,9 @@ use std::fmt;
 use openraft::entry::{FromAppData, RaftEntry, RaftPayload};
 use openraft::{EntryPayload, MessageSummary as _, RaftLogId};
 
+use super::request::Request;
+use crate::state::PoolRejection;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Command, PoolRejection, PoolRequest};
 use crate::store::snapshot::format::StateSnapshot;
 
 #[cfg(test)]
@@ -49,19 +50,17 @@ pub type StateMeta = openraft::SnapshotMeta<ServerId, Member>;
 /// The application data in a log entry.
 #[derive(Clone, Debug)]
 pub enum Proposal {
-    /// A command for the state machine.
-    Command {
-        /// The command; none if it is too long for one entry and is encoded with its files.
-        command: Option<Box<Command>>,
-        /// How many preceding [`Proposal::Part`]s hold the beginning of the command's files.
+    /// A request to the state machine.
+    Request {
+        /// The request; none if it is too long for one entry and is encoded with its files.
+        request: Option<Request>,
+        /// How many preceding [`Proposal::Part`]s hold the beginning of the request's files.
         parts: u32,
         /// The rest of the encoded [`peers::Files`](dsi_api::peers::Files), after the bytes in the preceding
         /// [`Proposal::Part`] entries.
         files: Vec<u8>,
     },
-    /// A request about a pool.
-    Pools(Box<PoolRequest>),
-    /// A piece of a command's files, if they are too long for one Raft log entry.
+    /// A piece of a request's files, if they are too long for one Raft log entry.
     Part {
         /// The part's index. Part 0 discards all earlier parts.
         number: u32,
@@ -73,13 +72,13 @@ pub enum Proposal {
 /// The result of applying a Raft log entry.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The applied log entry was not a command.
+    /// The applied log entry was not a request.
     None,
     /// The command's outcome, or why it was rejected.
     Command(Result<crate::state::Outcome, crate::state::Rejection>),
     /// Whether a request about a pool was accepted.
     Pools(Result<(), PoolRejection>),
-    /// Parts of the command's files are missing.
+    /// Parts of the request's files are missing.
     Incomplete,
 }
 

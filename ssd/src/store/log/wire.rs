@@ -10,6 +10,7 @@ use openraft::{EntryPayload, LeaderId};
 use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote};
 use crate::state::servers::Server;
 use crate::store::schema::records::decode;
+use crate::store::schema::tables::json;
 
 /// Why a peer message or a stored entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -151,12 +152,6 @@ pub fn state_meta(head: peers::InstallHead) -> Result<StateMeta, WireError> {
     })
 }
 
-/// What is encoded like a further variant of [`Command`](crate::state::Command), which an earlier release then refuses.
-#[derive(serde::Serialize, serde::Deserialize)]
-enum Other {
-    Pools(Box<crate::state::PoolRequest>),
-}
-
 /// Converts a Raft log entry to its protobuf message.
 pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
     let payload = match &entry.payload {
@@ -167,24 +162,15 @@ pub fn entry_to_wire(entry: &Entry) -> peers::Entry {
                 bytes: bytes.clone(),
             }))
         }
-        EntryPayload::Normal(Proposal::Command {
-            command,
+        EntryPayload::Normal(Proposal::Request {
+            request,
             parts,
             files,
         }) => Some(entry::Payload::Proposal(peers::Proposal {
-            command: command
-                .as_ref()
-                .map(crate::store::schema::tables::json)
-                .unwrap_or_default(),
+            command: request.as_ref().map(json).unwrap_or_default(),
             parts: *parts,
             files: files.clone(),
         })),
-        EntryPayload::Normal(Proposal::Pools(request)) => {
-            Some(entry::Payload::Proposal(peers::Proposal {
-                command: crate::store::schema::tables::json(&Other::Pools(request.clone())),
-                ..peers::Proposal::default()
-            }))
-        }
         EntryPayload::Membership(membership) => {
             Some(entry::Payload::Membership(members(membership)))
         }
@@ -203,16 +189,10 @@ pub fn entry_from_wire(entry: peers::Entry) -> Result<Entry, WireError> {
         Some(entry::Payload::Part(peers::Part { number, bytes })) => {
             EntryPayload::Normal(Proposal::Part { number, bytes })
         }
-        Some(entry::Payload::Proposal(proposal))
-            if proposal.command.starts_with(br#"{"Pools":"#) =>
-        {
-            let Other::Pools(request) = decode(&proposal.command)?;
-            EntryPayload::Normal(Proposal::Pools(request))
-        }
-        Some(entry::Payload::Proposal(proposal)) => EntryPayload::Normal(Proposal::Command {
-            command: match proposal.command.as_slice() {
+        Some(entry::Payload::Proposal(proposal)) => EntryPayload::Normal(Proposal::Request {
+            request: match proposal.command.as_slice() {
                 [] => None,
-                command => Some(decode(command)?),
+                request => Some(decode(request)?),
             },
             parts: proposal.parts,
             files: proposal.files,

@@ -35,6 +35,7 @@ use crate::store::disk::policies::PolicyPayload;
 use crate::store::interface::{
     NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store,
 };
+use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, Member, Proposal, Types};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
@@ -294,26 +295,20 @@ impl Drop for GroupStore {
 }
 
 impl GroupStore {
-    fn require_format(&self, format: u32) -> Result<(), StoreError> {
-        match format > self.format_in_use() && format > self.usable_format() {
-            true => Err(StoreError::OldServers { format }),
-            false => Ok(()),
+    /// Commits a request and its files, split into as many log entries as needed.
+    async fn commit(&self, request: Request, files: &PolicyPayload) -> Result<Answer, StoreError> {
+        let format = request.format();
+        if format > self.format_in_use() && format > self.usable_format() {
+            return Err(StoreError::OldServers { format });
         }
-    }
-
-    /// Commits a command and its files, split into as many log entries as needed.
-    async fn commit(
-        &self,
-        command: Command,
-        files: &PolicyPayload,
-    ) -> Result<Outcome, ProposeError> {
-        self.require_format(command.format())?;
         let mut files = files.to_wire();
-        let text = tables::json(&command);
-        let mut command = Some(Box::new(command));
-        if text.len() + files.encoded_len() > PIECE {
+        let text = tables::json(&request);
+        // Release 1.0.0 cannot decode a request about a pool that is encoded with the files.
+        let can_split = !matches!(request, Request::Pools(_));
+        let mut request = Some(request);
+        if can_split && text.len() + files.encoded_len() > PIECE {
             files.command = text;
-            command = None;
+            request = None;
         }
         let mut files = files.encode_to_vec();
         let mut parts = 0;
@@ -337,19 +332,26 @@ impl GroupStore {
             }
             files = rest;
         }
-        let proposal = Proposal::Command {
-            command,
+        let proposal = Proposal::Request {
+            request,
             parts,
             files,
         };
         let answer = self.write(proposal).await?.await?;
         drop(in_order);
-        match answer {
+        Ok(answer)
+    }
+
+    async fn commit_command(
+        &self,
+        command: Command,
+        files: &PolicyPayload,
+    ) -> Result<Outcome, ProposeError> {
+        let request = Request::Command(Box::new(command));
+        match self.commit(request, files).await? {
             Answer::Command(outcome) => Ok(outcome?),
             // Parts of the command's files are missing, because the leader changed while they were written.
-            Answer::Incomplete | Answer::None | Answer::Pools(_) => {
-                Err(StoreError::NotLeading { leader: None }.into())
-            }
+            _ => Err(StoreError::NotLeading { leader: None }.into()),
         }
     }
 }
@@ -360,12 +362,8 @@ impl Store for GroupStore {
         &self,
         request: PoolRequest,
     ) -> Result<Result<(), PoolRejection>, StoreError> {
-        self.require_format(format::POOLS)?;
-        match self
-            .write(Proposal::Pools(Box::new(request)))
-            .await?
-            .await?
-        {
+        let request = Request::Pools(Box::new(request));
+        match self.commit(request, &PolicyPayload::default()).await? {
             Answer::Pools(decided) => Ok(decided),
             _ => Err(StoreError::NotLeading { leader: None }),
         }
@@ -377,7 +375,9 @@ impl Store for GroupStore {
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError> {
         let Some(files) = files else {
-            return self.commit(command, &PolicyPayload::default()).await;
+            return self
+                .commit_command(command, &PolicyPayload::default())
+                .await;
         };
         let whole = PolicyPayload::by(&command, &files);
         match whole.as_deltas(files.deltas) {
@@ -386,11 +386,11 @@ impl Store for GroupStore {
                 // The commit wakes the policy's readers. Block them, or they would rebuild the policy from its deltas
                 // before it is cached.
                 let _readers_wait = self.reading.lock().await;
-                let outcome = self.commit(command, &deltas).await?;
+                let outcome = self.commit_command(command, &deltas).await?;
                 self.disk.keep(whole.whole);
                 Ok(outcome)
             }
-            _ => self.commit(command, &whole).await,
+            _ => self.commit_command(command, &whole).await,
         }
     }
 

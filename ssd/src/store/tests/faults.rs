@@ -27,6 +27,7 @@ use super::runtime::{simulate, sleep};
 use crate::state::servers::ServerId;
 use crate::state::{Command, Outcome, State};
 use crate::store::disk::policies::PolicyPayload;
+use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, LogId, Proposal};
 
 /// The arbiter's id, in groups that have one.
@@ -128,10 +129,14 @@ impl Net {
     }
 
     async fn commit(&self, command: Command, files: Vec<u8>) -> RequestOutcome<Answer> {
-        let (command, parts) = (Some(Box::new(command)), 0);
-        self.write_entry(Proposal::Command {
-            command,
-            parts,
+        self.request(Request::Command(Box::new(command)), files)
+            .await
+    }
+
+    async fn request(&self, request: Request, files: Vec<u8>) -> RequestOutcome<Answer> {
+        self.write_entry(Proposal::Request {
+            request: Some(request),
+            parts: 0,
             files,
         })
         .await

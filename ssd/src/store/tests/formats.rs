@@ -1,17 +1,85 @@
 //! A store format is used only when all servers support it, and a server stops at data that it cannot decode.
 
 use dsi_api::peers::{self, peers_server::Peers as _};
+use openraft::EntryPayload;
 use redb::Durability;
 
 use super::durability::{add_server, create, open, received, sent, token, with_row};
 use crate::error::StoreError;
-use crate::state::Command;
-use crate::state::format::{BASE, NETWORK, NEWEST, RECEIPTS};
+use crate::state::format::{BASE, NETWORK, NEWEST, POOLS, RECEIPTS};
 use crate::state::journal::Act;
 use crate::state::network::NetworkCommand;
+use crate::state::pools::PoolCommand;
+use crate::state::{Command, PoolRejection, PoolRequest};
 use crate::store::disk::Disk;
+use crate::store::log::request::Request;
+use crate::store::log::types::Proposal;
+use crate::store::log::wire;
 use crate::store::schema::tables::{json, put_format};
+use crate::store::snapshot::format::PIECE;
 use crate::store::{CallingServer, ImageError, PeersService, ProposeError, Standing, Store as _};
+
+fn remove_pool(name: &str) -> PoolRequest {
+    PoolRequest {
+        act: Act::default(),
+        takes: None,
+        command: PoolCommand::Remove(name.to_owned()),
+    }
+}
+
+/// The JSON of `remove_pool("web")`.
+const REMOVE_POOL: &str =
+    r#"{"Pools":{"act":{"unix_ms":0,"by":"","does":""},"takes":null,"command":{"Remove":"web"}}}"#;
+
+#[test]
+fn requests_keep_their_released_encoding() {
+    let command = |command| Request::Command(Box::new(command));
+    for (request, text) in [
+        (command(Command::Nothing), r#""Nothing""#),
+        (
+            command(Command::RemoveNode { name: "a".into() }),
+            r#"{"RemoveNode":{"name":"a"}}"#,
+        ),
+        (
+            command(Command::KeysTakenBy([(7, (2, 1))].into())),
+            r#"{"KeysTakenBy":{"7":[2,1]}}"#,
+        ),
+        (Request::Pools(Box::new(remove_pool("web"))), REMOVE_POOL),
+    ] {
+        let stored = peers::Entry {
+            at: Some(peers::Position::default()),
+            payload: Some(peers::entry::Payload::Proposal(peers::Proposal {
+                command: text.into(),
+                ..Default::default()
+            })),
+            sealed: Vec::new(),
+        };
+        let entry = wire::entry_from_wire(stored.clone()).unwrap();
+        assert_eq!(wire::entry_to_wire(&entry), stored, "{text}");
+        let EntryPayload::Normal(Proposal::Request { request: found, .. }) = entry.payload else {
+            panic!("{entry:?}");
+        };
+        assert_eq!(found, Some(request));
+    }
+}
+
+#[tokio::test]
+async fn long_request_about_a_pool_stays_in_one_entry() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    create(&path).unwrap();
+    let store = open(&path).await.unwrap();
+    let name = "a".repeat(2 * PIECE);
+    let answer = store.propose_pools(remove_pool(&name)).await.unwrap();
+    assert!(matches!(answer, Err(PoolRejection::NoSuchPool(_))));
+    assert_eq!(store.format_in_use(), POOLS);
+    let last = store.disk.entries(.., false).unwrap().pop().unwrap();
+    let whole = peers::entry::Payload::Proposal(peers::Proposal {
+        command: REMOVE_POOL.replace("web", &name).into(),
+        ..Default::default()
+    });
+    assert!(wire::entry_to_wire(&last).payload == Some(whole));
+}
 
 #[tokio::test]
 async fn command_is_refused_until_every_server_supports_its_format() {
@@ -61,7 +129,18 @@ async fn server_stops_at_an_unknown_command_or_field() {
     let known = String::from_utf8(json(&known)).unwrap();
     let field = known.replace(r#""again":"#, r#""future":1,"again":"#);
     let variant = known.replace("CreateToken", "future");
-    for (command, stops) in [(known, false), (field, true), (variant, true)] {
+    for (command, stops) in [
+        (known, false),
+        (field, true),
+        (variant, true),
+        (REMOVE_POOL.to_owned(), false),
+        (
+            REMOVE_POOL.replace(r#""takes":"#, r#""future":1,"takes":"#),
+            true,
+        ),
+        (REMOVE_POOL.replace("Remove", "future"), true),
+        (REMOVE_POOL.replace("Pools", "future"), true),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store.redb");
         create(&path).unwrap();
@@ -80,7 +159,7 @@ async fn server_stops_at_an_unknown_command_or_field() {
                 server,
                 committed: true,
             }),
-            previous: Some(crate::store::log::wire::position(&last)),
+            previous: Some(wire::position(&last)),
             committed: None,
             entries: vec![peers::Entry {
                 at: Some(peers::Position {

@@ -13,6 +13,7 @@ use crate::state::journal::Act;
 use crate::state::{Command, NodeSecret, Rejection};
 use crate::store::disk::Disk;
 use crate::store::disk::policies::{LONG_CHAIN, PolicyPayload};
+use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, Entry, LogId, Proposal};
 use crate::store::{NewFiles, PolicyFiles, ProposeError, Store as _};
 
@@ -76,11 +77,11 @@ fn apply(disk: &Disk, commands: Vec<Command>) {
         signature: vec![3; 300],
     });
     let entries = (next..).zip(commands).map(|(index, command)| {
-        let proposal = Proposal::Command {
+        let proposal = Proposal::Request {
             files: PolicyPayload::by(&command, &files)
                 .to_wire()
                 .encode_to_vec(),
-            command: Some(Box::new(command)),
+            request: Some(Request::Command(Box::new(command))),
             parts: 0,
         };
         Entry::new(

@@ -9,7 +9,8 @@ use crate::state::certificates::Certificate;
 use crate::state::journal::Act;
 use crate::state::pools::{Joiner, PoolCommand, PoolToken, Settings};
 use crate::state::{Command, NodeSecret, PoolRequest, SnId, State};
-use crate::store::log::types::{Answer, Proposal};
+use crate::store::log::request::Request;
+use crate::store::log::types::Answer;
 use crate::store::tests::linearizability::RequestOutcome;
 
 /// The machines whose join was acknowledged, and that have not tried to leave.
@@ -19,7 +20,7 @@ pub(super) struct Fleet {
     requests: u32,
 }
 
-enum Request {
+enum Step {
     Pool(PoolCommand),
     Other(Box<Command>),
 }
@@ -37,8 +38,8 @@ impl Fleet {
             };
             self.requests += 1;
             let command = match self.next(&state) {
-                Request::Pool(command) => command,
-                Request::Other(command) => {
+                Step::Pool(command) => command,
+                Step::Other(command) => {
                     net.commit(*command, Vec::new()).await;
                     continue;
                 }
@@ -52,7 +53,9 @@ impl Fleet {
                 takes: None,
                 command: command.clone(),
             };
-            let answer = net.write_entry(Proposal::Pools(Box::new(request))).await;
+            let answer = net
+                .request(Request::Pools(Box::new(request)), Vec::new())
+                .await;
             if let (PoolCommand::Join(joiner), RequestOutcome::Done(Answer::Pools(Ok(())))) =
                 (command, answer)
             {
@@ -65,7 +68,7 @@ impl Fleet {
         }
     }
 
-    fn next(&mut self, state: &State) -> Request {
+    fn next(&mut self, state: &State) -> Step {
         let (web, (name, key)) = ("web".to_owned(), ("anna".to_owned(), "key".to_owned()));
         let Some(pool) = state.pools().by_name.get(&web) else {
             let settings = Settings {
@@ -73,7 +76,7 @@ impl Fleet {
                 leave_at_shutdown: true,
                 remove_after_seconds: None,
             };
-            return Request::Pool(PoolCommand::Create(web, settings));
+            return Step::Pool(PoolCommand::Create(web, settings));
         };
         if *state.administrators() == Default::default() {
             let found = AdministratorsCommand::Found {
@@ -81,10 +84,10 @@ impl Fleet {
                 key,
                 now_unix_ms: 0,
             };
-            return Request::Other(Command::Administrators(found).into());
+            return Step::Other(Command::Administrators(found).into());
         }
         if state.pools().tokens.is_empty() {
-            return Request::Pool(PoolCommand::CreateToken(PoolToken {
+            return Step::Pool(PoolCommand::CreateToken(PoolToken {
                 pool: web,
                 hash: [1; 32],
                 expires_unix_ms: i64::MAX,
@@ -97,7 +100,7 @@ impl Fleet {
             }));
         }
         if let Some(snid) = state.free_snids(pool).next() {
-            return Request::Pool(PoolCommand::Join(Box::new(Joiner {
+            return Step::Pool(PoolCommand::Join(Box::new(Joiner {
                 name: format!("web-{}", self.requests),
                 hash: [1; 32],
                 snid,
@@ -115,17 +118,17 @@ impl Fleet {
         let (epochs, snids) = (state.key_epochs(), || state.nodes().keys().copied());
         let Some(retired) = &pool.retired else {
             if state.should_retire(pool) {
-                return Request::Pool(PoolCommand::Retire(web));
+                return Step::Pool(PoolCommand::Retire(web));
             }
             let snid = 1000 + self.requests % 2;
             self.members.remove(&snid);
-            return Request::Pool(PoolCommand::Depart(
+            return Step::Pool(PoolCommand::Depart(
                 snid,
                 state.pools().holders[&snid].certified,
             ));
         };
         let newest = epochs.next.unwrap_or(epochs.active);
-        Request::Other(Box::new(match epochs.next {
+        Step::Other(Box::new(match epochs.next {
             Some(epoch) => Command::ActivateKeys { epoch },
             _ if !state.delaying(retired).is_empty() => {
                 Command::KeysTakenBy(snids().map(|it| (it, (newest, newest))).collect())
@@ -137,7 +140,7 @@ impl Fleet {
                     force: false,
                 }
             }
-            _ => return Request::Pool(PoolCommand::Release(web)),
+            _ => return Step::Pool(PoolCommand::Release(web)),
         }))
     }
 
