@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use dsi_api::v1::history_record::Body;
 use dsi_api::v1::{Alarm, AuditEvent, Container, Flow, FlowVerdict, ProcessContext};
-use dsi_engine::ScId;
+use dsi_engine::{AuditClass, ScId};
 use dsp_schema::text::escape_unprintable;
 use serde_json::{Value, json};
 
@@ -313,7 +313,7 @@ fn denial(event: &AuditEvent, names: &BatchNames) -> Event {
     };
     let [source, target] = ends.map(|end| end.describe());
     let mut parties = format!("from {source} to {target}");
-    if event.class == dsi_engine::files::CLASS.1 {
+    if event.class == AuditClass::File.name() {
         // The target of an event about a file is its owner, and 0 if it has none.
         let path = (!event.path.is_empty()).then(|| format!("of {} ", event.path));
         let owner = (event.tscid != 0).then(|| format!(", owned by {target}"));

@@ -9,6 +9,7 @@ use std::{
 
 use dsi_advisor::time::now;
 use dsi_api::v1::{self, FlowVerdict};
+use dsi_engine::AuditClass;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -264,7 +265,7 @@ fn event(event: &v1::AuditEvent) -> Value {
     // An event about an arriving packet names no caller, because the running process is unrelated to the packet.
     let caller = (event.pid != 0 && event.hook != "socket_sock_rcv_skb")
         .then(|| json!({ "pid": event.pid, "comm": event.comm }));
-    let is_unowned_file = event.class == dsi_engine::files::CLASS.1 && event.tscid == 0;
+    let is_unowned_file = event.class == AuditClass::File.name() && event.tscid == 0;
     json!({
         "id": event.id,
         "time": event.time_unix_ns / 1_000_000,

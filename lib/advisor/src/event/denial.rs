@@ -3,7 +3,7 @@
 //! of the kernel log. Processes choose its strings, so display them only through [`replace_unprintable`].
 
 use dsi_api::v1;
-use dsi_engine::{Phase, Reason, ScId, SnId};
+use dsi_engine::{AuditClass, Phase, Reason, ScId, SnId};
 use dsp_schema::analysis::Within;
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +133,7 @@ impl Denial {
 
     /// Whether the event is about a file or a System V object. Its target is then the owner, or 0 if there is none.
     pub fn is_file(&self) -> bool {
-        self.class == dsi_engine::files::CLASS.1
+        self.class == AuditClass::File.name()
     }
 
     /// The kind of object that [`Self::path`] names.

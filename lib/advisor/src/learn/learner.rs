@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsi_engine::{ScId, files::CLASS};
+use dsi_engine::{AuditClass, ScId};
 use dsp_schema::analysis::{
     Addition, Compiled, Describer, End, Grant, Obstacle, Operation, ProposalError, Question, When,
     Within,
@@ -110,7 +110,7 @@ impl<'p> Learner<'p> {
             self.account.enforced += 1;
             return;
         }
-        if refusal.class == CLASS.1 {
+        if refusal.class == AuditClass::File.name() {
             return match self.files.take(refusal, self.policy) {
                 Ok(is_allowed) => self.account.allowed += u64::from(is_allowed),
                 Err(why) => self.leave_out(self.what(refusal), why.to_owned(), 1),
