@@ -14,11 +14,13 @@ fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
     import(&[File { name, bytes }], options)
 }
 
-/// Compiles an imported document, which must have no warnings.
+/// Compiles an imported document. Its only warning may be that it has no file mode, which NetworkPolicy cannot express.
 fn compile(imported: &Imported) -> Compiled {
     let bytes = imported.document.as_bytes();
     let document = dsp_schema::Policy::parse("out.xml", bytes).unwrap();
-    if let Some(warnings) = document.warnings("out.xml", bytes, 0) {
+    if let Some(warnings) = document.warnings("out.xml", bytes, 0)
+        && warnings.reports().any(|it| it.code != "files-open")
+    {
         panic!("{warnings}\n{}", imported.document);
     }
     Compiled::of(document).unwrap()
