@@ -1,39 +1,89 @@
-//! Data that release 6877ec8 wrote can be opened without loss. `ssd/tests/released/` describes that data.
+//! Data that earlier releases wrote can be opened without loss. `ssd/tests/released/` describes that data.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
-use dsi_api::v1::PolicyBundle;
+use dsi_api::audit_level::Level;
+use dsi_api::peers;
+use dsi_api::v1::{PolicyBundle, history_record::Body};
 use dsi_bundle::policy::{verify, verify_former};
 use dsi_bundle::signers::Signers;
 use dsi_transport::profile::Profile;
+use prost::Message as _;
+use redb::{Database, ReadableDatabase as _, ReadableTable as _};
 use smd::store::directory::Directory;
 use tempfile::TempDir;
+use uuid::Uuid;
 
 use super::durability::{open, token};
+use crate::clock::Clock;
+use crate::history::{self, History, HistoryLimits, Position};
 use crate::identity::ca::Ca;
 use crate::ops::backup::restore;
-use crate::state::{format, journal};
-use crate::store::{GroupStore, Store as _};
+use crate::state::{State, format, journal};
+use crate::store::Store as _;
+use crate::store::log::wire;
+use crate::store::schema::tables::LOG;
 
-fn unpack() -> TempDir {
+/// What the archive of a release holds.
+struct Release {
+    commit: &'static str,
+    store_format: u32,
+    nodes: &'static [&'static str],
+    /// The image format of each policy, from version 1 on. The last two are a policy that awaits confirmation and its
+    /// rollback policy.
+    image_formats: &'static [u32],
+}
+
+const FIRST: Release = Release {
+    commit: "6877ec8",
+    store_format: format::DELTAS,
+    nodes: &["munster", "colby"],
+    image_formats: &[3, 3, 3, 3],
+};
+
+const SECOND: Release = Release {
+    commit: "818d80aa",
+    store_format: format::KEY_REPORTS,
+    nodes: &["munster", "colby"],
+    image_formats: &[3, 3, 6, 7, 9, 8, 8, 8],
+};
+
+const THIRD: Release = Release {
+    commit: "2c4366c8",
+    store_format: format::POOLS,
+    nodes: &["munster", "colby", "web-1"],
+    image_formats: &[3, 3, 6, 7, 9, 8, 10, 10, 10, 10],
+};
+
+const RELEASES: [Release; 3] = [FIRST, SECOND, THIRD];
+
+impl Release {
+    fn newest_policy(&self) -> u64 {
+        self.image_formats.len() as u64
+    }
+}
+
+fn unpack(release: &Release) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/6877ec8.tar.gz");
+    let (package, commit) = (env!("CARGO_MANIFEST_DIR"), release.commit);
+    let archive = format!("{package}/tests/released/{commit}.tar.gz");
     let mut tar = Command::new("tar");
-    tar.args(["-xzpf", archive]).current_dir(&directory);
+    tar.args(["-xzpf", &archive]).current_dir(&directory);
     assert!(tar.status().unwrap().success());
     directory
 }
 
-/// Checks a server directory, and returns its store and the journal entries that follow the exported ones.
-async fn check_server(root: &Path, name: &str) -> (GroupStore, Vec<String>) {
+/// Checks a server directory, and returns the journal entries that follow the exported ones.
+async fn check_server(release: &Release, root: &Path, name: &str) -> Vec<String> {
     Ca::read(&root.join(name)).unwrap();
     let store = open(&root.join(name).join("store.redb")).await.unwrap();
-    assert_eq!(store.format_in_use(), format::DELTAS);
+    assert_eq!(store.format_in_use(), release.store_format);
     let state = store.state().clone();
     let names: Vec<_> = state.nodes().values().map(|node| &node.name).collect();
-    assert_eq!(names, ["munster", "colby"]);
+    assert_eq!(names, release.nodes);
     assert!(state.nodes().values().all(|node| node.takes(2)));
     assert_eq!(
         (state.key_epochs().active, state.token("brie").unwrap().snid),
@@ -45,11 +95,17 @@ async fn check_server(root: &Path, name: &str) -> (GroupStore, Vec<String>) {
             state.signers().list().len(),
             state.pending().unwrap().way_back
         ),
-        (2, 4)
+        (2, release.newest_policy())
     );
-    assert!(state.policies().keys().copied().eq(1..=4));
+    assert!(
+        state
+            .policies()
+            .keys()
+            .copied()
+            .eq(1..=release.newest_policy())
+    );
     assert!(store.policy_delta(2).await.unwrap().is_some());
-    for version in 1..=4 {
+    for (version, image_format) in (1..).zip(release.image_formats) {
         let files = store.policy_files(version).await.unwrap().unwrap();
         let bundle = PolicyBundle {
             version,
@@ -57,7 +113,18 @@ async fn check_server(root: &Path, name: &str) -> (GroupStore, Vec<String>) {
             source: files.source.clone(),
             signature: files.signature.clone(),
         };
-        verify_former(bundle, state.signers(), state.cluster().uuid).unwrap();
+        let policy = verify_former(bundle, state.signers(), state.cluster().uuid).unwrap();
+        assert_eq!(
+            policy.image().meta().format(),
+            *image_format,
+            "policy {version}"
+        );
+    }
+    if release.store_format >= format::KEY_REPORTS {
+        check_settings_and_identities(&state);
+    }
+    if release.store_format >= format::POOLS {
+        check_pool(&state);
     }
     let lines = store.journal(1, 100).await.unwrap().into_iter();
     let mut lines: Vec<_> = lines.map(|line| line.text).collect();
@@ -66,34 +133,127 @@ async fn check_server(root: &Path, name: &str) -> (GroupStore, Vec<String>) {
     let later = lines.split_off(exported.lines().count());
     assert!(exported.lines().eq(&lines));
     store.propose(token("gouda"), None).await.unwrap();
-    (store, later)
+    later
 }
 
-#[tokio::test]
-async fn store_backup_and_journal_open() {
-    let directory = unpack();
-    let root = directory.path();
-    let (store, later) = check_server(root, "server").await;
-    assert!(later.is_empty(), "{later:?}");
-    assert!(
-        store.disk.entries(.., false).unwrap().len() > 10,
-        "the log is readable"
+/// Checks what the store formats 4 to 7 have added.
+fn check_settings_and_identities(state: &State) {
+    let accepted = &state.network().unwrap().accepted;
+    assert!(accepted.contains(&"198.51.100.0/24".parse().unwrap()));
+    let levels = Vec::from_iter(state.audit_levels().map(|it| (it.snid, it.scid, it.level)));
+    assert_eq!(levels, [(Some(1), Some(10), Level::Connections)]);
+    let identities = state.identities();
+    assert_eq!(identities.zones[&10].name, "web");
+    assert!(!identities.holders[&1].cas.is_empty());
+    assert_eq!(state.retention(), Some(20));
+    assert!(state.has_receipt(Uuid::from_u128(7)));
+}
+
+fn check_pool(state: &State) {
+    let pools = state.pools();
+    assert_eq!(pools.by_name["web"].settings.snids, 100..=109);
+    let holder = &pools.holders[&100];
+    assert_eq!(
+        (&*holder.name, pools.tokens[&holder.token].uses),
+        ("web-1", 1)
     );
+}
+
+async fn check_store_backup_and_journal(release: &Release) {
+    let directory = unpack(release);
+    let root = directory.path();
+    let later = check_server(release, root, "server").await;
+    assert!(later.is_empty(), "{later:?}");
 
     let address = "a.example".parse().unwrap();
     restore(&root.join("restored"), &root.join("backup"), &address, true)
         .await
         .unwrap();
-    let (_, later) = check_server(root, "restored").await;
+    let later = check_server(release, root, "restored").await;
     assert!(
         matches!(&later[..], [entry] if entry.contains(r#""does":"Restore""#)),
         "{later:?}"
     );
 }
 
+#[tokio::test]
+async fn store_backup_and_journal_of_6877ec8_open() {
+    check_store_backup_and_journal(&FIRST).await;
+}
+
+#[tokio::test]
+async fn store_backup_and_journal_of_818d80aa_open() {
+    check_store_backup_and_journal(&SECOND).await;
+}
+
+#[tokio::test]
+async fn store_backup_and_journal_of_2c4366c8_open() {
+    check_store_backup_and_journal(&THIRD).await;
+}
+
+#[test]
+fn log_entries_are_encoded_as_the_releases_wrote_them() {
+    for release in &RELEASES {
+        let directory = unpack(release);
+        let database = Database::open(directory.path().join("server/store.redb")).unwrap();
+        let log = database.begin_read().unwrap().open_table(LOG).unwrap();
+        let entries = Vec::from_iter(log.iter().unwrap().map(Result::unwrap));
+        assert!(entries.len() > 10, "{}", release.commit);
+        for (index, stored) in entries {
+            let entry = wire::entry_from_wire(peers::Entry::decode(stored.value()).unwrap());
+            let encoded = wire::entry_to_wire(&entry.unwrap()).encode_to_vec();
+            assert!(
+                encoded == stored.value(),
+                "entry {} of {}",
+                index.value(),
+                release.commit
+            );
+        }
+    }
+}
+
+#[test]
+fn history_opens() {
+    for release in [&SECOND, &THIRD] {
+        let directory = unpack(release);
+        let server = directory.path().join("server");
+        // The records would expire by the system's clock.
+        let written = fs::metadata(server.join(history::FILE))
+            .unwrap()
+            .modified()
+            .unwrap();
+        let clock = Clock::new(move || written);
+        let history = History::start(&server, HistoryLimits::default(), clock, Arc::default());
+        let records = history.read(&Position::default(), 1000).unwrap().records;
+        let has = |is_it: fn(&Body) -> bool| {
+            records
+                .iter()
+                .filter_map(|(_, it)| it.body.as_ref())
+                .any(is_it)
+        };
+        assert!(
+            has(|it| matches!(it, Body::Event(it) if (it.pid, it.target_port) == (42, 9001))),
+            "{records:?}"
+        );
+        assert!(
+            has(|it| matches!(it, Body::Flow(it) if (it.port, it.count) == (5432, 3))),
+            "{records:?}"
+        );
+        let alarms = history.alarms().unwrap();
+        assert!(
+            alarms.iter().any(|it| it.kind == "module-lost"),
+            "{alarms:?}"
+        );
+    }
+}
+
 #[test]
 fn profile_and_node_directory_open() {
-    let directory = unpack();
+    RELEASES.iter().for_each(check_profile_and_node_directory);
+}
+
+fn check_profile_and_node_directory(release: &Release) {
+    let directory = unpack(release);
     let profile = Profile::load(&directory.path().join("admin")).unwrap();
     let read = |name: &str| fs::read(directory.path().join("admin").join(name)).unwrap();
     let key = String::from_utf8(read("signer.key")).unwrap();
@@ -109,9 +269,12 @@ fn profile_and_node_directory_open() {
     let changes = node.signers().unwrap().unwrap().changes;
     let signers = Signers::follow(identity.anchor_der, cluster, changes).unwrap();
     let policy = verify(node.policy().unwrap().unwrap(), &signers, cluster).unwrap();
-    assert_eq!((policy.version(), signers.version()), (3, 1));
+    assert_eq!(
+        (policy.version(), signers.version()),
+        (release.newest_policy() - 1, 1)
+    );
     assert!(node.trial().unwrap().is_some());
     let peers = node.peers().unwrap().unwrap();
-    assert_eq!(peers.map.as_ref().unwrap().nodes.len(), 2);
+    assert_eq!(peers.map.as_ref().unwrap().nodes.len(), release.nodes.len());
     assert!(peers.keys.iter().any(|keys| keys.epoch == 2));
 }
