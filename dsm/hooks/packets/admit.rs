@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The short path, which accepts a new flow if its label verifies and the verdict table has a
-//! permit for its service. It never denies: all other packets go on to [`super::incoming`].
-//! Softirq; RCU is held.
+//! Accepts a labelled packet without evaluating the policy, if its MAC is valid and a cached
+//! verdict allows its zone to reach the service. This code never denies: all other packets go on to
+//! the full check in [`super::incoming`]. Softirq; RCU is held.
 //!
 //! IPv4 and IPv6 each get their own copy of this code, so that header offsets are constants. For
 //! speed, the headers are never passed by reference to a function that is not inlined.
@@ -38,8 +38,9 @@ fn parse_labelled<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Heade
     ))
 }
 
-/// Accepts a labelled TCP segment of `len` bytes, or returns `None` to leave it to the general
-/// path. `is_opening` means that the connection has a socket, but has not finished its handshake.
+/// Accepts a labelled TCP segment of `len` bytes by a cached verdict, or returns `None` if the
+/// segment needs the full policy check. `is_opening` means that the connection has a socket, but
+/// has not finished its handshake.
 #[inline(always)]
 pub(crate) fn accept_segment<const IPV4: bool>(
     sock: SockRef<'_>,
@@ -111,8 +112,9 @@ pub(crate) fn accept_segment<const IPV4: bool>(
     Some(())
 }
 
-/// Accepts a labelled datagram, or returns `Known::Not` to leave it to the general path. `flow` is
-/// the flow table's candidate entry for the sender.
+/// Accepts a labelled datagram by a cached verdict, or returns `Known::Not` if the datagram needs
+/// the full policy check. `flow` is the result of looking the sender up in the table of UDP peers,
+/// and may belong to another peer.
 #[inline(never)]
 pub(super) fn accept_datagram<const IPV4: bool, const LEN: usize>(
     udp: &Udp,
@@ -167,8 +169,8 @@ fn try_accept_datagram<const IPV4: bool>(
     Some(())
 }
 
-/// Records an allowed, labelled segment in its connection's state. Fails if the connection has
-/// another peer. The verdict is cached for `generation`, unless that is 0.
+/// Updates a TCP connection's state for an allowed, labelled segment. Fails if the label names a
+/// sender other than the connection's known peer. Caches the verdict unless `generation` is 0.
 #[inline(always)]
 pub(super) fn record_labelled_segment(
     stream: Option<Stream<'_>>,
@@ -178,8 +180,8 @@ pub(super) fn record_labelled_segment(
     generation: u64,
 ) -> Result<(), OtherPeer> {
     if is_listening {
-        // The kernel creates the connection's socket from this segment, and no other labelled
-        // segment may follow. Save the label for that socket.
+        // Save the label of the handshake's final ACK. The kernel creates the connection's socket
+        // from that ACK, and the new socket needs the label because later segments may have none.
         if let (
             engine::Start {
                 sender,
@@ -205,7 +207,8 @@ pub(super) fn record_labelled_segment(
     Ok(())
 }
 
-/// Logs a packet that passes only because of permissive mode or a staged rule.
+/// Logs a packet that is accepted, but would be denied if the policy were enforcing or if its
+/// audit-only rule changes (`stage="audit"`) took effect.
 #[inline(never)]
 fn log_tolerated<const IPV4: bool>(
     permit: Permit,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Decides whether an outgoing TCP or UDP packet may leave, and with which label. This is the
-//! general path of the module's LOCAL_OUT hook, which runs after all others.
+//! Decides whether an outgoing TCP or UDP packet may leave, and with which label. The module's
+//! LOCAL_OUT hook, which runs after all other LOCAL_OUT hooks, calls this code for the packets that
+//! its fast paths cannot handle.
 //!
 //! Process context for most datagrams, softirq for most of TCP; RCU is held; must not sleep. Labels
 //! do not depend on the policy: a node labels its packets as soon as it has keys.
@@ -51,8 +52,9 @@ pub(super) struct Leaving<'a, 'hook> {
 }
 
 impl Leaving<'_, '_> {
-    /// Returns the source port that rules match, if IPVS or a proxy makes the packet show another
-    /// one. Otherwise returns 0.
+    /// Returns the source port that policy rules match, if it differs from the port in the packet's
+    /// header. The two differ if IPVS has rewritten the header, or if the socket is a proxy for
+    /// another port. Returns 0 if they are equal.
     #[inline(always)]
     fn hidden_port(&self, sock: SockRef<'_>, socket: Option<&Socket>) -> u16 {
         let shown = self.packet.source().1;
@@ -112,13 +114,14 @@ pub(super) fn check_outgoing(
         (Some(tcp), _, TCP) => check_segment(tcp, leaving, port, generation, held),
         (_, Some(udp), UDP) => check_datagram(udp, packet, port, generation, held),
         (_, None, UDP) if is_udp => label_untracked_datagram(packet, (owner, port), held),
-        // A tunnel's outer packet is labelled as the zone that sent the inner one.
+        // Label any other packet, such as a tunnel's outer packet, with the zone that owns the
+        // sending socket. For a tunnel, that is the socket that sent the inner packet.
         _ => label_stateless(packet, (owner, port), held),
     }
 }
 
-/// Leaves an exempt socket's packet unlabelled, unless it is a probe with which the manager tests
-/// whether labels reach a node.
+/// Chooses the label for a socket whose packets are normally unlabelled, such as the manager's.
+/// Only a probe gets a label: the manager sends probes to test whether labels reach another node.
 #[inline(always)]
 fn label_if_probe(leaving: &Leaving<'_, '_>, owner: ScId, held: &Held<'_>) -> Departure {
     if owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE {
@@ -128,8 +131,9 @@ fn label_if_probe(leaving: &Leaving<'_, '_>, owner: ScId, held: &Held<'_>) -> De
     }
 }
 
-/// Whether an outgoing packet is dropped whatever the rules say: its socket's state is lost, it is
-/// source-routed, or it has forbidden IPv6 extension headers.
+/// Whether an outgoing packet must be dropped regardless of the policy's rules. The reasons are
+/// source routing, forbidden IPv6 extension headers, and a failure to allocate the module's state
+/// for the sending socket.
 #[inline(always)]
 fn is_invalid(
     sock: SockRef<'_>,
@@ -144,7 +148,8 @@ fn is_invalid(
         || leaving.has_forbidden_headers()
 }
 
-/// Labels a datagram whose socket is older than the module, as the zone of the running process.
+/// Labels a datagram from a socket that was created before the module was loaded. The socket has no
+/// recorded owner, so the label names the zone of the running process.
 #[inline(always)]
 fn label_untracked_datagram(
     packet: &Packet<'_>,
@@ -209,8 +214,9 @@ fn choose_labelling(
     is_listener_syn_ack: bool,
 ) -> (State, Labelling) {
     let (packet, out) = (leaving.packet, leaving.out);
-    // If a label would split a retransmission into fragments, only every second one gets it,
-    // because the network may drop fragments.
+    // After a retransmission timeout, label the segment again. If the label would make the segment
+    // too large for one packet, do so only after every second timeout, because the network may drop
+    // IP fragments.
     let needs_label_again =
         || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
     let peer_start = || {
@@ -229,8 +235,8 @@ fn choose_labelling(
     )
 }
 
-/// Checks and records a connection to a host outside the cluster: at its SYN, and then once in each
-/// recording period. Other segments pass.
+/// Checks a TCP connection to a host outside the cluster against the policy, and adds it to the
+/// flow statistics. This happens at the SYN, and then once a minute. Other segments pass unchecked.
 #[inline(always)]
 fn check_outside_segment(
     (tcp, state, generation): (&Tcp, State, u64),
@@ -250,7 +256,8 @@ fn check_outside_segment(
     if !is_due {
         return Departure::Bare;
     }
-    // A SYN has reset the connection's state, so it has no host pattern from an earlier one.
+    // Start with the host-name pattern that last allowed this connection. Sending a SYN clears the
+    // stored pattern, so a reused socket does not inherit one from its previous connection.
     let mut pattern = tcp.connection.host();
     let departure = check_egress(tcp, None, packet, (scid, &mut pattern), held);
     if pattern != HostId::NONE {
@@ -260,7 +267,7 @@ fn check_outside_segment(
 }
 
 /// Chooses the label of a datagram to a node, or checks a datagram to a host outside the cluster.
-/// Caches the result in the flow.
+/// Caches the result in the socket's state for that peer.
 #[inline(always)]
 fn check_datagram(
     udp: &Udp,
@@ -269,12 +276,14 @@ fn check_datagram(
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    // After destination NAT no flow has this peer, so IPv4 uses the cache of the first flow.
+    // After destination NAT, the socket has no per-peer entry for the packet's new destination. For
+    // IPv4, cache the label in the entry of the socket's first peer instead.
     let cache = udp::find(udp, packet.destination(), held)
         .or(packet.is_ipv4().then_some(&udp.first))
         .filter(|_| !udp.is_lent());
     let datagram = Datagram::of(packet.is_ipv4(), packet.tuple(), UDP);
-    // A verdict for an outside host depends on the address before NAT, which the cache key lacks.
+    // Bypass the cache for a datagram that NAT has rewritten and that goes to an outside host. The
+    // verdict depends on the destination before NAT, which is not part of the cache key.
     let is_cacheable = |label: &LabelWords| *label != NO_LABEL || packet.asked() == packet.flow();
     if let Some(label) = cache
         .and_then(|flow| flow.label(generation, datagram))
@@ -315,8 +324,8 @@ fn check_datagram(
 }
 
 /// Returns the zone that sends a datagram: the socket's owner, or another zone that may use the
-/// socket. Breaks with the datagram's fate if the management sends it, or if it is dropped because
-/// its sender is unknown.
+/// socket. Returns `Break` with a final verdict if the sender is the management zone, whose
+/// datagrams leave unlabelled, or if the datagram is dropped because its sender is unknown.
 #[inline(always)]
 fn sending_zone(
     udp: &Udp,
@@ -335,7 +344,8 @@ fn sending_zone(
     }
 }
 
-/// Checks and records a zone's datagram to a host outside the cluster.
+/// Whether the policy lets a zone send a datagram to a host outside the cluster. Also adds the
+/// datagram to the flow statistics.
 #[inline(always)]
 fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) -> bool {
     let departure = check_egress(udp, Some(udp), packet, (scid, &mut HostId::default()), held);
@@ -358,11 +368,13 @@ fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Hel
     .permit
 }
 
-/// Checks and records a datagram or a segment to a host outside the cluster.
+/// Checks a datagram or a TCP segment to a host outside the cluster against the policy, and adds it
+/// to the flow statistics.
 ///
-/// The check of the system call is not enough. With NAT, only the packet shows the real
-/// destination. `sendmmsg` sends many datagrams of which the kernel checks only the first, and a
-/// corked datagram leaves without a call. For TCP, `pattern` is as in [`egress::evaluate`].
+/// Checking only the system call would miss some packets. With NAT, only the packet shows the real
+/// destination. The kernel may check only the first datagram of a `sendmmsg` call, and a corked
+/// datagram can leave after its call has returned. For TCP, `pattern` holds the host-name pattern
+/// that last allowed the connection, and is updated.
 #[inline(never)]
 fn check_egress(
     socket: &Socket,
@@ -371,8 +383,8 @@ fn check_egress(
     (scid, pattern): (ScId, &mut HostId),
     held: &Held<'_>,
 ) -> Departure {
-    // Use the destination before NAT: rules name the address that the program used, and replies
-    // appear to come from there.
+    // Check the destination as it was before NAT, because policy rules name the address that the
+    // sending program used.
     let (asked, source) = (packet.asked(), nodes::local(scid));
     let (flow, remote) = (
         &Flow {
@@ -412,8 +424,9 @@ fn check_egress(
     Departure::Refuse
 }
 
-/// Evaluates the policy for a flow to an outside host. A UDP flow remembers the host pattern that
-/// allows it; for TCP, the caller stores `pattern`.
+/// Evaluates the policy for traffic to a host outside the cluster. If a rule for a host name allows
+/// the traffic, sets `pattern` to the matching name pattern. For UDP, also stores that pattern in
+/// the socket; for TCP, the caller must store it.
 #[inline(always)]
 fn evaluate_egress(
     udp: Option<&Udp>,
@@ -431,9 +444,12 @@ fn evaluate_egress(
     decision
 }
 
-/// Whether LOCAL_OUT enforces and logs the decision on a packet to an outside host. Usually the
-/// system call has done so. It leaves that to this hook on a node with NAT, and a denied datagram
-/// may have escaped its check.
+/// Whether the LOCAL_OUT hook must enforce and log the decision on a packet to a host outside the
+/// cluster. Normally the hook of the `connect` or `sendmsg` system call has already done both.
+///
+/// On a node with NAT, LOCAL_OUT takes over for SYNs and unicast datagrams, because the system call
+/// does not know the final destination. On every node, LOCAL_OUT also drops denied datagrams,
+/// because some datagrams leave without a check of their own in a system call.
 #[inline(always)]
 fn is_enforced_here(
     decision: Decision,
@@ -446,8 +462,8 @@ fn is_enforced_here(
     is_deferred || !decision.permit && udp.is_some()
 }
 
-/// Whether an IPv6 packet's extension headers would make the receiver reject or misread its label,
-/// or would route it to another destination. Counts such a packet.
+/// Whether an outgoing IPv6 packet's extension headers are forbidden: they are malformed, already
+/// contain a label, or route the packet to another destination. If so, increments a counter.
 #[cold]
 pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     let survey = header6::survey(packet.next_header(), packet.options(), packet.protocol());
@@ -459,11 +475,13 @@ pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     has_forbidden_headers
 }
 
-/// Whether a socket's packets never get labels: those of exempt zones, and the kernel's datagrams.
+/// Whether a socket's packets leave without labels. This is true for sockets of the zones that are
+/// exempt from the policy, such as the management zone, and for the kernel's own UDP sockets.
 #[inline(always)]
 pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol: u8) -> bool {
-    // The kernel's datagrams mostly belong to tunnels, whose inner packets carry the labels. A
-    // tunnel's socket may be older than the module, and so have no entry.
+    // The kernel's UDP sockets mostly belong to tunnels, whose inner packets already carry labels.
+    // Such a socket may predate the module and have no module state, so then read the socket's own
+    // kernel flag.
     sockets::owner_of(socket).is_exempt()
         || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
 }
@@ -488,8 +506,9 @@ pub(super) fn must_drop(reason: Reason, scid: ScId, packet: &Packet<'_>, generat
     is_refused
 }
 
-/// Gives a packet to a node a label whose MAC covers addresses and ports, but no sequence numbers.
-/// Other packets get none. `sender` is the ScID and port, as in [`labels::make`].
+/// Labels a packet to a node, with a MAC that covers addresses and ports but no TCP sequence
+/// numbers. A packet to any other host stays unlabelled. `sender` holds the sender's ScID, and its
+/// real port or 0 if the header shows that port.
 #[inline(always)]
 pub(super) fn label_stateless(
     packet: &Packet<'_>,

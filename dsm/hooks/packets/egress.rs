@@ -82,8 +82,8 @@ pub(super) fn evaluate(
     })
 }
 
-/// Whether a flow is denied only because its address has not yet been matched to a host name: a
-/// rule with `names` would otherwise allow it.
+/// Whether traffic to an outside host is denied only because the host's address has not yet been
+/// matched to a DNS name, while a rule for host names could allow the traffic.
 pub(in crate::hooks) fn needs_host_name(
     host: Host,
     kind: FlowKind,
@@ -102,7 +102,7 @@ pub(in crate::hooks) fn needs_host_name(
         && kind.evaluate(&policy, source, remote).reason == Reason::NoPermission
 }
 
-/// Describes a flow to an outside host for the flow records.
+/// Describes a flow to an outside host for the flow statistics that the manager reports.
 pub(super) fn flow_record(source: Peer, kind: FlowKind, flow: &Flow) -> Packets<'_> {
     Packets {
         source,
@@ -114,8 +114,8 @@ pub(super) fn flow_record(source: Peer, kind: FlowKind, flow: &Flow) -> Packets<
     }
 }
 
-/// Enforces a decision on a flow to an outside host, and records the flow. An allowed TCP or UDP
-/// flow is recorded later instead, when its packet leaves.
+/// Enforces a decision on a flow to an outside host, and adds the flow to the flow statistics. An
+/// allowed TCP or UDP flow is not added here, because it is counted when its packet leaves.
 pub(super) fn record_and_enforce(
     decision: Decision,
     source: Peer,
@@ -159,8 +159,9 @@ pub(in crate::hooks) fn check(
     )
 }
 
-/// Records and enforces a decision on a packet in transit to a node. The receiving zone is unknown
-/// here, so the event names `default`.
+/// Enforces a decision on a routed or translated packet to a node, and adds the packet to the flow
+/// statistics unless it is allowed TCP or UDP. The receiving zone is unknown at this point, so the
+/// audit event names the zone `default`.
 #[cold]
 pub(super) fn enforce_in_transit(
     decision: Decision,

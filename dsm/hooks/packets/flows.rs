@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Counts network flows for the flow records. Makes no access decision. Any context.
+//! Counts network flows for the statistics that the manager reports. Makes no access decision. Any
+//! context.
 //!
 //! A TCP flow is counted at its SYN, and a UDP flow at its first datagram in each direction. The
 //! receiver's node counts it, or the sender's node if the flow leaves the cluster. Later packets
-//! take the fast path until the next recording period invalidates the caches. The flow is then
-//! recorded as still active, with a count of 0.
+//! are not counted. Cached verdicts expire once a minute, and the next packet then reports its flow
+//! as still active, with a count of 0.
 
 use crate::audit;
 use crate::engine::counting::{Age, Seen};
@@ -19,13 +20,15 @@ use crate::state::{levels, policy, sockets};
 use crate::sys::sync::ptrmap::Held;
 use core::net::IpAddr;
 
-/// Remembers which SYNs and undelivered packets were already counted. They have no flow state that
-/// could hold this.
+/// The hashes of the SYNs and undelivered packets that the flow statistics have recently counted.
+/// Such packets have no connection state, so this table keeps their repeats from being counted
+/// again.
 static ATTEMPTS: Seen<{ 1 << 13 }> = Seen::new();
 
-/// Whether a packet without flow state starts a new flow. `Some(false)` if the flow was seen in the
-/// previous period, and `None` if it is already recorded in this one. `detail` distinguishes flows
-/// with the same addresses and ports.
+/// Whether a packet without connection state, such as a SYN, counts as a new flow in the
+/// statistics. Returns `Some(false)` if the flow was seen in the previous one-minute period, and
+/// `None` if it was already seen in the current one. `detail` distinguishes flows with the same
+/// addresses and ports.
 #[inline(always)]
 pub(super) fn is_new_attempt(
     [source, target]: [ScId; 2],
@@ -46,8 +49,9 @@ pub(super) fn is_new_attempt(
     }
 }
 
-/// Whether a datagram counts as a new flow; `None` if its flow is already recorded in this period.
-/// The flow's state remembers a hash of the sending zone and the verdict's reason.
+/// Whether a datagram counts as a new flow in the statistics. Returns `None` if its flow was
+/// already reported in the current one-minute period, with the same sending zone and verdict
+/// reason.
 #[inline(always)]
 pub(super) fn is_new_datagram_flow(
     flow: &sockets::Flow,
@@ -69,7 +73,8 @@ pub(super) fn is_client(role: Role, ports: u32) -> bool {
     role == Role::Active || role == Role::Unknown && ports >> 16 > ports & 0xFFFF
 }
 
-/// Records a flow that has no state, such as a denied attempt, at most once in each period.
+/// Adds a flow without connection state, such as a denied attempt, to the flow statistics. Repeats
+/// within a one-minute period are ignored.
 #[cold]
 pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &Held<'_>) {
     let Flow {
@@ -82,7 +87,8 @@ pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &H
         u32::from(sport) << 16 | u32::from(dport),
         decision.reason.number() << 8 | u32::from(protocol),
     );
-    // An unbound socket has no port to tell its attempts apart, so each counts as new.
+    // Count every attempt of an unbound socket as a new flow, because there is no source port by
+    // which to recognize a repeat.
     let is_new = match protocol {
         TCP | UDP if sport == 0 => Some(true),
         _ => is_new_attempt(
@@ -97,7 +103,8 @@ pub(super) fn record_attempt(packets: &Packets<'_>, decision: Decision, held: &H
     }
 }
 
-/// Describes one direction of a flow between two sockets, for the flow records.
+/// Describes one direction of a flow between two sockets, for the flow statistics that the manager
+/// reports.
 pub(super) struct Packets<'a> {
     pub(super) source: Peer,
     pub(super) target: Peer,
@@ -131,8 +138,9 @@ impl<'a> Packets<'a> {
         }
     }
 
-    /// Records the flow with the policy's verdict, and counts it if it is new. Returns a ticket
-    /// with which the service's next flows can be counted directly.
+    /// Adds the flow and the policy's verdict to the flow statistics, and increments the count if
+    /// the flow is new. Returns a handle with which later flows to the same service can be counted
+    /// without a lookup.
     pub(super) fn record(&self, decision: Decision, is_new: bool, held: &Held<'_>) -> Ticket {
         let verdict = match (decision.is_refusal(), decision.permit) {
             (false, _) => Verdict::Allowed,
@@ -142,7 +150,8 @@ impl<'a> Packets<'a> {
         self.record_as(verdict, decision, is_new, held)
     }
 
-    /// Records the flow like [`Self::record`], but with an explicit verdict, such as "port closed".
+    /// Adds the flow to the flow statistics with an explicit verdict, such as "port closed".
+    /// Returns a handle with which later flows to the same service can be counted without a lookup.
     pub(super) fn record_as(
         &self,
         verdict: Verdict,

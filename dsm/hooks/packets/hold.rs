@@ -9,8 +9,8 @@ use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Transit, Wait};
 
-/// Decides whether a packet that leaves its network namespace must wait for a key. A packet that
-/// this node only routes never waits.
+/// Decides whether a packet that leaves its network namespace must be queued until this node has
+/// fetched the key for the destination node. A packet that this node only routes is never queued.
 pub(crate) fn check_wait(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Wait {
     let Ok(Some(found)) = seal::find(packet) else {
         return Wait::No;

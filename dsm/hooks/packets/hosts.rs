@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Applies rules with host names: evaluates the policy once for each name pattern that an address
-//! has resolved from. Any context; RCU is held.
+//! Applies the rules that name hosts. For an outside address, evaluates the policy once for each
+//! host-name pattern that matches a DNS name which resolved to that address. Any context; RCU is
+//! held.
 
 use crate::engine::host::HostId;
 use crate::engine::outside::Address;
@@ -10,18 +11,20 @@ use crate::state::hosts;
 use crate::state::networks::{self, Kind};
 use crate::sys::sync::ptrmap::Held;
 
-/// An outside host's address, with the zone whose DNS lookups give it names.
+/// The address of a host outside the cluster, and the zone that communicates with it. Only that
+/// zone's DNS lookups associate host names with the address.
 #[derive(Clone, Copy)]
 pub(in crate::hooks) struct Host {
     pub(in crate::hooks) zone: ScId,
     pub(in crate::hooks) address: Address,
-    /// The name pattern that allowed the flow before. It stays valid after the address has expired.
+    /// The host-name pattern that last allowed this traffic. It still applies after the DNS record
+    /// for the address has expired.
     pub(in crate::hooks) remembered: HostId,
 }
 
 impl Host {
-    /// Calls `ask` for each name pattern of this host. Returns the first result that is not `None`,
-    /// with its pattern.
+    /// Calls `ask` with the policy as it applies to each host-name pattern that matches this host.
+    /// Returns the first result that is not `None`, with its pattern.
     #[inline(always)]
     pub(super) fn find<R>(
         self,
@@ -37,16 +40,17 @@ impl Host {
                 let found = hosts::patterns(self.zone, self.address, held)
                     .filter(|it| *it != self.remembered)
                     .find_map(under);
-                // Names do not apply to an address that a node reports as its own, even if the
-                // server has not accepted it.
+                // Do not let a host name allow an address that a node reports as its own, even if
+                // the server has refused to register that address for the node.
                 found.filter(|_| {
                     networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none()
                 })
             })
     }
 
-    /// Returns the decision of `ask` under the first name pattern that allows the flow, and that
-    /// pattern. If none does, returns the decision for the bare address.
+    /// Evaluates the policy through `ask` for each host-name pattern that matches this host.
+    /// Returns the first decision that allows the traffic, with its pattern. If there is none,
+    /// returns the decision for the address without any host name.
     #[inline(never)]
     pub(in crate::hooks) fn decide(
         self,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Decides whether a TCP or UDP socket may receive a packet. This is the general path of
-//! `security_sock_rcv_skb()`.
+//! Decides whether a TCP or UDP socket may receive a packet. The `security_sock_rcv_skb()` hook
+//! calls this code for the packets that no cached verdict allows.
 //!
 //! Softirq, under the IP layer's RCU read lock; must not sleep; the socket may be unlocked. Without
 //! a policy every packet is delivered, except that an enrolled node delivers only to the management
@@ -27,7 +27,8 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 
-/// The receiving socket's entry, with its TCP or UDP state for the packet's sender.
+/// The module's state for a receiving socket, including its TCP or UDP state for the packet's
+/// sender.
 struct Receiver<'a> {
     socket: Option<&'a Socket>,
     stream: Option<Stream<'a>>,
@@ -69,15 +70,16 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// Whether a packet may change the state of its socket's flow.
+/// Whether an incoming packet may update the module's TCP connection state or per-peer UDP state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Admission {
-    /// The packet passes, and updates the state of its flow.
+    /// The packet is accepted, and updates the receiving socket's state for its connection or peer.
     Flow,
-    /// The packet passes, but belongs to no flow: a node's kernel sent it, as it does resets.
+    /// The packet is accepted, but changes no socket state, because a node's kernel sent it rather
+    /// than a zone. A TCP reset is an example.
     Kernel,
-    /// The packet is denied, or only permissive mode lets it pass despite an invalid sender or lost
-    /// state. It must not open or bind a flow.
+    /// The packet must not create or update connection state. Either it is denied, or it failed a
+    /// built-in check, such as label verification, and passes only because of permissive mode.
     Rejected,
 }
 
@@ -160,7 +162,8 @@ pub(crate) fn check_incoming(
         dport: ruling.own_port,
         ..packet.flow()
     };
-    // Exempted traffic stays within this node, and gets no flow record.
+    // Leave local management traffic and packets from a zone's own tun device out of the flow
+    // statistics, because they never leave this node.
     if !is_exempted {
         let ticket = record_flow(&arrival, &sender, (decision, &ruled), udp_flow);
         cache_ticket(&ruling, ticket, decision, admission);
@@ -178,8 +181,9 @@ pub(crate) fn check_incoming(
     )
 }
 
-/// Identifies a packet's sender. Sets a fault if the packet bypassed a required tunnel, or if an
-/// address that is missing from the node map hides the sending zone.
+/// Identifies a packet's sender. Sets `Sender::fault` to a denial reason if the packet bypassed a
+/// required WireGuard tunnel, or if its zone cannot be determined because it uses an address that
+/// is not registered for any node.
 #[inline(always)]
 fn identify_sender(
     arrival: &Arrival<'_>,
@@ -209,7 +213,8 @@ fn identify_sender(
     sender
 }
 
-/// Evaluates the policy. Denies if the socket's state is lost or contradicts the sender.
+/// Evaluates the policy for an incoming packet. Denies the packet regardless of the rules if the
+/// module failed to allocate the socket's state, or if the sender cannot be the connection's peer.
 #[inline(always)]
 fn evaluate_policy(
     arrival: &Arrival<'_>,
@@ -225,8 +230,9 @@ fn evaluate_policy(
     };
     let reason = match sender.peer {
         _ if arrival.socket.is_none() && arrival.sock.is_lost() => Reason::NoMemory,
-        // A kernel label covers no sequence numbers. If it could complete a handshake, an attacker
-        // could replay it after a captured SYN and get a connection.
+        // Do not let a segment with the kernel's label complete a TCP handshake. That label's MAC
+        // covers no sequence numbers, so an attacker could replay it after a captured SYN and get a
+        // connection.
         _ if is_kernel_reply && incoming.establishes() => Reason::NotBound,
         Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => {
             Reason::NotBound
@@ -239,11 +245,12 @@ fn evaluate_policy(
     }
 }
 
-/// Exempts local management traffic and the zone's own tun device.
+/// Overrides the policy's denial of an unlabelled packet that comes from this node's management
+/// zone, or from the receiving zone's own tun device.
 ///
-/// The management zone sends without labels, so that no key or policy can cut it off. On its own
-/// node it is recognized by its socket. It may reach any socket there, such as a resolver's, and
-/// may answer the zones that are allowed to connect to the default zone.
+/// The management zone, in which the manager runs, sends without labels so that no key or policy
+/// can cut it off. A local management packet is therefore recognized by its sending socket. It may
+/// reach any local socket, except a TCP client whose zone may not connect to the default zone.
 #[inline(always)]
 fn apply_local_exemptions(
     arrival: &Arrival<'_>,
@@ -255,8 +262,9 @@ fn apply_local_exemptions(
         return decision;
     }
     let (owner, held) = (sockets::owner_of(arrival.socket), arrival.held);
-    // The receiving zone wrote this packet to its own tun device, as pasta does for a rootless
-    // container. Its own sockets have already received the data.
+    // Allow a packet that the receiving zone wrote to its own tun device, as the network proxy
+    // pasta does for a rootless container. The data was already checked when the proxy's socket
+    // received it.
     if incoming.is_from_users_tun() && tasks::current(held) == owner {
         return Decision::PERMIT;
     }
@@ -284,8 +292,9 @@ fn apply_local_exemptions(
     }
 }
 
-/// Returns the generation for which the flow may cache its verdict, or 0 if the packets must come
-/// through the tunnel. The fast paths do not check how a packet arrived.
+/// Returns the generation (the version number of the policy, keys and node addresses) under which a
+/// packet's verdict may be cached. Returns 0, which disables caching, if the packet must arrive
+/// through the WireGuard tunnel, because the fast paths do not check that.
 #[inline(always)]
 fn cache_generation(arrival: &Arrival<'_>, sender: &Sender, owner: ScId) -> u64 {
     match arrival.policy {
@@ -294,8 +303,9 @@ fn cache_generation(arrival: &Arrival<'_>, sender: &Sender, owner: ScId) -> u64 
     }
 }
 
-/// Records an allowed datagram in its flow, and caches the verdict unless `generation` is 0.
-/// Returns `None` for a TCP segment, and for a datagram that has no flow.
+/// Updates the socket's state for the sender of an allowed datagram, and caches the verdict there
+/// unless `generation` is 0. Returns that per-peer state, or `None` for a TCP segment or if the
+/// socket has no such state.
 #[inline(always)]
 fn update_udp_state<'a>(
     arrival: &Arrival<'a>,
@@ -317,7 +327,8 @@ fn update_udp_state<'a>(
     Some(flow)
 }
 
-/// Records an allowed segment. Returns false if the connection has another peer.
+/// Updates the state of a TCP connection for an allowed incoming segment. Returns false if the
+/// segment's label names a sender other than the connection's known peer.
 #[inline(always)]
 fn update_tcp_state(
     stream: Option<Stream<'_>>,
@@ -335,8 +346,9 @@ fn update_tcp_state(
         if !is_outside {
             connection.receive_bare(state);
         }
-        // Cache a peer's unlabelled segments only while the policy labels just the handshake.
-        // Otherwise the peer will soon have to label each one.
+        // Cache that the connection may receive unlabelled segments. If the peer is a node, do so
+        // only while the policy requires labels on just the TCP handshake. Under any other policy,
+        // that node must soon label every segment.
         if generation != 0 && packet.options().is_empty() && (is_outside || policy::handshake()) {
             connection.allow_bare(
                 state,
@@ -365,8 +377,8 @@ fn count_accepted(sender: &Sender) {
     }
 }
 
-/// Records in a UDP flow that the policy refused the peer's datagram. Datagrams that an attacker
-/// could have forged in a node's name change nothing.
+/// Notes in a UDP socket's per-peer state that the policy denied a datagram from that peer. Ignores
+/// a datagram that an attacker could have forged with a node's address.
 #[inline(always)]
 fn note_rejected_datagram<'a>(
     arrival: &Arrival<'a>,
@@ -378,7 +390,8 @@ fn note_rejected_datagram<'a>(
     let Some(pair) = pair.filter(|_| !packet.to_group()) else {
         return;
     };
-    // An attacker can send unlabelled packets from a node's address, so those do not count.
+    // Do not treat an unlabelled packet from a node's address as coming from an outside peer,
+    // because an attacker can spoof such packets.
     let is_outside = sender.peer == Peer::OUTSIDE
         && sender.fault.is_none()
         && nodes::get(packet.saddr(), held).is_none();
@@ -387,8 +400,9 @@ fn note_rejected_datagram<'a>(
     }
 }
 
-/// Whether a node's segment belongs to a connection that no longer exists. Such a segment passes
-/// unlogged, because TCP only answers it with a reset. Counts it.
+/// Whether a TCP segment from a node belongs to a connection that no longer exists. If so,
+/// increments a counter. The caller accepts such a segment without logging, because TCP only
+/// answers it with a reset.
 #[cold]
 fn is_stray(
     packet: &Packet<'_>,
@@ -409,8 +423,8 @@ fn is_stray(
     is_stray
 }
 
-/// Records the flow of an incoming packet, unless it is already recorded in this period. Returns
-/// the ticket of the record.
+/// Adds an incoming packet's flow to the flow statistics, at most once a minute. If it adds the
+/// flow, returns a handle to the counter that it used.
 #[inline(always)]
 fn record_flow(
     arrival: &Arrival<'_>,
@@ -440,7 +454,8 @@ fn record_flow(
             flows::is_new_datagram_flow(flow, true, source.scid, decision.reason.number())
         }
         None if packet.is_first() => attempt(packet.seq()),
-        // Only the server's node records that a connection is still active.
+        // Report an established TCP connection as still active only on the server's node, so that
+        // the two ends do not both report it.
         None if packet.protocol() == TCP && decision.permit => arrival
             .socket
             .is_some_and(|socket| socket.is_due(|| !packet.is_listening() && !reply))
@@ -469,8 +484,9 @@ fn record_flow(
     )
 }
 
-/// Stores a flow record's ticket with the service's cached permit, so that the short path can count
-/// the service's next flows. Does nothing unless the packet passed by that permit.
+/// Stores a handle to a flow statistics counter (`ticket`) next to the cached verdict for the
+/// packet's service. Later flows to that service are then counted without a lookup. Does nothing if
+/// the packet was rejected, or if its final decision differs from the policy's.
 #[inline(always)]
 fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, admission: Admission) {
     if let Some((service, ticket)) = ruling.service.zip(ticket) {
@@ -515,8 +531,9 @@ pub(super) fn enforce_on_packet(
     verdict
 }
 
-/// Describes an allowed packet from port 53 for the manager, if it can be a DNS reply to this
-/// socket. The manager decides which resolvers it trusts.
+/// Returns the sender and the receiving zone of an allowed packet from port 53, if the packet can
+/// be a DNS reply to this socket. The manager gets this description, and decides which resolvers it
+/// trusts.
 pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Reply> {
     let Receiver {
         socket,
@@ -534,7 +551,8 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
     ) && !packet.to_group();
     let is_proven =
         sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
-    // NAT can show any port as 53, including one that an unprivileged user has bound.
+    // Reject a reply whose source port is 53 only because of NAT, unless it comes from Docker's
+    // resolver. The real port could be one that an unprivileged user has bound.
     let is_server = sender.port == 0 || resolver::is_answer(sender.peer.scid, packet);
     let is_own = sender.peer.scid == zone && zone != ScId::DEFAULT;
     (is_answer && is_proven && is_server && !is_own && !zone.is_exempt()).then(|| {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The fast paths for packets. They reuse the verdict or label that a flow has cached in the
-//! current generation. Any context; RCU is held.
+//! The fast paths for packets. They reuse the verdict or label that is cached for a TCP connection
+//! or a UDP peer. The caches expire when the policy, the keys or the node addresses change, and
+//! once a minute. Any context; RCU is held.
 //!
 //! Rarer cases are in separate functions whose arguments fit into registers, to keep the common
 //! case short.
@@ -17,8 +18,8 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Known, Route};
 use crate::sys::sync::ptrmap::Held;
 
-/// Whether a connection has cached that it may receive TCP segments without IP options. If so,
-/// counts the segment.
+/// Whether a cached verdict lets a TCP connection receive segments that have no label or other IP
+/// option. If so, increments a packet counter.
 #[inline(always)]
 pub(crate) fn may_receive_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     match sockets::peek_tcp(sock, held).and_then(|tcp| {
@@ -32,8 +33,8 @@ pub(crate) fn may_receive_segment(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     true
 }
 
-/// Whether a connection's segment needs no label, because the peer has verified the handshake or is
-/// outside the cluster. Counts a segment to a node.
+/// Whether an outgoing TCP segment needs no label, because the peer has verified the handshake's
+/// labels or is outside the cluster. In the first case, increments a packet counter.
 #[inline(always)]
 pub(crate) fn may_send_unlabelled(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -46,8 +47,9 @@ pub(crate) fn may_send_unlabelled(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     })
 }
 
-/// Accepts an incoming datagram by its flow's cache or by the short path. Returns `Known::Not` if
-/// it needs the general path. `headers` holds the IP and UDP headers.
+/// Accepts an incoming datagram by a verdict that is cached for its sender or for its service.
+/// Returns `Known::Not` if the datagram needs the full policy check. `headers` holds the IP and UDP
+/// headers.
 #[inline(always)]
 pub(crate) fn check_incoming_datagram(
     sock: SockRef<'_>,
@@ -80,8 +82,8 @@ pub(crate) fn check_incoming_datagram(
     }
 }
 
-/// Whether a flow has cached that this datagram may be received. If so, renews the flow's idle
-/// timer.
+/// Whether the socket's per-peer entry `flow` has a cached verdict that allows this datagram. If
+/// so, restarts the entry's idle timer.
 #[inline(always)]
 fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords) -> bool {
     let Some(flow) = flow else {
@@ -94,8 +96,8 @@ fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords)
     is_known
 }
 
-/// Accepts a labelled IPv4 datagram that missed the cache of the socket's first flow: by the cache
-/// of another flow, or by the short path.
+/// Accepts a labelled IPv4 datagram that does not match the verdict cached for the socket's first
+/// peer. Tries the verdict cached for the datagram's own sender, and then the one for the service.
 #[inline(never)]
 fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
     let (ends, label) = Ends::of_labelled_datagram(headers);
@@ -106,8 +108,8 @@ fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &H
     }
 }
 
-/// Accepts an IPv6 datagram, or an unlabelled IPv4 one, by its flow's cache. A labelled IPv6
-/// datagram may also pass by the short path.
+/// Accepts an IPv6 datagram, or an unlabelled IPv4 one, by the verdict cached for its sender. For a
+/// labelled IPv6 datagram, also tries the verdict cached for the service.
 #[inline(never)]
 fn check_other_datagram(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
     if let Some(headers) = Tuple::labelled_datagram6(headers) {
@@ -153,8 +155,9 @@ fn insert<const IPV4: bool>(buffer: &mut [u8], label: LabelWords) -> Known {
     Known::Labelled
 }
 
-/// Inserts the flow's label into an outgoing IPv4 datagram without options. Returns `Known::Not` if
-/// it needs the general path. `buffer` has space for the label at its end.
+/// Inserts the label into an outgoing IPv4 datagram without IP options, from the cache if possible.
+/// Returns `Known::Not` if the datagram needs the full check. `buffer` has space for the label at
+/// its end.
 #[inline(always)]
 pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     #[inline(never)]
@@ -162,7 +165,8 @@ pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
         let flow = udp::candidate(udp, ends.tuple().destination(true), held);
         match flow.and_then(|flow| flow.label(state::generation(), Datagram::V4(ends))) {
             Some(label) => insert::<true>(buffer, label),
-            // After destination NAT no flow has this peer, so use the cache of the first flow.
+            // Compute the label. After destination NAT, the socket has no per-peer entry for the
+            // new destination, so cache the label in the entry of the socket's first peer.
             None => new_label::<true>(udp, buffer, Some(flow.unwrap_or(&udp.first)), held),
         }
     }
@@ -178,7 +182,8 @@ pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
     }
 }
 
-/// Inserts the flow's label into an outgoing IPv6 datagram, like [`label_datagram4`].
+/// Inserts the label into an outgoing IPv6 datagram without extension headers, from the cache if
+/// possible. Returns `Known::Not` if the datagram needs the full check.
 #[inline(always)]
 pub(crate) fn label_datagram6(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<'_>) -> Known {
     let (Some(udp), Some(tuple)) = (

@@ -18,8 +18,9 @@ use crate::sys::net::SockRef;
 use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 
-/// Computes a zone's label for a packet to a node. `None` if labels are not known to reach that
-/// node, or if there is no key for it. `port` is as in [`Seal`].
+/// Computes a zone's label for a packet to a node. Returns `None` if there is no key for that node,
+/// or if the network is not known to deliver labels to it. `port` is the sender's real port, or 0
+/// if the header shows that port.
 #[inline(always)]
 pub(super) fn make(
     node: &Node,
@@ -56,15 +57,16 @@ fn without_key<T>() -> Option<T> {
     None
 }
 
-/// Whether a socket can use the short path for labels: its creator is not exempt, and it is not a
-/// proxy for another port.
+/// Whether a socket's packets can be labelled without the full check. This excludes sockets of the
+/// kernel and of the management zone, and sockets that are a proxy for another port.
 #[inline(always)]
 fn is_ordinary(socket: &Socket) -> bool {
     !socket.creator().is_exempt() && socket.ruled_port(0) == 0
 }
 
-/// Computes the label of a datagram that a socket's owner sends to a node. `None` if the node has
-/// no key, or the socket is exempt or a proxy.
+/// Computes the label of a datagram that a socket's owner sends to a node. Returns `None` if there
+/// is no key for that node, if the socket belongs to the kernel or the management zone, or if the
+/// socket is a proxy for another port.
 #[inline(always)]
 pub(super) fn of_owners_datagram(
     udp: &Udp,
@@ -143,9 +145,10 @@ pub(super) fn of_segment(
     Some(seal::words(&made, headers))
 }
 
-/// The short path of a TCP handshake: inserts the label into a segment to a node that has a key.
-/// Returns `None` if the segment needs the general path. `buffer` holds space for the label, an IP
-/// header without options, and a TCP header. `peer_start` is as in [`labelling`].
+/// Inserts the label into a TCP handshake segment to a node whose key is loaded. Returns `None` if
+/// the segment needs the full check. `buffer` holds space for the label, an IP header without
+/// options, and a TCP header. For a listener's SYN-ACK, `peer_start` is the sequence number of the
+/// client's SYN.
 #[inline(always)]
 pub(crate) fn insert<const IPV4: bool>(
     sock: SockRef<'_>,

@@ -4,8 +4,8 @@
 //! fetched the receiver's key.
 //!
 //! The MAC covers addresses and ports, so that a label cannot be replayed to another port. The old
-//! label is first verified against the packet before NAT, and only then sealed for the packet after
-//! NAT. Any context; RCU is held.
+//! MAC is first verified against the addresses and ports before NAT. Only then is a new MAC
+//! computed for the translated ones. Any context; RCU is held.
 
 use super::egress::{self, enforce_in_transit, FlowKind};
 use super::{flows, seal};
@@ -33,8 +33,9 @@ pub(crate) fn reseal(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>
         && transit.before().daddr != packet.daddr()
         && nodes::get(packet.daddr(), held).is_some()
     {
-        // The owner of a user namespace could redirect another zone's label anywhere. Keep the old
-        // label, so that the receiver denies the packet.
+        // Do not recompute the MAC if NAT in a user namespace has redirected the packet to a node.
+        // The namespace's owner could otherwise send another zone's labelled packets anywhere. The
+        // old MAC no longer matches, so the receiver denies the packet.
         return Fate::Keep;
     }
     let translation = translation(packet, transit);
@@ -93,8 +94,8 @@ fn translation(packet: &Packet<'_>, transit: &Transit<'_>) -> Option<Translation
     ]))
 }
 
-/// Verifies and reseals a translated packet's label without the cache. Stores the new label under
-/// the key `cache`.
+/// Verifies the label of a packet that NAT has changed, and recomputes its MAC, without reading the
+/// label cache. If `cache` holds a key, caches the new label under that key.
 #[inline(never)]
 fn evaluate(
     packet: &Packet<'_>,
@@ -124,9 +125,10 @@ fn evaluate(
         };
     };
     if !verifies(&before) {
-        // After the handshake, a segment does not show the initial sequence numbers that its MAC
-        // covers, so it cannot be resealed. Blanking the label is safe: the receiver accepts the
-        // segment only if it has verified the handshake.
+        // Overwrite the label of a TCP segment after the handshake with padding. Its MAC cannot be
+        // recomputed, because the segment does not show the initial sequence numbers that the MAC
+        // covers. This is safe: the receiver accepts an unlabelled segment as a zone's only on a
+        // connection whose handshake it has verified.
         let is_later = found.label.stream && !packet.is_syn() && !verifies(&after);
         return if is_later { Fate::Blank } else { Fate::Keep };
     }
@@ -134,8 +136,9 @@ fn evaluate(
         counters::add(Event::OutNoKey);
         return match transit.is_delivered() {
             true => Fate::Keep,
-            // Without its label, the packet would count as `outside`. A sender could force that by
-            // filling the queue of held packets.
+            // In enforcing mode, drop a packet whose destination node's key has not been fetched.
+            // Without a label the packet would count as `outside`, and a sender could force that by
+            // filling the queue of packets that wait for a key.
             false if has_fetched() && policy::mode() == Mode::Enforcing => Fate::Drop,
             false => Fate::Remove,
         };
@@ -156,7 +159,8 @@ fn evaluate(
             return Fate::Drop;
         }
         label.snid = own;
-        // Do not cache a relayed label: the relay check may have to log each packet.
+        // Do not cache the label of a packet that this node relays between two other nodes, because
+        // `may_relay` may have to log every such packet.
         cache = None;
     }
     let port = match found.port {
@@ -187,7 +191,8 @@ pub(super) fn verifies(
         .is_some_and(|key| found.verify::<KernelPrf>(flow, start, key))
 }
 
-/// Returns the key that must verify a label for this flow; `None` if no such label is valid here.
+/// Returns the key with which to verify `label` on a packet with the addresses in `flow`. Returns
+/// `None` if this node must not accept the label on such a packet.
 fn key_of<'a>(
     label: &Label,
     flow: &Flow,
@@ -199,8 +204,9 @@ fn key_of<'a>(
     }
     let own = nodes::own();
     match nodes::get(flow.daddr, held) {
-        // The receiving node has this key too. Accept it only for packets that start on this node,
-        // or the receiver could forge this node's packets.
+        // For a packet to another node, use this node's sending key, but only if the packet
+        // originates on this node. The destination node also has that key, and could otherwise
+        // forge this node's packets.
         Some(node) if node.snid() != own => {
             let (epoch, key) = node.tx()?;
             (label.snid == own && label.epoch == epoch && transit.is_from_inside()).then_some(key)
@@ -230,9 +236,9 @@ fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
         .map_or(Fate::Drop, |()| Fate::Remove)
 }
 
-/// Whether this node may relay a packet between two other nodes. It must use its own SnID in the
-/// label, so the receiver cannot apply rules that name the first node. A policy with rules for
-/// nodes therefore forbids relaying.
+/// Whether this node may relay a packet between two other nodes. The relay must put its own SnID
+/// into the label, so the receiver cannot apply rules that name the original sender's node.
+/// Relaying is therefore forbidden if any network rule names a node.
 #[cold]
 fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     let policy = policy::get(held);

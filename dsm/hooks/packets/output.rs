@@ -39,7 +39,8 @@ pub(crate) fn label_outgoing<'a>(
     let ipv4 = skb.is_ipv4();
     let packet = match skb.packet() {
         Ok(packet) => packet,
-        // Only a raw IPv6 socket sends invalid extension headers.
+        // Malformed IPv6 extension headers can come only from a raw socket. Drop the packet if the
+        // socket's zone is limited to the IP protocols that policy rules name.
         Err(Unreadable::Malformed) if !ipv4 => {
             let sock = out.sock().filter(|_| out.sender() == Sender::Other);
             return Verdict::of(sock.is_none_or(|sock| protocols::may_send_anything(sock, held)));
@@ -74,8 +75,9 @@ pub(crate) fn label_outgoing<'a>(
             } else if out.insert(skb, (ip_len, protocol), label) {
                 counters::add(Event::OutInserted);
             } else {
-                // A process can fill the IP header with IP_RETOPTS. Drop the packet, so that it
-                // cannot shed its label that way.
+                // The label does not fit into the IP header, which a process can fill with
+                // IP_RETOPTS. Drop the packet, so that the process cannot send unlabelled traffic
+                // that way.
                 counters::add(Event::OutNoRoom);
                 return Verdict::Drop;
             }
@@ -103,23 +105,25 @@ fn find_origin<'a>(
         Sender::Raw if ipv4 => out.sock().map_or(Origin::Nobody, Origin::Raw),
         Sender::Other => out.sock().map_or(Origin::Nobody, Origin::Other),
         _ if !is_labelled(packet) => Origin::Nobody,
-        // The kernel answers a stray segment on behalf of the socket that received it (orig_sk of
-        // ip_send_unicast_reply). That answer belongs to no connection, so the zone's label would
-        // cover no initial sequence numbers. An attacker could provoke it and reuse the label on
-        // another connection. IPv6 sends these answers from a control socket.
+        // Give the kernel's label to a reset or ACK that answers an unexpected segment, although
+        // IPv4 attributes that answer to the receiving socket (see ip_send_unicast_reply). The
+        // answer belongs to no connection, so its MAC covers no initial sequence numbers. If it
+        // carried the zone's label, an attacker could provoke it and replay the label on another
+        // connection.
         Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => {
             Origin::Kernel
         }
         Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => {
             or_kernel(out.sock())
         }
-        // A tunnel can wrap any socket's packet in a datagram. A TCP segment, though, must come
-        // from a TCP socket before its state is read: tc can rewrite the protocol in a header.
+        // Attribute a non-TCP packet to its UDP or MPTCP socket; a tunnel can wrap any socket's
+        // packet in a datagram. Exclude packets whose header says TCP, which tc can cause by
+        // rewriting it, because later code would read TCP state from a socket that has none.
         Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
         Sender::TimeWait => Origin::Kernel,
         Sender::Control if protocol != UDP => Origin::Kernel,
-        // A packet that has a label but no socket comes from another network namespace, and keeps
-        // that label.
+        // Leave a packet without a socket unchanged if it is not TCP, or if it already has a label.
+        // Such a label was added in another network namespace.
         Sender::None if protocol != TCP || *reserved => Origin::Nobody,
         Sender::None if !ipv4 && packet.is_syn() => Origin::Nobody,
         // During a SYN flood, the kernel sends SYN-ACKs without a socket, so look up the listener.

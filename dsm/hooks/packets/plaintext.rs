@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Denies unencrypted traffic between nodes if the policy requires encryption. The manager's routes
-//! normally send it through the tunnel; this check still holds when they are missing. Any context;
-//! RCU is held.
+//! Denies unencrypted traffic between nodes if the policy requires encryption. The manager installs
+//! routes that send such traffic through the WireGuard tunnel; this check protects it when those
+//! routes are missing. Any context; RCU is held.
 
 use super::{egress::enforce_in_transit, seal};
 use crate::engine::flow::udp::Side;
@@ -16,7 +16,8 @@ use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
 
-/// Whether the packets from `source` to a socket of `owner` must come through the tunnel.
+/// Whether the policy requires packets from `source` to a socket of the zone `owner` to arrive
+/// through the WireGuard tunnel.
 #[inline(always)]
 pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bool {
     policy.meta().encrypts()
@@ -26,8 +27,9 @@ pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bo
         && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
 }
 
-/// Whether a socket's unlabelled datagrams, such as the tunnel's own, may leave unencrypted. This
-/// is the fast path of [`check_transit`].
+/// Whether a socket's unlabelled datagrams may leave unencrypted although the policy requires
+/// encryption. This is true for the management zone's sockets and for the kernel's, such as
+/// WireGuard's own. Such datagrams skip [`check_transit`].
 #[inline(always)]
 pub(crate) fn is_exempt_datagram(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     super::departure::is_unlabelled(sock, sockets::get(sock, held), UDP)
@@ -47,8 +49,8 @@ pub(crate) fn check_transit(
     let node = |address| nodes::get(address, held).map(|node| node.snid());
     let (from, to) = (node(transit.before().saddr), node(packet.daddr()));
     let label = seal::find(packet).ok().flatten().map(|found| found.label);
-    // Ignore unlabelled traffic that is only routed between two other nodes: it may be their
-    // tunnel.
+    // Ignore unlabelled traffic that this node only routes between two other nodes, because it may
+    // be the encrypted WireGuard traffic of those nodes.
     let is_here = |end| label.is_some() || end == Some(own);
     let is_peer = |end| end != Some(own) && Option::is_some(&end);
     let leaves =
@@ -60,7 +62,8 @@ pub(crate) fn check_transit(
     let zone = match (label, sock) {
         (Some(label), _) => Some(label.scid),
         _ if !matches!(packet.protocol(), TCP | UDP) => return Fate::Keep,
-        // A container's segments have no label after the handshake, so their zone is unknown.
+        // The zone of a forwarded packet without a label is unknown. It may be a container's TCP
+        // segment, which has no label after the handshake.
         _ if transit.is_forwarded() => None,
         (None, Some(sock)) => match sockets::get(sock, held) {
             socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => {
@@ -74,11 +77,13 @@ pub(crate) fn check_transit(
         // Deny a labelled packet that entered unencrypted, whatever its zone. The label is not
         // verified yet, and the receiving container's zone is unknown here.
         _ if enters && label.is_some_and(|label| label.scid != ScId::KERNEL || label.stream) => {}
-        // With a kernel label, the receiver accepts only a reset or an ICMP reply.
+        // Allow an unencrypted incoming packet that carries the kernel's label. The receiving
+        // socket accepts that label only on a reset, an empty ACK or an ICMP reply.
         Some(ScId::KERNEL) if enters && !leaves => return Fate::Keep,
         Some(ScId::MANAGEMENT) => return Fate::Keep,
-        // Let a reset leave without its label: it has no payload, and may belong to a management
-        // connection.
+        // Let a reset or ACK that the kernel generates leave unencrypted, but remove its label. It
+        // has no payload, and may belong to one of the manager's connections, which need no
+        // encryption.
         Some(ScId::KERNEL) if packet.protocol() == TCP && !enters => return Fate::Remove,
         Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
         _ => {}

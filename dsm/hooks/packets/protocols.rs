@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Checks the IP protocols that rules can name, such as VRRP and SCTP. Their packets have no
-//! labels, so the remote end is known only by its address. A zone with `create_unmediated` needs no
-//! rule for them.
+//! labels, so the remote end is known only by its address. A zone needs no rule for these protocols
+//! if it has `create_unmediated`, the permission to open sockets whose traffic cannot be labelled.
 //!
-//! Any context; nothing is cached.
+//! The functions may run in any context, and cache no verdicts.
 
 use super::departure::{has_forbidden_headers, Departure};
 use super::flows::{self, Packets};
@@ -71,8 +71,9 @@ impl Kind {
     }
 }
 
-/// Whether a zone may use this kind of socket without `create_unmediated`. An announcer needs a
-/// VRRP rule and `net_admin`, which can already forge frames in other ways.
+/// Whether the rules let a zone use this kind of socket without the general permission for
+/// unlabelled sockets, `create_unmediated`. A packet socket for VRRP announcements needs a VRRP
+/// rule and the `net_admin` permission, with which a zone can already forge frames in other ways.
 pub(in crate::hooks) fn rules_allow_socket(
     policy: Option<&Policy<'_>>,
     zone: ScId,
@@ -92,7 +93,8 @@ pub(in crate::hooks) fn rules_allow_socket(
     })
 }
 
-/// Whether an explicit rule allows the operation. `default="allow"` does not open a protocol.
+/// Whether an explicit rule allows the operation. A policy's `default="allow"` is not enough to
+/// allow an IP protocol such as SCTP.
 fn is_by_rule(decision: Decision) -> bool {
     !decision.is_refusal() && decision.rule != 0
 }
@@ -104,7 +106,8 @@ struct Endpoint<'a> {
     protocol: u8,
 }
 
-/// The decision on a packet of a named protocol, with the details for its audit event.
+/// The decision on a packet of an IP protocol such as VRRP or SCTP, with the details for its audit
+/// event.
 struct Evaluation {
     decision: Decision,
     ends: [Peer; 2],
@@ -125,7 +128,8 @@ impl<'a> Endpoint<'a> {
         })
     }
 
-    /// Whether the socket's zone lacks `create_unmediated`, and so needs a rule for the protocol.
+    /// Whether the socket's zone needs a rule for the socket's IP protocol, because it lacks the
+    /// general permission for unlabelled sockets, `create_unmediated`.
     fn is_restricted(&self) -> bool {
         let (zone, any) = (self.zone, SocketPermission::CreateUnmediated);
         self.zone == ScId::OUTSIDE
@@ -134,16 +138,17 @@ impl<'a> Endpoint<'a> {
                 .is_none_or(|policy| policy.socket(zone, nodes::own(), zone, any).is_refusal())
     }
 
-    /// Evaluates the protocol rules for a packet. `None` if no rule allows the packet, but the zone
-    /// needs none.
+    /// Evaluates the rules for the socket's IP protocol on a packet. Returns `None` if no rule
+    /// allows the packet but the zone needs none, because it has the `create_unmediated`
+    /// permission.
     fn evaluate(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Evaluation> {
         let address = if leaves {
             packet.daddr()
         } else {
             packet.saddr()
         };
-        // Go by the header's address, not the route: a process that writes the header can choose
-        // the two independently.
+        // Detect multicast and broadcast by the destination in the IP header, not by the route. A
+        // process that writes its own header can choose the two independently.
         let to_group = packet.has_group_address();
         let (far, other) = match nodes::get(address, held) {
             _ if leaves && to_group => (Far::Group, Peer::OUTSIDE),
@@ -227,8 +232,8 @@ impl Evaluation {
     }
 }
 
-/// Decides whether a socket may send a packet of a named protocol; `None` if protocol rules do not
-/// apply.
+/// Decides whether a socket may send a packet of an IP protocol such as VRRP or SCTP. Returns
+/// `None` if the policy's rules for IP protocols do not apply to the packet.
 #[inline(never)]
 pub(super) fn check_outgoing(
     sock: SockRef<'_>,
@@ -244,15 +249,15 @@ pub(super) fn check_outgoing(
     Some(verdict.map_or(Departure::Refuse, |()| Departure::Bare))
 }
 
-/// Whether a socket may send a packet with unparsable headers. Only a socket that needs no protocol
-/// rule may.
+/// Whether a socket may send a packet whose headers cannot be parsed. Returns false if the socket's
+/// zone is limited to the IP protocols that policy rules name.
 #[cold]
 pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     Endpoint::of(sock, held).is_none_or(|endpoint| !endpoint.is_restricted())
 }
 
-/// Decides whether a socket may receive a packet of a named protocol; `None` if protocol rules do
-/// not apply.
+/// Decides whether a socket may receive a packet of an IP protocol such as VRRP or SCTP. Returns
+/// `None` if the policy's rules for IP protocols do not apply to the packet.
 #[inline(never)]
 pub(crate) fn check_incoming(
     sock: SockRef<'_>,
@@ -266,8 +271,9 @@ pub(crate) fn check_incoming(
     )
 }
 
-/// Whether a queued packet of a named protocol may still be read; `None` if protocol rules do not
-/// apply. Logs nothing.
+/// Whether the current policy still lets a socket read a queued packet of an IP protocol such as
+/// VRRP or SCTP. Returns `None` if the rules for IP protocols do not apply to the packet. Logs
+/// nothing.
 pub(super) fn may_read_queued(
     sock: SockRef<'_>,
     packet: &Packet<'_>,

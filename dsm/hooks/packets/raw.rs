@@ -19,14 +19,15 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 
-/// Whether a raw socket of this owner receives every packet. That holds for the default zone, which
-/// can also use a packet socket, and for the exempt zones.
+/// Whether a raw socket of the zone `owner` receives every packet unchecked. This is true for the
+/// kernel and the management zone, and for the default zone, which could use a packet socket
+/// instead.
 fn sees_all(owner: Option<ScId>) -> bool {
     owner.is_some_and(|owner| owner.0 <= ScId::DEFAULT.0)
 }
 
 /// Decides whether a raw or ICMP socket may receive a packet. If the decision does not depend on
-/// the label, the socket gets the packet without it.
+/// the packet's label, hides the label from the socket.
 #[inline(never)]
 pub(crate) fn check_incoming(
     sock: SockRef<'_>,
@@ -57,7 +58,8 @@ pub(crate) fn check_incoming(
         &packet.flow(),
         owner.unwrap_or(ScId::DEFAULT),
     );
-    // A raw socket gets only a copy of a TCP or UDP packet, which its own socket records.
+    // Leave TCP and UDP packets out of the flow statistics here. A raw socket gets only a copy, and
+    // the original is counted when it reaches its TCP or UDP socket.
     if !matches!(flow.protocol, TCP | UDP) {
         let (source, target, reply, multicast) = (
             sender.verified(),
@@ -132,14 +134,15 @@ pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Hel
         || protocols::may_read_queued(sock, packet, held).unwrap_or_else(by_label)
 }
 
-/// Checks a raw socket's outgoing packet, and labels it as the sending zone's whatever its header
-/// says. The destination is checked here, because the header may name another one than the system
-/// call.
+/// Checks a raw socket's outgoing packet, and labels it with the sending zone regardless of the
+/// header that the process wrote. Also checks the header's destination, which can differ from the
+/// address passed to the system call.
 #[inline(never)]
 pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
     let (generation, running) = (state::generation(), tasks::current(held));
-    // Raw sockets are never cloned, so no entry was lost: one without an entry belongs to the
-    // default zone.
+    // Treat a raw socket without module state as the default zone's. State can be missing for lack
+    // of memory only on a socket that the kernel clones from a listener, and raw sockets are never
+    // cloned.
     let (owner, speaker) = match sockets::other(sock.key(), held) {
         Some(other) => (other.owner, other.sending_zone(running)),
         None => (
@@ -155,8 +158,8 @@ pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held
     let is_checked = scid.0 > ScId::DEFAULT.0 && !allows_all(generation);
     let fault = match packet {
         _ if speaker.is_none() => Some(Reason::NoPermission),
-        // A fragment has no label of its own, so the receiver could reassemble it into another
-        // zone's packet.
+        // Deny IP fragments that a zone builds itself. A fragment has no label of its own, so the
+        // receiver could reassemble it into another zone's packet.
         _ if is_checked && packet.is_fragment() => Some(Reason::NoLabel),
         _ if is_checked && packet.is_source_routed() => Some(Reason::SourceRoute),
         _ => None,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Evaluates the policy for a packet that reaches a socket, and caches permits by service in the
-//! verdict table. Any context; RCU is held.
+//! Evaluates the policy for a packet that reaches a socket. Caches each allowing verdict by sender,
+//! receiving zone and server port, so that all connections to a service share it. Any context; RCU
+//! is held.
 
 use super::hosts::Host;
 use super::sender::Sender;
@@ -18,8 +19,9 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 
-/// Returns the verdict table's key for a zone's packets to a socket. `None` if the verdict may
-/// differ between the service's clients. `port` is as in [`Sender::port`].
+/// Returns the key under which the verdict on a zone's packets to a socket is cached. Returns
+/// `None` if the verdict must not be cached, because it may differ between clients of one service.
+/// `port` is the sender's port before NAT, or 0 if the header shows that port.
 #[inline(always)]
 pub(super) fn service_key(
     generation: u64,
@@ -76,17 +78,18 @@ pub(super) struct Arrival<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Ruling {
     pub(super) decision: Decision,
-    /// The receiving socket's port, as rules match it.
+    /// The receiving port that policy rules match. For a proxy's socket, this is the port of the
+    /// proxied server.
     pub(super) own_port: u16,
     /// Whether the datagram was evaluated as a reply rather than as a request.
     pub(super) is_reply: bool,
-    /// The packet's key in the verdict table, if its verdict can be cached there.
+    /// The packet's key in the verdict cache, or `None` if its verdict cannot be cached.
     pub(super) service: Option<Service>,
 }
 
 impl Arrival<'_> {
-    /// Returns the ScIDs of the receiving socket and of its owner. Rules must allow the packet for
-    /// both.
+    /// Returns the receiving socket's ScID, which the policy can assign by port, and the ScID of
+    /// the socket's owner. The rules must allow the packet for both.
     pub(super) fn targets(&self) -> [ScId; 2] {
         let owner = sockets::owner_of(self.socket);
         [
@@ -118,8 +121,9 @@ impl Arrival<'_> {
                 .is_some_and(|policy| policy.meta().has_requests())
     }
 
-    /// Evaluates the rules for an incoming packet. For Docker's resolver, the rules for port 53
-    /// decide; if none matches, those for its real port do.
+    /// Evaluates the rules for an incoming packet. Traffic with Docker's embedded DNS resolver is
+    /// checked as port 53 first. If no rule matches, it is checked with the port on which the
+    /// resolver really listens.
     pub(super) fn evaluate(&self, sender: &Sender) -> Ruling {
         let (packet, own_port) = (self.packet, self.own_port());
         let ruling = |decision| Ruling {
@@ -172,8 +176,9 @@ impl Arrival<'_> {
         }
     }
 
-    /// Evaluates the rules with host names for a packet from an outside server. `None` if no name
-    /// pattern of its address allows it.
+    /// Evaluates the rules that name hosts for a packet from a server outside the cluster. Returns
+    /// `None` if the socket is not the client, or if no host name that resolved to the server's
+    /// address allows the packet.
     #[inline(never)]
     fn query_by_host_name(
         &self,
@@ -208,8 +213,9 @@ impl Arrival<'_> {
         Some(host.find(policy, self.held, ask)?.0)
     }
 
-    /// Returns the service's cached permit. Without one, evaluates the policy, and caches a permit
-    /// that holds for all of the service's clients.
+    /// Returns the cached verdict for the packet's sender and service. On a cache miss, evaluates
+    /// the policy, and caches the verdict if it allows the packet and does not depend on the
+    /// client's port.
     fn query_cached(&self, sender: &Sender, remote: &Remote) -> Ruling {
         let kind = match self.socket_role {
             _ if sender.peer == Peer::OUTSIDE || self.packet.to_group() => None,
@@ -292,15 +298,17 @@ impl Arrival<'_> {
                 policy.network_reply(source, target, remote)
             });
         }
-        // In permissive mode the server's node already logs the connection. A second event from the
-        // client, with the ends swapped, would mislead `learn`.
+        // In permissive mode, do not log the server's segments of a forbidden connection on the
+        // client's node. The server's node already logs the connection, and a second event with the
+        // ends swapped would make `dsictl` learn a wrong rule.
         let is_servers = self.socket_role == SocketRole::Stream(Role::Active)
             && source != Peer::OUTSIDE
             && meta.has_requests();
         decision.audit &=
             !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
         let is_for_all = match self.socket_role {
-            // Permissive mode logs a request, and then lets its replies pass unlogged.
+            // Cache the verdict on a UDP reply if no rule names a port. Also cache a reply that
+            // permissive mode accepts without logging, unless a rule names a client port.
             SocketRole::Client => {
                 !meta.has_port_rules()
                     || !meta.names_client_ports() && decision.is_refusal() && !decision.audit
@@ -312,15 +320,17 @@ impl Arrival<'_> {
     }
 }
 
-/// Decides whether a sender may reach a socket. The sender's node must be allowed to host its zone,
-/// and `ask` must allow both the socket's ScID and its owner's.
+/// Decides whether a sender may reach a socket. The policy must allow the sender's zone to run on
+/// the sender's node. The callback `ask` must also allow the traffic for both the socket's ScID and
+/// its owner's ScID.
 pub(in crate::hooks) fn check_reach(
     policy: Option<&Policy<'_>>,
     source: Peer,
     [scid, owner]: [ScId; 2],
     ask: impl Fn(&Policy<'_>, Peer) -> Decision,
 ) -> Decision {
-    // A label proves which node sent the packet, but not that the node may host the zone.
+    // Check that the policy allows the sender's zone to run on the sender's node. A valid label
+    // proves only which node sent the packet.
     let hosting = policy
         .filter(|_| source != Peer::OUTSIDE)
         .map(|policy| policy.hosting(source.snid, source.scid));
@@ -353,16 +363,18 @@ pub(super) fn decide_datagram(
     if packet.to_group() && source == Peer::OUTSIDE {
         policy.network_multicast(source, target, remote)
     } else if packet.is_raw() && packet.is_icmp_reply() {
-        // ICMP has no ports by which to track requests. A ping socket receives only the replies
-        // that carry its own identifier.
+        // Check every ICMP reply as the answer to a request, because ICMP has no ports by which to
+        // track requests. The kernel gives a ping socket only the replies that carry its own
+        // identifier.
         policy.network_reply(source, target, remote)
     } else {
         policy.network_datagram(source, target, remote)
     }
 }
 
-/// Evaluates the policy for the connection of a segment from `source`. The receiver's `role` says
-/// which end needs the `connect` permission.
+/// Evaluates the policy for the TCP connection on which a segment from `source` arrives. `role`
+/// says whether the receiving socket is the client or the server. The client's zone needs the
+/// `connect` permission.
 pub(in crate::hooks) fn decide_connection(
     policy: &Policy<'_>,
     role: Role,
@@ -373,14 +385,16 @@ pub(in crate::hooks) fn decide_connection(
     let forth = || policy.network_connect(source, target, remote);
     let back = || policy.network_connect(target, source, &remote.back(source, target));
     match role {
-        // Anyone may connect to the kernel and the management zone, so the reverse direction would
-        // always pass. Check what they send as a connection to the zone.
+        // If the sender is the kernel or the management zone, treat the sender as the client,
+        // whichever end opened the connection. Otherwise its segments would always pass as a
+        // server's replies, because every zone may connect to the kernel and the management zone.
         _ if source.scid.is_exempt() => forth(),
         Role::Passive => forth(),
         Role::Active => back(),
         Role::Unknown => match forth().or(back) {
-            // If a permissive zone only tolerates one direction, a deny rule for the other
-            // direction still applies.
+            // It is unknown which end opened the connection, so a rule for either direction allows
+            // it. If the connection would pass only because a zone is permissive, a deny rule for
+            // either direction still applies.
             tolerated if tolerated.is_refusal() => tolerated.and(back),
             decision => decision,
         },

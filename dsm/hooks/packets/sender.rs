@@ -21,15 +21,17 @@ pub(super) type Stream<'a> = (&'a Connection, State);
 pub(super) struct Sender {
     /// The zone and node that the sender claims to be. An unidentified sender is `outside`.
     pub(super) peer: Peer,
-    /// The reason why the sender's claim is rejected, if it is.
+    /// The reason to deny the packet regardless of the rules, such as a wrong MAC. `None` if the
+    /// sender passed all built-in checks.
     pub(super) fault: Option<Reason>,
     /// The packet's label, if its MAC is valid.
     pub(super) label: Option<Verified>,
-    /// The claimed sender of a label that cannot be verified, because the packet's source or
-    /// destination is not in the node map. The packet then counts as `outside`, but deny rules for
-    /// the claimed sender still apply.
+    /// The sender that the label names, if the label cannot be verified because the packet's source
+    /// or destination is not a registered node address. The packet then counts as `outside`, but
+    /// deny rules for the named sender still apply.
     pub(super) unmapped: Option<Peer>,
-    /// The sender's real port if NAT shows another one; otherwise 0.
+    /// The sender's real port, if NAT or a proxy makes the packet show a different source port.
+    /// Otherwise 0.
     pub(super) port: u16,
 }
 
@@ -42,8 +44,9 @@ impl Sender {
         port: 0,
     };
 
-    /// Identifies a packet's sender by its label, or else by its connection. `handshake` looks up
-    /// the initial sequence numbers for a segment to a listener that does not carry them.
+    /// Identifies a packet's sender by its label or, for an unlabelled TCP segment, by the verified
+    /// peer of its connection. The callback `handshake` looks up the initial sequence numbers that
+    /// the MAC covers, for a segment that reaches a listener and does not show them.
     pub(super) fn of(
         packet: &Packet<'_>,
         stream: Option<Stream<'_>>,
@@ -140,8 +143,8 @@ pub(in crate::hooks) fn check_peer_address(
     }
 }
 
-/// Verifies the MAC of a packet's label. A TCP label that covers initial sequence numbers is
-/// verified against those of the handshake.
+/// Verifies the MAC of a packet's label. If the MAC covers TCP initial sequence numbers, they are
+/// taken from the segment during the handshake, and from the connection's state afterwards.
 #[inline(always)]
 pub(super) fn verify(
     seal: &Seal,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checks a packet after NAT and routing. It may have to wait for a key, use the tunnel, or get a
-//! new label. Any context; RCU is held.
+//! Checks a packet after NAT and routing. The packet may be queued until the destination node's key
+//! arrives, be denied for bypassing a required WireGuard tunnel, or get a new label. Any context;
+//! RCU is held.
 
 use super::{hold, nat, plaintext};
 use crate::engine::packet::{Unreadable, TCP, UDP};
@@ -10,8 +11,8 @@ use crate::sys::skb::{Skb, Verdict};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{has_fetched, Fate, Passage, Wait};
 
-/// Decides whether a routed or translated packet is held, dropped or passed on, and updates its
-/// label.
+/// Decides whether a routed or translated packet is passed on, dropped, or queued until the
+/// destination node's key arrives. Also updates the packet's label.
 #[inline(always)]
 pub(crate) fn check_transit<'a>(
     passage: &Passage<'a>,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Records the packets that the kernel drops because their port is closed, or because of a packet
-//! filter. Any context; RCU is held.
+//! Adds packets to the flow statistics if the kernel drops them because their port is closed, or
+//! because of a packet filter. Any context; RCU is held.
 
 use super::flows::{self, Packets};
 use super::sender::Sender;
@@ -12,8 +12,8 @@ use crate::state::nodes;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 
-/// The first of Linux's ephemeral ports. Datagrams to a closed port from here on are mostly late
-/// replies, and are not recorded.
+/// The first of Linux's ephemeral ports. Dropped datagrams to this port or a higher one are mostly
+/// late replies, so they are left out of the flow statistics.
 const EPHEMERAL: u16 = 32768;
 
 /// Records a dropped TCP or UDP packet for this node as a flow to a closed or filtered port.

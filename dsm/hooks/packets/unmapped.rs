@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Handles packets between nodes that use an address which is not in the node map. They count as
-//! `outside`, but must not bypass a rule that denies their sending zone. Any context; RCU is held.
+//! Handles packets between nodes that use an address which is missing from the node map, the table
+//! of all nodes' addresses. Such packets count as `outside`, but must not bypass a rule that denies
+//! their sending zone. Any context; RCU is held.
 
 use super::egress::enforce_in_transit;
 use crate::audit;
@@ -19,10 +20,12 @@ use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// The period in which an address missing from the node map was last logged.
+/// The number of the ten-minute interval in which an unregistered node address was last logged. It
+/// limits the rate of that message.
 static LOGGED: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// Counts a packet with an address that is missing from the node map, and logs one in each period.
+/// Counts a packet with an address that is not registered for any node, and logs at most one such
+/// packet every ten minutes.
 #[cold]
 fn log_unmapped(address: IpAddr, peer: IpAddr) {
     counters::add(Event::Unmapped);
@@ -37,7 +40,7 @@ fn log_unmapped(address: IpAddr, peer: IpAddr) {
     }
 }
 
-/// Whether a labelled packet's source or destination is missing from the node map, so that its
+/// Whether a labelled packet's source or destination is not a registered node address, so that its
 /// label cannot be verified. A multicast or broadcast destination does not count, because such
 /// packets are never labelled.
 pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
@@ -52,8 +55,8 @@ pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
     unmapped(source, destination) || !packet.to_group() && unmapped(destination, source)
 }
 
-/// Changes a denial for a missing rule or label to `UnknownNode`, so that the event points to the
-/// unmapped address.
+/// Changes the reason of a denial from a missing rule or label to `UnknownNode`. The audit event
+/// then shows the real cause: the packet uses an address that is not registered for any node.
 pub(super) fn with_reason(decision: Decision) -> Decision {
     match decision.reason {
         Reason::NoPermission | Reason::NoLabel => Decision {
@@ -64,8 +67,9 @@ pub(super) fn with_reason(decision: Decision) -> Decision {
     }
 }
 
-/// Finds the zone that sent an unlabelled packet because its node took the destination for an
-/// outside host. Fails if a zone may have sent it, but cannot be identified.
+/// Finds the local zone that sent an unlabelled packet, as happens when the destination is not a
+/// registered node address. Returns an error if the packet may come from a zone that cannot be
+/// identified, such as one on another node.
 #[inline(never)]
 pub(super) fn find_sending_zone(
     packet: &Packet<'_>,
@@ -80,8 +84,8 @@ pub(super) fn find_sending_zone(
         return Ok((!zone.is_exempt()).then(|| nodes::local(zone)));
     }
     let (source, destination) = (packet.saddr(), packet.daddr());
-    // NAT may have changed the destination to a container's address. `check_forwarded` has then
-    // checked the original one.
+    // Do not deny a packet to a container's private address on a node with NAT. NAT may have
+    // rewritten the destination, and `check_forwarded` has then already checked the original one.
     let is_checked = || {
         transit::has_nat()
             && !incoming.is_in_host_namespace()
@@ -94,8 +98,8 @@ pub(super) fn find_sending_zone(
     Ok(None)
 }
 
-/// Whether a zone's packet between these addresses would lack a label, because the sending node
-/// does not have the destination in its node map.
+/// Whether a zone's packet from `source` to `destination` would be unlabelled, because the sending
+/// node does not know `destination` as a node's address.
 fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     match nodes::get(source, held) {
         Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
@@ -107,9 +111,10 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     }
 }
 
-/// Denies an unlabelled packet that opens a flow, if this node forwards or translates it and an
-/// unmapped address may hide its zone. The receiver cannot check this: it does not see the original
-/// destination.
+/// Denies the first packet of an unlabelled flow that this node forwards or translates, if a zone
+/// may have sent it to an unregistered node address. Such a packet could bypass the zone's deny
+/// rules. The receiving socket's hook cannot check this, because it does not see the destination
+/// before NAT.
 #[inline(never)]
 pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     let Some(policy) = policy::get(held).filter(|policy| policy.meta().has_zone_denies()) else {
