@@ -27,8 +27,8 @@ use object::{Unchecked, Use};
 pub(crate) enum Obstacle {
     /// The policy denies the link or rename.
     Denied,
-    /// A file may not move between these two places. The caller gets the same error as for two file
-    /// systems.
+    /// The policy does not let the file be linked or renamed from its old place to the new one. The
+    /// system call fails with `EXDEV`, as it would across file systems.
     Crossing,
 }
 
@@ -69,8 +69,9 @@ pub(crate) enum Creation {
     Device,
 }
 
-/// The fast path of `open`: whether a regular file's position alone shows that the zone may open
-/// it. Does not sleep.
+/// The fast path of `open`: whether a regular file's device and its path within its file system are
+/// enough to show that the zone may open it. `false` means that the full check is needed. Does not
+/// sleep.
 #[inline(always)]
 pub(crate) fn is_known_open(
     zone: ScId,
@@ -98,8 +99,8 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
         if sys::opens_by_handle() {
             check.deny_if_confined(file, "handle")?;
         }
-        // A descriptor that is open for neither reading nor writing can still send commands to a
-        // device.
+        // Treat every open that is not write-only as able to control a device. Even a descriptor
+        // that is open for neither reading nor writing allows ioctls.
         let usage = if writes && !reads {
             Use::Content
         } else {
@@ -110,8 +111,8 @@ pub(crate) fn open(file: Dentry<'_>, reads: bool, writes: bool) -> Verdict {
             if writes { Access::Write } else { Access::Read },
             usage,
         )?;
-        // The kernel keeps the set-id bits when root writes, so this would create a new set-id
-        // program.
+        // Treat opening a set-id file for writing as creating a set-id program, because the kernel
+        // keeps the set-id bits when root writes.
         match writes && file.inode(check.held).is_some_and(|it| it.is_set_id()) {
             true => check.allow_only_as_copy(file, "set_id"),
             false => Ok(()),
@@ -172,8 +173,9 @@ pub(crate) fn create(name: Dentry<'_>, creation: Creation, hook: &'static str) -
     })
 }
 
-/// Denies a confined zone a symbolic link on a path that the policy lists or that leads to an
-/// account's SSH keys. With it, the zone could redirect its own grant, or choose the keys.
+/// Prevents a confined zone from creating a symbolic link along a path that the policy lists, or
+/// along the path to a user's `.ssh` directory. Such a link could redirect a rule to other files,
+/// or replace the user's SSH keys.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
     match check
@@ -185,8 +187,8 @@ fn refuse_link_on_a_path(check: &Check<'_>, name: Dentry<'_>) -> Verdict {
     }
 }
 
-/// Denies a confined zone the removal of a symbolic link through which a rule protects the link's
-/// target.
+/// Prevents a confined zone from removing a symbolic link that a path in the policy resolves
+/// through, if the link's target could thereby lose its protection.
 #[inline(always)]
 fn refuse_removing_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
     match file.is_link() && is_protecting_link(check, file) {
@@ -195,8 +197,8 @@ fn refuse_removing_link(check: &Check<'_>, file: Dentry<'_>) -> Verdict {
     }
 }
 
-/// Whether a rule reaches its target through this symbolic link, so that the zone must not remove
-/// the link.
+/// Whether a path in the policy resolves through this symbolic link, so that removing the link
+/// could take a rule's protection away from the link's target.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn is_protecting_link(check: &Check<'_>, link: Dentry<'_>) -> bool {
     check
@@ -204,8 +206,9 @@ fn is_protecting_link(check: &Check<'_>, link: Dentry<'_>) -> bool {
         .is_some_and(|at| at.is_watched() && (at.is_guarded(check.zone) || !at.is_on_a_path()))
 }
 
-/// Denies a confined zone a new name for a device in a sandbox's own file system, because rules
-/// identify such a device only by its name.
+/// Prevents a confined zone from renaming or hard-linking a device node on a file system that PID 1
+/// has not mounted, such as a sandbox's private `/dev`. Rules identify such a device only by its
+/// name.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn refuse_renaming_device(check: &Check<'_>, device: Dentry<'_>) -> Verdict {
     match check
@@ -230,8 +233,8 @@ pub(crate) fn link(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle> {
             return refused.map_err(|_| Obstacle::Crossing);
         }
         match file.inode(check.held) {
-            // Check set-id bits here, because an unnamed file (O_TMPFILE) gets its mode without a
-            // hook.
+            // Check for set-id bits when a file is linked, because no hook sees the mode with which
+            // an unnamed file (`O_TMPFILE`) is created.
             Some(inode) if inode.is_set_id() => check.allow_only_as_copy(name, "set_id")?,
             Some(inode) if inode.is_link() => refuse_link_on_a_path(check, name)?,
             Some(inode) if inode.is_device() => refuse_renaming_device(check, file)?,
@@ -247,7 +250,8 @@ fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
     let ends = check
         .locate(file, &mut first)
         .zip(check.locate(name, &mut second));
-    // A file without a known position passes here. Its access check denies it where necessary.
+    // Allow the link here if the path of either name is unknown. The write checks that `link` makes
+    // on both names deny that case where necessary.
     ends.is_none_or(|(from, to)| {
         check.private_only || check.tree().may_link(check.zone, &from, &to)
     })
@@ -271,8 +275,9 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
             inspect_end(check, file, is_directory, false)?,
             inspect_end(check, name, is_directory, true)?,
         );
-        // Moving a file into a shared directory would leave it without a recorded creator, and
-        // moving it out would keep its creator's access. With this error, `mv` copies instead.
+        // Refuse a confined zone's rename into or out of a shared directory such as `/tmp`, where
+        // access depends on a file's recorded creator, which a rename does not update. The error is
+        // `EXDEV`, so `mv` copies the file instead.
         if from_shared != to_shared && !check.tree().refuse(check.mode()).decision.permit {
             return Err(Obstacle::Crossing);
         }
@@ -283,8 +288,10 @@ pub(crate) fn rename(file: Dentry<'_>, name: Dentry<'_>) -> Result<(), Obstacle>
     })
 }
 
-/// Checks one end of a rename. Denies moving a directory from or to a place above a protected path,
-/// or to a place above an account's `.ssh`. Returns whether the name is in a shared directory.
+/// Checks the old or the new name of a rename, and returns whether that name is in a shared
+/// directory such as `/tmp`. A directory may not be moved from or to a name that has a protected
+/// path below it. A confined zone also may not move a directory to a name that has a user's `.ssh`
+/// below it.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn inspect_end(
     check: &Check<'_>,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The checks behind the kernel's hooks, for packets, sockets, processes and files. A hook looks up
-//! the subject and the object, gets a decision from the engine, and enforces it. Hooks never read
-//! kernel memory, and do not choose a denial's errno.
+//! The checks behind the kernel's hooks, for packets, sockets, processes and files. A check looks
+//! up the subject and the object, gets a decision from the policy engine, and enforces that
+//! decision. This code is safe Rust: `sys` reads kernel structures for it, and `entry` turns a
+//! denial into an errno.
 #![forbid(unsafe_code)]
 
 pub(crate) mod files;
@@ -39,7 +40,8 @@ struct AuditContext<'a> {
 }
 
 impl<'a> AuditContext<'a> {
-    /// Describes an operation between two ScIDs of this node, which may be the same.
+    /// Builds the audit description of an operation whose source and target are both on this node.
+    /// `ends` holds the source's and the target's ScID.
     fn local(
         class: Class,
         permission: &'static str,
@@ -138,11 +140,12 @@ const NO_FLOW: Flow = {
     }
 };
 
-/// Counts a denial, and passes it to the audit with the current process.
+/// Counts a denial and sends it to the audit log, with the PID and name of the running process.
 #[cold]
 fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: bool) {
     counters::add_refusal(decision.reason, !decision.permit);
-    // Network denials skip this: their process was recorded at its system call.
+    // Record the details of the running process for the manager's reports. A denied packet does not
+    // need this, because its process was recorded when it made the socket call.
     if may_notify && context.class != Class::Network {
         ptrmap::read(|held| contexts::process(tasks::current(held), held));
     }
@@ -188,9 +191,9 @@ fn report_denial(decision: Decision, context: &AuditContext<'_>, may_notify: boo
 /// Seconds after which a repeated denial is logged again.
 const PERIOD: u64 = 600;
 
-/// Clears the audit flag of a denial that was already logged recently, but still counts it. This is
-/// for denials that harmless programs cause all the time. After a policy change, each is logged
-/// again.
+/// Turns off logging for a denial that was already logged recently, but still counts the denial.
+/// This is for denials that harmless programs cause all the time. After a policy change, each
+/// denial is logged again.
 #[inline]
 fn suppress_repeats<const SLOTS: usize>(
     mut decision: Decision,
@@ -208,8 +211,9 @@ fn suppress_repeats<const SLOTS: usize>(
     decision
 }
 
-/// Evaluates `ask` against the policy, and records the rule that decided. Without a policy,
-/// everything is allowed, except that an enrolled node allows only the management zone.
+/// Calls `ask` to get the active policy's decision, and records which rule decided. Without a
+/// policy everything is allowed, unless the node is enrolled in a cluster; then only the management
+/// zone is allowed.
 fn decide(
     policy: Option<&Policy<'_>>,
     subject: ScId,
@@ -240,12 +244,13 @@ fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
     }
 }
 
-/// Caches the result of [`allows_all`]: the generation shifted left by one, with the lowest bit set
-/// if everything is allowed in that generation.
+/// Caches the result of [`allows_all`] in the lowest bit. The other bits hold the value of the
+/// generation counter (which a policy change increments) for which that result is valid.
 static ALLOWS_ALL: AtomicU64 = AtomicU64::new(0);
 
-/// Whether everything is allowed, because the node has no policy and is not enrolled. After the
-/// first call in a generation, this costs one or two comparisons.
+/// Whether everything is allowed, because the node has no policy and is not enrolled. The answer is
+/// cached for as long as `generation`, the counter that invalidates cached decisions, stays the
+/// same.
 #[inline(always)]
 fn allows_all(generation: u64) -> bool {
     let known = ALLOWS_ALL.load(Ordering::Relaxed);
@@ -259,7 +264,8 @@ fn allows_all(generation: u64) -> bool {
 #[cold]
 fn refresh_allows_all(generation: u64) -> bool {
     let open = policy::mode() == Mode::NoPolicy;
-    // Cache the mode only if the generation is unchanged. Otherwise it may be a later one's.
+    // Cache the answer only if the generation counter has not moved. Otherwise the answer may
+    // describe a newer policy state than `generation` does.
     if state::generation() == generation {
         ALLOWS_ALL.store(generation << 1 | u64::from(open), Ordering::Relaxed);
     }

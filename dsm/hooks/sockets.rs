@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checks of the system calls on sockets, and the life cycle of their entries.
+//! Checks system calls on sockets, and creates the state that the module keeps for each socket.
 
 pub(crate) mod calls;
 pub(crate) mod create;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The steps that all file checks share: finding the acting zone and the current view of the rules,
-//! and enforcing a decision.
+//! The steps that all file checks share: finding the acting zone, getting the file rules as
+//! resolved against PID 1's current mounts, and enforcing a decision.
 
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
@@ -25,8 +25,8 @@ pub(super) struct Check<'a> {
     pub(super) view: &'a View,
     pub(super) held: &'a Held<'a>,
     pub(super) zone: ScId,
-    /// Whether the zone acts with another zone's credentials, so that only the rules for private
-    /// paths apply.
+    /// Whether the process acts with another zone's credentials, as when overlayfs accesses a
+    /// layer. The process's own zone is then checked only against other zones' private paths.
     pub(super) private_only: bool,
     pub(super) hook: &'static str,
 }
@@ -37,9 +37,9 @@ pub(super) fn is_checked(zone: ScId) -> bool {
     zone.0 > ScId::DEFAULT.0
 }
 
-/// Runs the check `ask` if file rules apply to the running process, with an up-to-date view of the
-/// mounts. An overlay accesses its layers with its mounter's credentials; `ask` then runs for the
-/// mounter's zone too.
+/// Runs the check `ask` if file rules apply to the running process, after reloading PID 1's mounts
+/// if they have changed. Overlayfs accesses its layers with the mounter's credentials; for such an
+/// access, `ask` also runs for the mounter's zone.
 #[inline(always)]
 pub(super) fn check_in_zone<E: From<Refused>>(
     file: Dentry<'_>,
@@ -87,7 +87,8 @@ fn check_acting_zones<E: From<Refused>>(
     })
 }
 
-/// Records that a file rule was used, at most once in each period.
+/// Records for the manager's reports that a file rule was used, at most once per reporting
+/// interval.
 #[inline(always)]
 pub(super) fn record(view: &View, rule: u32) {
     static RECORDED: [AtomicU64; 256] = [const { AtomicU64::new(0) }; 256];
@@ -102,8 +103,9 @@ pub(super) fn record(view: &View, rule: u32) {
     }
 }
 
-/// Returns `/dev` for a device and `/sys` for a sysfs file that only a sandbox has mounted. Rules
-/// match such a file as if it were mounted there.
+/// Returns the mount point that rules assume for a file whose file system PID 1 has not mounted, as
+/// in a sandbox: `/dev` for a device node, and `/sys` for a sysfs file. Returns `None` for all
+/// other files.
 fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> {
     let point = if inode.is_device() {
         b"/dev"
@@ -114,7 +116,8 @@ fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> 
 }
 
 impl<'a> Check<'a> {
-    /// Creates the check for a zone that acts with its own credentials.
+    /// Creates the context for checking the file accesses of a zone that acts with its own
+    /// credentials.
     pub(super) fn of(zone: ScId, view: &'a View, hook: &'static str, held: &'a Held<'a>) -> Self {
         Self {
             view,
@@ -129,7 +132,8 @@ impl<'a> Check<'a> {
         &self.view.rules.tree
     }
 
-    /// Returns the zone's file mode. A zone that acts with borrowed credentials counts as open.
+    /// Returns the zone's `files` setting in the policy: open, audit or confined. Returns open
+    /// while the process acts with another zone's credentials.
     pub(super) fn mode(&self) -> FileMode {
         match self.private_only {
             true => FileMode::Open,
@@ -137,15 +141,16 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns the zone's file mode, or `mode` if the zone is open.
+    /// Returns the zone's `files` setting in the policy, or `mode` if that setting is `open`
+    /// (unconfined).
     pub(super) fn mode_or(&self, mode: FileMode) -> FileMode {
         Some(self.mode())
             .filter(|own| *own != FileMode::Open)
             .unwrap_or(mode)
     }
 
-    /// Returns a file's position in its file system; `None` if the kernel does not know its
-    /// directory.
+    /// Returns a file's position: its device and its path within its file system, by which rules
+    /// are matched. Returns `None` if that path cannot be determined, as for a disconnected dentry.
     pub(super) fn locate<'r>(
         &self,
         file: Dentry<'_>,
@@ -162,7 +167,8 @@ impl<'a> Check<'a> {
         )
     }
 
-    /// Builds the engine's request for this zone and access, at the current time.
+    /// Builds the query for the policy engine: may this zone read or write (`access`) at the
+    /// current time?
     pub(super) fn request(&self, access: Access) -> Request {
         Request {
             private_only: self.private_only,
@@ -175,8 +181,9 @@ impl<'a> Check<'a> {
         self.enforce_decision(self.decide(file, access, usage), file, access.name())
     }
 
-    /// Checks a change that does not open the file. In the kernel's own file systems, such as
-    /// sysfs, it also needs the system permission that opening for writing would need.
+    /// Checks an operation that changes a file without opening it, such as `chmod`. In a kernel
+    /// file system such as sysfs, a confined zone also needs the system permission that opening the
+    /// file for writing would need.
     #[inline(always)]
     pub(super) fn change(&self, file: Dentry<'_>, usage: Use) -> Verdict {
         if let Part::Machine(permission) = machine::of_file_system(file.magic()) {
@@ -216,8 +223,8 @@ impl<'a> Check<'a> {
                 Some(point) => self.decide_below(&request, (point, at), &object),
                 None => tree.decide(&request, at, &object),
             },
-            // Without a position, this could be any file of its file system, including a protected
-            // one.
+            // The file's path is unknown, so it could be any file of its file system. If the policy
+            // protects any file there, deny the access even to an unconfined zone.
             None if self.has_closed_files(file, object.inode.device) => {
                 tree.refuse(FileMode::Confined)
             }
@@ -255,10 +262,11 @@ impl<'a> Check<'a> {
         self.decide_by_path(request, path.as_bytes(), object)
     }
 
-    /// Checks an operation that creates a set-id program or a device node. A confined zone may keep
-    /// a copy of one in its private path, where it is marked and [has no effect](super::planted). A
-    /// container may also install set-id programs in its own root, as a build step does, because
-    /// only root can reach that from outside.
+    /// Checks an operation that creates a set-id program or a device node. A confined zone may
+    /// create one only under its private paths, as a backup does; the file is then tagged so that
+    /// it [cannot be used](super::planted) there. A container may also create set-id programs in
+    /// its own root overlay, as an image build does, because only root can reach that overlay from
+    /// outside.
     pub(super) fn allow_only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         let root = file
             .root(self.held)
@@ -284,7 +292,8 @@ impl<'a> Check<'a> {
             .is_some_and(|at| self.tree().is_own(&self.request(Access::Write), &at))
     }
 
-    /// Marks an existing file as made by this zone, if the zone is confined.
+    /// If the zone is confined, records it as the creator of an existing file in the attribute
+    /// `trusted.dsi.zone`, so that other processes are protected from the file.
     pub(super) fn mark(&self, file: Dentry<'_>) {
         if let (Some(inode), true) = (
             file.inode(self.held),
@@ -294,7 +303,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Denies an operation that no rule can grant to a confined zone. An open zone may do it.
+    /// Denies an operation if the zone's file access is confined; no rule can grant it. An
+    /// unconfined zone (`files="open"`) is allowed.
     pub(super) fn deny_if_confined(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         self.enforce_decision(self.tree().refuse(self.mode()), file, permission)
     }
@@ -313,8 +323,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Logs and enforces a denial of a file. If PID 1 has no path to the file, the event shows `?`
-    /// followed by the file's position.
+    /// Logs and enforces the denial of an access to a file. If none of PID 1's mounts shows the
+    /// file, the event has `?` followed by the file's path within its file system.
     #[cold]
     #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn report_file(
@@ -356,8 +366,9 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Logs and enforces a decision on a path. A denial that is not enforced is logged only once in
-    /// a while, so that one busy file cannot use up the rate limit and hide others from `learn`.
+    /// Logs and enforces a decision on a file path. Repeats of a denial that is not enforced are
+    /// rarely logged, so that one busy file cannot use up the log's rate limit and hide the other
+    /// denials from policy learning.
     pub(super) fn report(
         &self,
         mut decision: Decision,

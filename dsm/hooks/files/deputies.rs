@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Keeps a confined zone from misusing privileged processes. Servers in `default` do not see its
-//! root as root, and PID 1 does not trust its PID files for other zones' processes. The mechanisms
-//! are in `sys/shim/deputies.c`. Process context; nothing here sleeps.
+//! Keeps a confined zone from misusing privileged processes. Servers that trust uid 0, such as
+//! systemd, see the zone's root user as `nobody`. PID 1 does not accept a PID file that the zone
+//! can write if it names another zone's process. The mechanisms are in `sys/shim/deputies.c`.
+//! Process context; nothing here sleeps.
 
 use super::check::{is_checked, Check};
 use crate::engine::files::{Access, FileMode, NewFile};
@@ -15,8 +16,9 @@ use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::{CredRef, TaskRef};
 
-/// Whether an AF_UNIX server must see its client as the user `nobody`. The client is the owner of
-/// the credentials `peer`, or else the running process.
+/// Whether an AF_UNIX server must be told that its client is the user `nobody`, because the client
+/// is in a confined zone and the server would trust uid 0. The client's zone is the one that owns
+/// the credentials `peer`, or the running process's if `peer` is `None`.
 pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
     ptrmap::read(|held| {
         let zone = peer.map_or(Some(tasks::current(held)), |peer| {
@@ -25,8 +27,8 @@ pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
         let Some(view) = files::view(held).filter(|_| zone.is_none_or(is_checked)) else {
             return false;
         };
-        // Credentials whose owner was lost get the file mode of a zone that the policy does not
-        // name.
+        // If the zone that owns the credentials could not be recorded, apply the `files` setting
+        // that the policy gives to zones it does not name.
         let check = Check::of(zone.unwrap_or(ScId::OUTSIDE), view, "", held);
         !check.tree().refuse(check.mode()).decision.permit
             && unix::demotes_root(server.unix_name().as_bytes(), || reads_shadow(&check))
@@ -45,9 +47,9 @@ fn reads_shadow(check: &Check<'_>) -> bool {
     .permit
 }
 
-/// Decides whether PID 1 may trust a PID file that names `task`. If a confined zone can have
-/// written the file, the task must not be another zone's. `task` is `None` if the file is a pipe,
-/// with which a zone could block PID 1 or feed it anything.
+/// Decides whether PID 1 may trust the PID file `source`, which names `task` as a service's main
+/// process. If a confined zone can write the file, the task must not belong to another zone. `task`
+/// is `None` if the file is a pipe, with which a zone could block PID 1 or supply any PID.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(crate) fn main_process(
     task: Option<TaskRef<'_>>,
@@ -72,8 +74,9 @@ pub(crate) fn main_process(
     let writers = tree.writers(&at);
     let is_plausible = match writers.only() {
         _ if writers.is_empty() => true,
-        // An unconfined service may share a listed directory with the writing zone, or may have
-        // started before its zone existed.
+        // The PID file names an unconfined process. Accept that, unless the policy lists this very
+        // file for a single zone. Even then, accept a process whose unit belongs to that zone,
+        // because it may have started before the policy was loaded.
         zone if target.mode() == FileMode::Open && !target.zone.is_exempt() => {
             zone.is_none_or(|zone| {
                 !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone))

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Decides whether a process may follow a symbolic link that a confined zone has planted.
-//! Corresponds to `security_inode_follow_link()`. Also detects when a path in the policy starts to
-//! resolve differently.
+//! Decides whether a process may follow a symbolic link that a confined zone has created
+//! ("planted"). Corresponds to `security_inode_follow_link()`. Also detects when a path in the
+//! policy starts to resolve differently.
 //!
-//! Programs such as logrotate work as root in a service's directories. A link from there to another
-//! place would make them read or write that place for the service. So only confined zones, whose
-//! own rules still apply, may follow such a link.
+//! Programs such as logrotate work as root in a service's directories. If the service put a link to
+//! another place there, they would read or write that place on its behalf. An unconfined process
+//! therefore may not follow such a link. A confined process may, because its own rules still apply
+//! to the target.
 
 use super::check::Check;
 use super::planted::{self, Exposure};
@@ -30,11 +31,12 @@ pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
         })
 }
 
-/// Returns the inode version of a link on a listed path, if the current view may not have resolved
-/// that link yet.
+/// Returns the inode version of a symbolic link if the link lies along a path in the policy, and
+/// the module may not yet have resolved that path through it. Returns `None` otherwise.
 #[inline(always)]
 fn unseen_version(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
-    // Skip the module's own path lookups: they already hold the lock that resolving takes.
+    // Ignore links that the module itself follows while it resolves the policy's paths. It already
+    // holds the lock that resolving them again would take.
     files::view(held)
         .filter(|view| view.may_lack(link) && !matches!(acting(held), Acting::Kernel))?;
     let version = is_listed(link, held).then(|| link.inode(held))??.version();
@@ -54,15 +56,17 @@ fn with_position<R>(
     )?))
 }
 
-/// Whether a file takes part in resolving a path that the policy lists, or a home directory.
+/// Whether a file is a component of, or a symbolic link along, a path that the policy lists or the
+/// path to a user's `.ssh` directory.
 fn is_listed(file: Dentry<'_>, held: &Held<'_>) -> bool {
     with_position(file, held, |at| {
         at.is_on_a_path() || at.is_watched() || at.leads_to_keys()
     }) == Some(true)
 }
 
-/// Returns a check for the running process if planted links can mislead it: it is unconfined, and
-/// some other zone is confined.
+/// Returns the context for checking the running process's file accesses, if the process must be
+/// protected from symbolic links that confined zones create. That is so if its own zone is
+/// unconfined and some other zone is confined.
 #[inline(always)]
 fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     planted::running("inode_follow_link", held)
@@ -71,8 +75,9 @@ fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 
 #[inline(always)]
 fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
-    // Two cases are exempt. Looking at or executing the target is allowed, as for a virtual
-    // environment's `python`. And systemd guards against such links itself.
+    // Even a symbolic link that a confined zone created may be followed to `stat` or execute its
+    // target, as for a virtual environment's `python`. systemd may also follow it, because systemd
+    // guards against such links itself.
     planted::exposure(&follower(held)?, link)
         .filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
 }
@@ -86,13 +91,16 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     if let Some(version) = ptrmap::read(|held| unseen_version(dentry, held)) {
         files::learn(version, target.unwrap_or_default(), &inside);
     }
-    // In a container or chroot, the link can lead only to the container's own files.
+    // Do not restrict a process in a container or chroot, because a symbolic link can lead it only
+    // to files under its own root directory.
     let Some(exposure) =
         ptrmap::read(|held| suspect_exposure(dentry, held)).filter(|_| !task::is_chrooted())
     else {
         return Ok(());
     };
-    // Even a trusted link counts as planted if one of the zone's links may have led to it.
+    // Treat a symbolic link as a confined zone's if its name appeared in the target of a zone's
+    // link that this system call has followed. The zone could otherwise escape its paths by
+    // pointing at one of root's links.
     let borrower = || {
         followed::has(dentry.name(&mut [0; 255]))
             .then(|| exposure.writers.only().unwrap_or(ScId::KERNEL))
@@ -111,8 +119,8 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     followed::add(target.unwrap_or_default()).map_err(|_| Refused)
 }
 
-/// Whether a planted link stays within the paths, or the container volume, of the zone that can
-/// write it.
+/// Whether the target of a symbolic link that a confined zone created stays within that zone's
+/// writable paths or container volume.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 fn is_harmless(check: &Check<'_>, (link, target): (Dentry<'_>, &[u8]), exposure: Exposure) -> bool {
     check
@@ -130,8 +138,9 @@ pub(crate) fn changing(link: Dentry<'_>) {
     }
 }
 
-/// Updates the view before a rename. The rename may change a link on a listed path, or move a
-/// directory above a mount's root, which changes that root's position. Sleeps.
+/// Updates the module's mapping from files to policy paths before a rename. The rename may change a
+/// symbolic link along a path in the policy, or move a directory that contains the source of a bind
+/// mount. Sleeps.
 pub(crate) fn renaming(file: Dentry<'_>, name: Dentry<'_>) -> Result {
     changing(file);
     changing(name);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Gives the engine the facts about a file or a System V object that its location does not show,
-//! such as its type and creator.
+//! Gives the policy engine the facts about a file or a System V IPC object that its path does not
+//! show, such as its type and creator.
 
 use crate::engine::files::{components, Access, Closure, Creator, Object, PathBuf, Position};
 use crate::engine::instance::MAX_PATH;
@@ -12,13 +12,15 @@ use crate::sys::files::{acting_user, Dentry, Heap, Inode};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::task;
 
-/// The most parent directories that are searched for a container's volume.
+/// The maximum number of parent directories that are searched to find the container volume that
+/// holds a file.
 pub(super) const MAX_DEPTH: usize = 4096;
 
 /// Which part of a file an operation uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
-    /// The operation only writes data. On a device, that does not count as changing a file.
+    /// The operation only writes data. Writing to a terminal or a harmless device such as
+    /// `/dev/null` needs no rule.
     Content,
     /// The operation reads data, or sends commands to a device.
     Control,
@@ -59,8 +61,8 @@ pub(super) struct File<'a> {
     is_new: bool,
     access: Access,
     usage: Use,
-    /// The file's position. `None` if it is unknown, and for a message queue, whose position rules
-    /// ignore.
+    /// The file's device and its path within its file system. `None` if that path is unknown, and
+    /// for a POSIX message queue, which rules always match as `/dev/mqueue`.
     at: Option<&'a Position<'a, Heap>>,
     held: &'a Held<'a>,
 }
@@ -126,13 +128,15 @@ impl Object for File<'_> {
         // The kernel's own file systems are governed by system permissions, not by file rules.
         machine::of_file_system(magic) != Part::None
             || (magic == machine::DEVPTS && self.is_own_terminal())
-            // An overlay's accesses are checked on its layers instead.
+            // A sandbox's own temporary file systems need no rule. Nor do its overlays, because
+            // each access is checked again on the underlying layer.
             || (self.is_sandboxed() && (is_users || machine::is_scratch(magic)))
     }
 
     fn is_given_to(&self, zone: ScId) -> bool {
         let upward = core::iter::successors(Some(self.dentry), |dentry| dentry.parent(self.held));
-        // Try the mount's root first, because most of a container's files are granted through it.
+        // Look for a directory above the file that was granted to the zone as a container mount.
+        // Try the root directory first, because that grant covers most of a container's files.
         let mut candidates = self
             .dentry
             .root(self.held)
@@ -155,16 +159,17 @@ impl Object for File<'_> {
             _ if self.inode.is_device() && self.usage != Use::Attributes => {
                 self.uses_closed_device()
             }
-            // No rule can cover a file that PID 1 has no path to, so a write to it needs no further
-            // restriction.
+            // Writing to a file on an ordinary file system needs no extra restriction here. A
+            // confined zone needs a grant for it anyway, and no path rule matches a file that PID 1
+            // cannot reach.
             _ if !is_kernels && self.access == Access::Write => false,
             None => false,
             Some(_) if machine::is_scratch(magic) => false,
             // A write rule for `/` or `/run` does not extend to the kernel's file systems that are
             // mounted below it.
             Some(_) if is_kernels => self.access == Access::Write,
-            // A file that PID 1 no longer has a path to may have been private until it was
-            // unmounted.
+            // Keep confined zones from reading a file that none of PID 1's mounts shows, because
+            // the file may have been under a private path until it was unmounted.
             Some(at) => !at.is_placed(),
         };
         if is_closed {
@@ -182,8 +187,9 @@ impl Object for File<'_> {
         else {
             return false;
         };
-        // The unit is the first name that is not a slice, because a unit can choose any name below
-        // its own cgroup. systemd prefixes `_` to a name that could clash with a cgroup file.
+        // Find the process's systemd unit: the first component of its cgroup path that is not a
+        // slice. Deeper components cannot be trusted, because the unit can name them freely.
+        // systemd prefixes `_` to a name that could clash with a cgroup file.
         let unit = components(task.cgroup(&mut cgroup)).find(|name| !name.ends_with(b".slice"));
         let unit = unit.map(|name| name.strip_prefix(b"_").unwrap_or(name));
         unit.is_some_and(|unit| {
@@ -195,8 +201,8 @@ impl Object for File<'_> {
 
     #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn is_outside_accounts(&self) -> bool {
-        // Accounts from a directory service are not in `/etc/passwd`, so also protect `.ssh` in
-        // every directory under `/home`.
+        // Protect `/home/*/.ssh` as well as the `.ssh` of each account in `/etc/passwd`, because
+        // that file does not list the accounts of a directory service such as LDAP.
         let mut path = PathBuf::ROOT;
         self.at
             .is_some_and(|at| !at.is_in_keys() && at.write_path(&mut path))
@@ -247,8 +253,9 @@ impl Object for Ipc<'_> {
     }
 }
 
-/// Lets a zone claim an object without a recorded creator, if the acting user owns it. Root's
-/// objects are never claimed: they belong to the machine, and some may still be executed.
+/// Records a zone as the creator of a shared file or IPC object that has no recorded creator, if
+/// the process's user owns the object. Returns whether it did. Root's objects are never claimed,
+/// because they belong to the system, which may still execute them.
 fn adopt(id: u64, user: u32, zone: ScId) -> bool {
     user != 0 && user == acting_user() && objects::set_creator(id, zone, user)
 }

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Makes the files that a confined zone has planted harmless. Its set-id programs do not run, its
-//! device nodes do not open, and its [links](super::links) lead only to its own paths. This applies
-//! to every process, including those in `default`.
+//! Keeps the dangerous files that a confined zone creates ("plants") from harming other processes,
+//! including those in `default`. Planted set-id programs do not run, planted device nodes do not
+//! open, and planted [symbolic links](super::links) lead only to the zone's own paths.
 //!
-//! A file is planted if it lies where a confined zone can write, and either has that zone's mark or
-//! is on a file system without marks. A copy that root restores to its original place therefore
-//! works. Process context.
+//! A file counts as planted by a confined zone if it lies where such a zone can write, and has the
+//! extended attribute `trusted.dsi.zone` (its "mark") or is on a file system that cannot store that
+//! attribute. A zone's backup copy therefore works again once root restores it to its original
+//! place. Process context.
 
 use super::check::Check;
 use super::object::MAX_DEPTH;
@@ -18,30 +19,33 @@ use crate::sys::files::{Dentry, Pinned, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 
-/// The confined zones that could have put a file in its place.
+/// The confined zones that could have created a given file, judging by where the file is.
 #[derive(Clone, Copy)]
 pub(super) struct Exposure {
-    /// The zones whose rules let them write there. Empty in a shared directory or a container
-    /// volume.
+    /// The confined zones whose rules let them write at the file's path. Empty for a file in a
+    /// shared directory such as `/tmp`, or in a container volume.
     pub(super) writers: Writers,
-    /// The confined zone that created the file in a shared directory, or that owns its volume if
-    /// the volume has no marks.
+    /// The confined zone that created the file, if it is in a shared directory such as `/tmp`. For
+    /// a link in a container volume whose file system cannot record creators, the zone that owns
+    /// the volume.
     creator: Option<ScId>,
 }
 
-/// Returns a check for the running process; `None` if the policy confines no zone.
+/// Returns the context for checking the running process's file accesses; `None` if the policy
+/// confines no zone's files.
 #[inline(always)]
 pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Check<'a>> {
     let view = files::view(held).filter(|view| view.rules.tree.confines())?;
     Some(Check::of(tasks::current(held), view, hook, held))
 }
 
-/// Finds the confined zones that could have planted a file; `None` if there are none. Does not
-/// sleep.
+/// Finds the confined zones that could have created a file, judging by where the file is; `None` if
+/// there are none. Does not sleep.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> {
-    // A zone can nest directories so deeply that a file has no position. Only the file's mark
-    // decides then.
+    // If the file's path cannot be determined, for example because a zone has nested directories
+    // too deeply, treat the file as suspect. Its `trusted.dsi.zone` attribute then shows whether a
+    // zone created it.
     let Some((writers, place)) = check
         .locate(file, &mut Room::new())
         .map(|at| check.tree().exposure(&at))
@@ -56,8 +60,9 @@ pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> 
         // Ignore files in a container's root overlay, which is separate from the node's own files.
         Some(Area::Engine) if file.magic() == machine::OVERLAY => return None,
         Some(Area::Engine) if file.has_marks() => None,
-        // In a volume without marks only links matter, because no zone can create a set-id program
-        // or a device node there.
+        // If a container volume cannot store the attribute that records a file's creator, attribute
+        // its links to the volume's zone. Confined zones cannot create set-id programs or device
+        // nodes in such a volume.
         Some(Area::Engine) if file.is_link() => Some(volume_owner(check, file, 0)?),
         Some(Area::Shared) => match objects::creator(file.inode(check.held)?.id, check.held) {
             Creator::Zone(zone) if check.tree().mode(zone) != FileMode::Open => Some(zone),
@@ -81,8 +86,8 @@ pub(super) fn volume_owner(check: &Check<'_>, file: Dentry<'_>, skipped: usize) 
 }
 
 impl Exposure {
-    /// Returns the zone that planted the file, `ScId::KERNEL` if it could be any of several, or
-    /// `None` if the file is not planted. Sleeps.
+    /// Returns the confined zone that created the file, `ScId::KERNEL` if it could be any of
+    /// several, or `None` if no confined zone created it. Sleeps.
     pub(super) fn planter(self, file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
         match self.creator.or_else(|| objects::maker(file, inside)) {
             None => Some(self.writers.only().unwrap_or(ScId::KERNEL)),
@@ -91,8 +96,9 @@ impl Exposure {
         }
     }
 
-    /// Denies the use of a planted file. The file mode of the zones that can write there decides
-    /// whether the denial is enforced or only logged.
+    /// Denies the use of a link, set-id program or device node that a confined zone has created.
+    /// The denial is only logged if the zones that can write at the file's path have
+    /// `files="audit"`.
     pub(super) fn refuse(
         self,
         check: &Check<'_>,
@@ -129,15 +135,16 @@ fn refuse_if_planted(
     })
 }
 
-/// Decides whether a set-id program, or one with capabilities, may run. A planted one may not.
-/// Sleeps.
+/// Decides whether a set-id program, or one with file capabilities, may run. A program that a
+/// confined zone created, and that lies where such a zone can write, may not. Sleeps.
 #[cold]
 pub(crate) fn execute(program: Pinned<'_>, inside: &Sleeper) -> Verdict {
     refuse_if_planted(program, ["bprm_creds_from_file", "set_id"], inside)
 }
 
-/// Decides whether the process may open a device node. A planted one is denied; zones cannot create
-/// any on a file system without marks. Sleeps.
+/// Decides whether the process may open a device node. A node that a confined zone created is
+/// denied. File systems that cannot record a file's creator are skipped, because confined zones may
+/// not create device nodes on them. Sleeps.
 pub(crate) fn open_device(node: Pinned<'_>) -> Verdict {
     match node.dentry().has_marks() {
         true => refuse_if_planted(

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tracks the objects that a zone may use without a rule: those it creates in a shared directory or
-//! in System V IPC, and those that a container engine mounts into its containers.
+//! Tracks the objects that a zone may use without a rule: the files it creates in a shared
+//! directory such as `/tmp`, its System V IPC objects, and what a container engine mounts into its
+//! containers.
 
 use super::check::{is_checked, record, Check};
 use super::object::Ipc;
@@ -18,28 +19,28 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
 use kernel::prelude::*;
 
-/// A grant on this path also covers System V IPC.
+/// The path whose file rules also govern access to System V IPC objects.
 const IPC_PATH: &[u8] = b"/dev/shm";
 
-/// Returns a check for the running process if the objects it creates must be recorded. A zone's
-/// always are, so that a later policy can confine it while it runs. Those of `default` are recorded
-/// only if some zone is confined.
+/// Returns the file-check context of the running process, if its zone must be recorded as the
+/// creator of new objects. Zones that the policy defines are always recorded, so that a later
+/// policy can confine them while they run. `default` is recorded only if some zone is confined.
 fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     let (zone, view) = (tasks::current(held).max(ScId::DEFAULT), files::view(held)?);
     (is_checked(zone) || view.rules.tree.confines()).then(|| Check::of(zone, view, "", held))
 }
 
-/// Records the zone that has created a file in a shared directory, and marks a confined zone's
-/// links, set-id programs and devices. The caller may hold any file system lock, so this does not
-/// sleep.
+/// Records which zone created a file in a shared directory such as `/tmp`. If a confined zone
+/// created a symbolic link, set-id program or device node, also has it tagged with the attribute
+/// `trusted.dsi.zone`. The caller may hold any file system lock, so this does not sleep.
 pub(crate) fn created(file: Dentry<'_>, inode: Inode) {
     ptrmap::read(|held| {
         let Some(check) = creator(held).filter(|_| !matches!(acting(held), Acting::Kernel)) else {
             return;
         };
         let magic = file.magic();
-        // Pseudo-terminal numbers are reused while the old inode may still exist, so drop the old
-        // record.
+        // Forget the creator recorded for an earlier pseudo-terminal with this number. Numbers are
+        // reused while the old inode may still exist.
         if magic == machine::DEVPTS {
             objects::forget(inode.id);
         }
@@ -90,10 +91,10 @@ pub(crate) fn use_ipc(id: u64, user: u32, hook: &'static str) -> Verdict {
     })
 }
 
-/// Grants mounts to the zone that a process enters from `default`. A container's zone gets the
-/// container's root and its mounts from the engine's storage, such as volumes and `resolv.conf`. A
-/// zone also gets the disks and shares that only its sandbox has mounted, because no rule can name
-/// them. The caller holds no file lock. Sleeps.
+/// When a process enters `zone` from `default`, gives the zone access to the mounts that were set
+/// up for the process. For a container, these are its root and the mounts from the container
+/// engine's storage, such as volumes and `resolv.conf`. Disks and network shares that PID 1 has not
+/// mounted are included too, because no rule can name them. The caller holds no file lock. Sleeps.
 pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Result {
     if !is_checked(zone) || ptrmap::read(|held| files::view(held).is_none()) {
         return Ok(());
@@ -129,16 +130,18 @@ fn is_unknown(mount: &Mount<'_>) -> bool {
     })
 }
 
-/// Grants mounts like [`entering`] when a running process is moved to a zone. Also lets the zone
-/// claim the objects that the process's user created in `default`. Sleeps.
+/// When a running process is moved into `zone`, gives the zone access to the process's container or
+/// sandbox mounts. Also lets the zone claim the shared files and IPC objects that the process's
+/// user created in `default`. Sleeps.
 pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
     entering(task, zone, &ptrmap::read(|_| Sleeper::enter()))?;
     objects::release_defaults(task.user());
     Ok(())
 }
 
-/// Grants a mount to a zone if the container engine made it for the container. Returns whether the
-/// mount belongs to the container alone.
+/// Gives a zone access to a mount that is a container's root, comes from a container engine's
+/// storage, or is not visible to PID 1. Returns whether the mount belongs to the container or
+/// sandbox alone.
 #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
     let point = mount.point();
@@ -149,13 +152,14 @@ fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> 
             found.dentry().inode(held)?,
             view.locate(found.dentry(), &mut room, held)?,
         );
-        // A container's root is recognized as an overlay, even if the engine's storage is in an
-        // unusual place.
+        // Treat a whole overlay that is mounted at `/` as the container's root, wherever the
+        // container engine keeps its storage.
         let is_root = point.as_bytes() == b"/"
             && inode.magic == machine::OVERLAY
             && found.dentry().parent(held).is_none();
-        // Require a depth of two: directories near the top, such as /var/lib/docker/containers,
-        // hold the data of all containers.
+        // Count a mount as the container's own only if its source is a volume, or lies at least two
+        // levels below the container engine's storage directory. Higher directories, such as
+        // `/var/lib/docker/containers`, hold the data of all containers.
         let is_stored = view.rules.tree.depth_in(&at, Area::Engine) >= Some(2) || at.is_volume();
         let is_given = is_root || is_stored || (!at.is_placed() && !inode.is_kernels);
         if is_given && inode.device == mount.device {

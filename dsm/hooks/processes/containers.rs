@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Assigns containers to zones. The exec with which a runtime starts a container's program waits
-//! until the manager has named the zone.
+//! Assigns containers to zones. When a container runtime executes a container's program, the exec
+//! waits until the manager has chosen the zone.
 //!
-//! Only the runtimes know a container's name and image, so the manager matches the selectors.
-//! Answers are not cached: the manager is asked for each first program, `exec` session and health
-//! check. Their children inherit the zone.
+//! The manager matches the policy's container rules, because the kernel does not know a container's
+//! name or image. Its answers are not cached: it is asked for a container's first program, and for
+//! each `exec` session and health check. Child processes inherit the zone.
 
 use crate::engine::instance::MAX_PATH;
 use crate::engine::ScId;
@@ -16,8 +16,9 @@ use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap;
 use crate::sys::task::{self, TaskRef};
 
-/// Returns whether the running process is on the host, in a runtime or in a container. If the
-/// policy has no container selectors, every process counts as on the host. Sleeps.
+/// Returns whether the running process is on the host, is a runtime that is setting up a container,
+/// or is inside a container. If the policy assigns no containers to zones, every process counts as
+/// on the host. Sleeps.
 #[inline]
 pub(super) fn containment(inside: &Sleeper) -> Containment {
     match policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_containers())) {
@@ -33,27 +34,29 @@ pub(super) fn classify(task: TaskRef<'_>, inside: &Sleeper) -> Option<ScId> {
     container::ask_manager(task.cgroup(&mut [0; MAX_PATH]), inside)
 }
 
-/// Whether the policy has a container selector for this zone. Any context.
+/// Whether the policy assigns any containers to this zone. Any context.
 fn are_in(zone: ScId) -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.is_container_zone(zone)))
 }
 
-/// Records whether the zone that a task has just entered is a container zone. Any context.
+/// Records in a task's state whether the policy assigns containers to the zone that the task has
+/// just entered. Any context.
 pub(crate) fn entered(task: TaskRef<'_>, zone: ScId) {
     tasks::set_container(task, are_in(zone));
 }
 
-/// Whether the running process counts as the container runtime of this task: it is root in
-/// `default`, and the task is in a container zone. A runtime must be able to enter the container,
-/// and to stop it even after a new policy has removed its zone. Any context.
+/// Whether the running process counts as the container runtime of the task `target`: the process is
+/// root in `default`, and the task's zone is, or was when the task entered it, one for containers.
+/// A runtime must be able to enter and stop a container even after a new policy has removed its
+/// zone. Any context.
 pub(super) fn manages((subject, zone): (ScId, ScId), target: TaskRef<'_>) -> bool {
     subject == ScId::DEFAULT
         && task::is_root()
         && (are_in(zone) || ptrmap::read(|held| tasks::is_container(target, held)))
 }
 
-/// Validates the zone that the manager chose for a container against the active policy.
-/// `ScId::KERNEL` is the answer that denies the container.
+/// Validates the zone that the manager chose for a container against the active policy. The manager
+/// sends `ScId::KERNEL` to keep the container from starting.
 pub(crate) fn check_answer(version: u64, zone: ScId) -> Result<(), Refusal> {
     let active = policy::version();
     if version != active {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Records which processes use which ports, so that the manager can name the process of a flow even
-//! after it has exited. Makes no access decision.
+//! Records which processes use which ports, so that the manager can name the process behind
+//! reported traffic even after that process has exited. Makes no access decision.
 
 use crate::engine::counting::{Age, Seen};
 use crate::engine::records::process;
@@ -12,7 +12,8 @@ use crate::sys::records::{self as sys, Identity};
 use crate::sys::sync::ptrmap::Held;
 use core::sync::atomic::Ordering;
 
-/// Remembers the processes that have been recorded, so that each is recorded once in a period.
+/// The processes whose details have already been recorded for the manager, so that each is recorded
+/// only once per reporting interval.
 static RECORDED: Seen<{ 1 << 11 }> = Seen::new();
 
 /// Returns the identity of the running process, and a hash of that identity and its zone.
@@ -25,14 +26,16 @@ fn identify(zone: ScId) -> Option<(Identity, u64)> {
     ))
 }
 
-/// Whether the running process has been recorded in this period.
+/// Whether the running process's details have been recorded for the manager in the current
+/// reporting interval.
 #[inline(always)]
 pub(in crate::hooks) fn is_recorded(zone: ScId) -> bool {
     identify(zone).is_some_and(|(_, hash)| RECORDED.get(hash, records::period()).0 == Age::Current)
 }
 
-/// Records the running process, once in each period. Not for the packet path, because reading the
-/// process's paths may take locks.
+/// Records the running process's details for the manager's reports, at most once per reporting
+/// interval. Must not be called from packet hooks, because reading the process's file paths may
+/// take locks.
 pub(in crate::hooks) fn process(zone: ScId, held: &Held<'_>) {
     if let Some((identity, hash)) =
         identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current)
@@ -53,8 +56,9 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
     records::add_process(&words, held)
 }
 
-/// Records that the running process uses a socket's port. Returns false if no process is running,
-/// or if this is already recorded in this period. Any context.
+/// Records for the manager's reports that the running process uses a socket's port. Returns false
+/// outside process context, or if this use was already recorded in the current reporting interval.
+/// Any context.
 #[inline]
 pub(in crate::hooks) fn uses_port(
     socket: &Socket,
@@ -72,14 +76,15 @@ pub(in crate::hooks) fn uses_port(
     is_new
 }
 
-/// Whether the running process is the one that was last recorded for a socket, in this period.
+/// Whether the running process was the last one recorded as a user of this socket, within the
+/// current reporting interval.
 #[inline(always)]
 pub(in crate::hooks) fn is_user(socket: &Socket) -> bool {
     socket.recorded_user.load(Ordering::Relaxed) & !0xFFFF_0000 == user(sys::pid(), 0)
 }
 
-/// Notes the running process as the user of a socket that has no port yet. The process must already
-/// be recorded.
+/// Notes the running process as the user of a socket that has no port yet. The process's details
+/// must already have been recorded for the manager by `process()`.
 #[inline(always)]
 pub(in crate::hooks) fn set_user(socket: &Socket) {
     socket

@@ -3,10 +3,10 @@
 //! Tracks which zone a set of credentials belongs to. Corresponds to `security_prepare_creds()`,
 //! `security_transfer_creds()`, `security_cred_free()` and `security_uring_override_creds()`.
 //!
-//! The kernel sometimes lends a process other credentials: the mounter's while an overlay accesses
-//! its layers, or those registered with an io_uring. Credentials belong to the zone that created
-//! them, and copies of lent ones to the lending zone. Process context; creating credentials may
-//! sleep.
+//! The kernel sometimes overrides a process's credentials: with the mounter's while overlayfs
+//! accesses its layers, or with credentials registered with an io_uring. Credentials belong to the
+//! zone that created them, and a copy belongs to the same zone as its original. Process context;
+//! creating credentials may sleep.
 
 use crate::engine::{Class, Reason, ScId};
 use crate::hooks::{allows_all, enforce, refuse, AuditContext, Object, Verdict};
@@ -27,9 +27,9 @@ fn owner(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// Returns the zone whose rules apply when the kernel checks a capability of these credentials.
-/// That is their owner only if they are lent to the running process. Other credentials, such as
-/// those of a file's opener, are checked as the running zone.
+/// Returns the zone whose rules apply when the kernel checks a capability of `cred`. If the running
+/// process acts with `cred` through `override_creds()`, that is the zone that owns `cred`. In all
+/// other cases, such as a check of a file opener's credentials, it is the running process's zone.
 pub(in crate::hooks) fn actor(cred: CredRef<'_>, held: &Held<'_>) -> ScId {
     let current = tasks::current(held);
     if !current.is_exempt() && cred.is_lent() {
@@ -56,21 +56,21 @@ pub(crate) fn transferred(new: CredRef<'_>, old: CredRef<'_>) {
     }
 }
 
-/// Returns the owner for a copy of these credentials. `None` for the kernel and the default zone,
-/// which need no entry.
+/// Returns the zone to record as the owner of a copy of the credentials `old`. Returns `None` for a
+/// kernel thread and for the default zone, whose credentials are not tracked.
 fn maker(old: CredRef<'_>, held: &Held<'_>) -> Option<ScId> {
     task::current()?;
     Some(owner(old, held)).filter(|owner| *owner != ScId::DEFAULT)
 }
 
-/// Removes the entry of credentials that are being freed. Any context.
+/// Forgets the owning zone of credentials that are being freed. Any context.
 #[inline]
 pub(crate) fn ended(cred: CredRef<'_>) {
     CREDS.forget(cred.key());
 }
 
 /// Decides whether the process may act with credentials that are registered with its io_uring.
-/// Another zone's are denied.
+/// Credentials that belong to another zone are denied.
 pub(crate) fn borrow(cred: CredRef<'_>) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());

@@ -4,9 +4,9 @@
 //! `security_bprm_creds_from_file()`, `security_bprm_committed_creds()`, `security_task_alloc()`,
 //! `security_task_free()` and `security_inode_rename()`.
 //!
-//! Exec and fork run in process context and may sleep; freeing runs in any context. Only the label
-//! of the loaded binary counts, never a script's, because a script can be changed before its
-//! interpreter reads it.
+//! Exec and fork run in process context and may sleep; freeing runs in any context. An executable
+//! can name a zone in an extended attribute, its file label. Only a binary's file label counts,
+//! never a script's, because a script can be changed before its interpreter reads it.
 
 use super::workload::{self, Match};
 use super::{containers, programs};
@@ -31,12 +31,13 @@ const HOOK: &str = "bprm_creds_from_file";
 /// but needs the default zone's rights to build the sandbox.
 const EXECUTOR: &[u8] = b"systemd-executor";
 
-/// Decides whether the process may execute a program, and stores the zone that it will then enter.
-/// Without a policy the process keeps its zone. An enrolled node without a policy denies labelled
-/// binaries, except those of the management zone.
+/// Decides whether the process may execute a program, and stores the zone that the process will
+/// then enter. Without a policy the process keeps its zone. On an enrolled node without a policy, a
+/// binary whose extended attribute names another zone is denied, unless the caller or that zone is
+/// the management zone.
 pub(crate) fn execute(program: &Program<'_>) -> Verdict {
-    // This hook may sleep: on the disk to read the label, and on the manager to classify a
-    // container.
+    // This hook may sleep while it reads the program's extended attribute, or waits for the manager
+    // to choose a container's zone.
     let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
         // A kernel thread is starting a user-mode helper. The helper and its children run in the
@@ -49,8 +50,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let parent = ptrmap::read(|held| tasks::scid(task, held));
     let launch = launch::current().filter(|_| parent == ScId::DEFAULT);
     let mut buffer = [0; xattr::MAX_LEN + 1];
-    // systemd remounts everything nosuid for a unit with NoNewPrivileges=, so its labels must count
-    // on such mounts too.
+    // The extended attribute that assigns a program to a zone is normally ignored on a `nosuid`
+    // mount. Honour it in a systemd sandbox, because `NoNewPrivileges=` makes systemd remount
+    // everything `nosuid`.
     let on_nosuid = launch.is_some() && task::is_sandboxed();
     let binary = match program.label(on_nosuid, &mut buffer) {
         Ok(None) => Ok(ScId::KERNEL),
@@ -66,8 +68,8 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
             transition.decision.reason,
             Reason::None | Reason::NoTransition
         );
-    // A unit's command counts as on the host, even if RootDirectory= makes it look like a
-    // container.
+    // Treat a command that systemd starts for a unit as running on the host, even if
+    // `RootDirectory=` makes the process look like a container.
     let place = if is_command {
         Containment::Host
     } else {
@@ -87,8 +89,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         (transition.decision, transition.scid, target) = (Decision::PERMIT, zone, zone);
     }
     let changes = transition.decision.permit && transition.scid != parent;
-    // In a container, a file's label must not change the zone, because the image's author chooses
-    // the labels.
+    // Deny a zone change if the caller could control the program in its new zone. In a container,
+    // also deny a change that the program's extended attribute asks for, because the image's author
+    // sets that attribute.
     if changes
         && (in_container && selected.is_none() || is_unsafe(program, parent, launch, selected))
     {
@@ -107,7 +110,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
             Object::Path(program.path()),
         )?;
     }
-    // A service keeps the environment from its unit, including variables such as LD_LIBRARY_PATH.
+    // A zone change normally sets `AT_SECURE`, so that the loader ignores variables such as
+    // `LD_LIBRARY_PATH`. Keep them working if the policy selected the process whatever its program,
+    // or selected a command that systemd starts for a unit.
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
@@ -125,8 +130,9 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         .map_err(|_| Refused)
 }
 
-/// Returns the zone that a container selector chooses for the task that a runtime is starting;
-/// `None` for the default zone. Denies a container that cannot be classified. Sleeps.
+/// Returns the zone that the policy assigns to the container in which a runtime is starting this
+/// task; `None` for the default zone. Denies the exec if the manager cannot determine the zone.
+/// Sleeps.
 #[cold]
 fn container_zone(
     task: TaskRef<'_>,
@@ -144,8 +150,9 @@ fn is_executor(image: &Image<'_>) -> bool {
     image.name(&mut [0; EXECUTOR.len() + 1]) == EXECUTOR
 }
 
-/// Evaluates the zone transition that a binary's label causes. `binary` is `Err` if the label
-/// cannot be read.
+/// Decides whether a process in the zone `parent` may execute a binary, and which zone it then
+/// enters. `binary` is the ScID in the binary's extended attribute: `ScId::KERNEL` if there is
+/// none, and `Err` if it is unreadable or malformed.
 fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition {
     let unchanged = |decision| Transition {
         decision,
@@ -163,9 +170,9 @@ fn by_label(parent: ScId, binary: core::result::Result<ScId, ()>) -> Transition 
     })
 }
 
-/// Whether the caller could control the program in its new zone, for example by tracing it or
-/// through a sandbox. `selected` is how a workload matched the program, or `None` if its label
-/// chose the zone. Sleeps.
+/// Whether an exec that changes zones is unsafe, because the caller could control the program in
+/// its new zone, for example by tracing it or by building its sandbox. `selected` is how a
+/// `<workload>` rule matched, or `None` if the program's extended attribute chose the zone. Sleeps.
 fn is_unsafe(
     program: &Program<'_>,
     parent: ScId,
@@ -179,17 +186,20 @@ fn is_unsafe(
         Some(Match::Unresolved) => true,
         Some(Match::Process) => false,
         _ if launch == Some(Launch::Launcher) => false,
-        // An interpreter loads the code that its caller's environment names, so any user could run
-        // anything in the zone.
+        // Only root may enter a zone through a script that is selected by its path alone. An
+        // interpreter loads code named in its environment, so any user could otherwise run anything
+        // in the zone.
         Some(Match::Program) if program.interpreter().is_some() && !task::is_root() => true,
-        // The process's sandbox is trusted, because systemd built it.
+        // A sandbox does not make the zone change unsafe if systemd built it, rather than the
+        // calling process.
         _ if launch.is_some() => false,
         _ => task::is_sandboxed() || chroots_without_sys_admin(parent) && task::is_chrooted(),
     }
 }
 
-/// Whether a zone may call `chroot`, and so choose a program's loader, although it lacks
-/// `sys_admin`, which would let it change mounts anyway.
+/// Whether a zone may call `chroot` but lacks the permission `sys_admin`. Such a zone must not
+/// enter another zone from a chroot, where it could supply the program's dynamic loader. A zone
+/// with `sys_admin` could replace the loader by mounting anyway.
 fn chroots_without_sys_admin(zone: ScId) -> bool {
     let own = nodes::own();
     policy::with(|policy, _| {
@@ -202,8 +212,8 @@ fn chroots_without_sys_admin(zone: ScId) -> bool {
     })
 }
 
-/// Evaluates the policy's transition for the running process. Passes its cgroup and user if a rule
-/// depends on them.
+/// Looks up the policy's rule for a process in the zone `parent` that executes a binary assigned to
+/// the zone `binary`. Reads the process's cgroup and user only if some rule depends on them.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
     let transition = if policy.meta().asks_whose() {
@@ -236,11 +246,11 @@ fn enforce_decision_on(
 /// Commits the zone change once the exec can no longer fail. The new credentials get the task's
 /// zone, even if the manager has moved the task meanwhile.
 ///
-/// After a zone change, the caller must keep no hold on the process. Core dumps are disabled,
-/// because the caller could force a crash and read the zone's memory; root in the default zone is
-/// exempt. A process that has come under performance monitoring since [`execute`] is killed. An
-/// io_uring with a polling thread (SQPOLL) is closed, because its requests would run as its
-/// creator.
+/// After a zone change, the previous zone must not be able to observe or control the process. Core
+/// dumps are disabled, because a forced crash would expose the new zone's memory, unless root or
+/// systemd started the program from `default`. The process is killed if perf monitoring was
+/// attached since [`execute`]. An io_uring with a polling thread (SQPOLL) is closed, because its
+/// requests would run as its creator.
 pub(crate) fn executed(image: &Image<'_>) {
     // Closing descriptors below may sleep.
     let inside = ptrmap::read(|_| Sleeper::enter());
@@ -252,7 +262,8 @@ pub(crate) fn executed(image: &Image<'_>) {
     let is_launcher = launch::current() == Some(Launch::Launcher);
     let is_command = is_launcher && (from != to || !is_executor(image));
     if is_command {
-        // Any socket that is still open was passed by systemd on purpose.
+        // A socket that survives the exec of a unit's command was passed to the service by systemd
+        // on purpose, so assign it to the zone that should own it.
         workload::pass_sockets(task, to);
     }
     if from == to {
@@ -281,7 +292,8 @@ pub(crate) fn executed(image: &Image<'_>) {
     }
 }
 
-/// Gives a new task the zone and launch state of the running process, which creates it.
+/// Gives a new task the zone of the running process, which creates it, and tracks whether the task
+/// is part of a service that systemd is starting.
 pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
     // The allocations below may sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
@@ -289,16 +301,16 @@ pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
     tasks::inherit(child).inspect_err(|_| launch::forget(child))
 }
 
-/// Removes all entries of a task that is being freed.
+/// Removes all state that the module keeps for a task that is being freed.
 pub(crate) fn ended(task: TaskRef<'_>) {
     tasks::forget(task);
     launch::forget(task);
     followed::forget(task);
 }
 
-/// Copies a program's label to the file that is about to replace it, as in a package upgrade. If
-/// the label cannot be written, the rename fails, because the program would otherwise run
-/// unconfined.
+/// Copies the extended attribute that assigns a program to a zone to the file that is about to be
+/// renamed over the program, as in a package upgrade. If the attribute cannot be written, the
+/// rename fails, because the new program would otherwise run unconfined.
 pub(crate) fn replaced(replacement: &Replacement<'_>) -> Result {
     let inside = ptrmap::read(|_| Sleeper::enter());
     replacement.carry_label(&inside)

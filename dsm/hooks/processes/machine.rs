@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checks system permissions, which a process needs in addition to a capability or a file's mode
-//! bits. Corresponds to `security_capable()`, `security_locked_down()`, `security_file_open()`,
-//! `security_bpf()` and `security_perf_event_open()`.
+//! Checks the policy's system permissions, such as `sys_admin`. A zone needs them for privileged
+//! operations, in addition to the usual capability or file mode bits. Corresponds to
+//! `security_capable()`, `security_locked_down()`, `security_file_open()`, `security_bpf()` and
+//! `security_perf_event_open()`.
 //!
 //! Any context; locks may be held, so nothing here sleeps. The kernel itself is not checked.
-//! Without a policy everything is allowed. An enrolled node then allows only the default and
-//! management zones, so that it can boot.
+//! Without a policy everything is allowed, except that an enrolled node allows only the default and
+//! management zones, which it needs to boot.
 
 use super::cred;
 use crate::engine::machine::Capability;
@@ -28,8 +29,9 @@ pub(crate) fn access(permission: SystemPermission, hook: &'static str) -> Verdic
     enforce_decision(decide(subject, permission), subject, permission, hook)
 }
 
-/// Decides whether a confined zone may change a kernel file other than by opening it. With
-/// `is_logged_only`, as under `files="audit"`, a denial is logged but not enforced.
+/// Decides whether a confined zone has the system permission to change a file in a kernel file
+/// system such as sysfs without opening it, as with `chmod`. With `is_logged_only`, as under
+/// `files="audit"`, a denial is logged but not enforced.
 pub(in crate::hooks) fn change(
     zone: ScId,
     permission: SystemPermission,
@@ -41,9 +43,9 @@ pub(in crate::hooks) fn change(
     enforce_decision(decision, zone, permission, hook)
 }
 
-/// Decides whether the zone may use a capability of these credentials. With `quiet`, the kernel is
-/// only probing, so nothing is logged. It also checks capabilities during calls that succeed
-/// without them, so repeated denials are counted but logged only once in a while.
+/// Decides whether the policy lets the acting zone use a capability that `cred` holds. With
+/// `quiet`, the kernel is only probing, so nothing is logged. Repeated denials are counted but
+/// rarely logged, because the kernel also tests capabilities in calls that succeed without them.
 pub(crate) fn capability(capability: Capability, cred: CredRef<'_>, quiet: bool) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());

@@ -52,7 +52,7 @@ pub(in crate::hooks) fn decide(
     })
 }
 
-/// Denies an operation on an object whose owner was lost for lack of memory.
+/// Denies an operation on an object whose owning zone could not be recorded for lack of memory.
 #[cold]
 pub(in crate::hooks) fn deny_unknown_owner(
     subject: ScId,
@@ -93,8 +93,9 @@ pub(crate) fn signal(target: TaskRef<'_>) -> Verdict {
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let decision = decide(ends, ProcessPermission::Signal);
-    // A unit's ExecStop= runs in the unit's zone, and must be able to stop a daemon that started in
-    // `default` before the policy was loaded.
+    // Let a zone signal a process in `default` if the policy assigns that process's unit to the
+    // zone. The unit's `ExecStop=` runs in the zone, and must be able to stop a daemon that started
+    // before the policy was loaded.
     if decision.reason == Reason::NoPermission
         && ends.1 == ScId::DEFAULT
         && workload::are_selected()
@@ -168,8 +169,8 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
     let mut decision = decide(ends, ProcessPermission::Trace);
     let lacks_rule = matches!(decision.reason, Reason::NoPermission | Reason::NoPolicy);
-    // A runtime enters a container's namespaces through /proc, for `exec` sessions and health
-    // checks.
+    // Let a container runtime read a container's process in `/proc` without a rule. The runtime
+    // opens the namespaces there for `exec` sessions and health checks.
     if lacks_rule && matches!(look, Look::Reading) && containers::manages(ends, target) {
         return Ok(());
     }
@@ -178,8 +179,8 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     }
     match look {
         Look::Unasked => decision.audit = false,
-        // Do not log these denials: journald, logind and `ps` read every process, and cope with
-        // being denied.
+        // Do not log it when `default` is denied reading another zone's process for lack of a rule.
+        // journald, logind and `ps` read every process, and cope with being denied.
         Look::Reading if ends.0 == ScId::DEFAULT && lacks_rule => decision.audit = false,
         Look::Reading => {
             let (subject, target) = ends;
@@ -195,9 +196,9 @@ pub(crate) fn trace(target: TaskRef<'_>, look: Look, reads_proc: bool) -> Verdic
     )
 }
 
-/// Whether the running process is the node's root, in the default zone and in no container, and the
-/// target is a `<zone>` of the short form. Tools such as `ss`, `lsof` and `start-stop-daemon` may
-/// then inspect the zone's processes.
+/// Whether the running process may inspect the zone `target` in `/proc` without a rule, as `ss`,
+/// `lsof` and `start-stop-daemon` need to. The process must be root in `default`, outside any
+/// container, and the policy must declare `target` with a `<zone>` element.
 fn administers((subject, target): (ScId, ScId)) -> bool {
     let is_on_node =
         |held: &Held<'_>| files::with_path(root_of_superuser(held)?, held, |path| path == b"/");

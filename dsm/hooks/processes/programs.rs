@@ -22,8 +22,8 @@ use kernel::prelude::*;
 /// operators.
 const DIRECTORIES: [&str; 2] = ["/usr/lib/dsi/signatures", "/etc/dsi/signatures"];
 
-/// The purposes that a signature can state. They differ, so that a zone's program is never accepted
-/// as the manager.
+/// The prefixes of the text that a program signature covers. Zone programs and management programs
+/// have different prefixes, so that a program signed for a zone is never accepted as the manager.
 const ZONE: &str = "dsi-program";
 const MANAGEMENT: &str = "dsi-management";
 
@@ -68,7 +68,8 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     {
         return Decision::PERMIT;
     }
-    // Read the policy again: measuring sleeps, so it may have changed.
+    // Read the policy again, because it may have been replaced while this task slept to hash the
+    // program.
     policy::with(|policy, _| {
         let refusal = |policy: &Policy<'_>| {
             let rule = policy.programs(zone)?.rule;
@@ -89,15 +90,17 @@ pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
     check(zone, || measure::of_image(image))
 }
 
-/// Whether a management process that executes this file stays in the management zone.
+/// Whether a process of the management zone stays in that zone when it executes this file. If the
+/// module has a program signing key configured, the file must be signed as a management program.
 pub(super) fn keeps_management(image: &Image<'_>) -> bool {
     params::program_signer().is_none()
         || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
 }
 
-/// Decides whether a running process may be moved into a zone. Its program is checked only with
-/// `adopt`. Otherwise the process sets its zone before it executes the zone's program, which is
-/// checked then.
+/// Decides whether a running process may be moved into a zone that restricts its programs. With
+/// `adopt`, the process keeps running its current program, so that program is verified now;
+/// otherwise its next exec is verified. If a program signing key is configured, entering the
+/// management zone always needs a signed program.
 pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(), Refusal> {
     if zone == ScId::MANAGEMENT && params::program_signer().is_some() {
         let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured {
@@ -118,7 +121,8 @@ pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(),
 }
 
 /// Whether the running process, which is already known to be privileged, may change the module's
-/// policy, keys and configuration. With a program signer, only the management zone may.
+/// policy, keys and configuration. If a program signing key is configured, only the management zone
+/// may.
 pub(crate) fn may_manage() -> bool {
     params::program_signer().is_none() || ptrmap::read(tasks::current) == ScId::MANAGEMENT
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Applies the policy's workloads: selects a zone for a process of the default zone, and moves the
-//! process's sockets there with it.
+//! Applies the policy's `<workload>` rules, which put processes of the default zone into other
+//! zones by unit, cgroup, user or program. Also moves a process's sockets to its new zone.
 //!
 //! Process context; no lock is held. Functions sleep unless they say otherwise.
 
@@ -19,15 +19,17 @@ use kernel::prelude::*;
 /// The attributes by which a workload selector matched a process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// Matched by container, unit, cgroup or user. Every program of the process enters the zone, so
-    /// controlling one of them gains nothing.
+    /// The process was selected by its container, unit, cgroup or user. It enters the zone
+    /// whichever program it executes, so a caller gains nothing by tampering with the program.
     Process,
-    /// Matched by the process's attributes and by its program.
+    /// The process was selected both by its unit, cgroup or user and by the program that it
+    /// executes.
     ProcessAndProgram,
-    /// Matched by the program alone, whoever executes it.
+    /// The process was selected only by the program that it executes, whatever its unit, cgroup or
+    /// user.
     Program,
-    /// The program's name matches, but the selector's path cannot be resolved, so it may be another
-    /// program.
+    /// The program has the file name that a `<workload>` rule lists, but the rule's path cannot be
+    /// resolved, so it is unknown whether the two are the same file.
     Unresolved,
 }
 
@@ -37,21 +39,24 @@ pub(in crate::hooks) fn are_selected() -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.meta().has_workloads()))
 }
 
-/// Returns the zone that a workload selects for the running process if it executes this program. In
-/// a container, user and program alone select nothing, because the image's author chooses them.
+/// Returns the zone that a `<workload>` rule selects for the running process if it executes this
+/// program. In a container, only rules that name a unit or cgroup apply, because the image's author
+/// chooses the user and the program.
 #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId, Match)> {
     let (mut cgroup, mut name) = ([0; MAX_PATH], [0; NAME_MAX]);
     let who = task::whose(&mut cgroup);
-    // A script's own path takes precedence over its interpreter's.
+    // Collect the file names that a `<workload>` rule can match. For a script, a rule that names
+    // the script takes precedence over one that names its interpreter.
     let names = [
         program.image().name(&mut name),
         program.interpreter().map_or(&[][..], file_name),
         file_name(program.path()),
     ];
     let (mut below, mut epoch) = (u32::MAX, 0);
-    // Resolving a path sleeps, so fetch one candidate at a time. Each has a lower rank than the
-    // last, and the search restarts only if the policy changes.
+    // Try the matching `<workload>` rules in order of precedence. Copy one rule at a time out of
+    // the RCU-protected policy, because resolving its path sleeps. If the policy changes, start
+    // again.
     loop {
         let mut path = [0; MAX_NAME + 1];
         let (zone, by_path_alone, has_cgroup) = policy::with(|policy, now| {
@@ -84,7 +89,8 @@ pub(super) fn select(program: &Program<'_>, in_container: bool) -> Option<(ScId,
     }
 }
 
-/// Whether the policy selects a task's unit or cgroup for this zone. Does not sleep.
+/// Whether the policy's `<workload>` rules assign a task's systemd unit or cgroup to `zone`. Does
+/// not sleep.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(in crate::hooks) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     let mut path = [0; MAX_PATH];
@@ -102,8 +108,8 @@ pub(in crate::hooks) fn belongs_in(task: TaskRef<'_>, zone: ScId) -> bool {
     }) == Some(zone)
 }
 
-/// Whether a process holds an MPTCP socket. Such a socket cannot be moved to a zone with the
-/// process, which could then not use it.
+/// Whether a process holds an MPTCP socket. The owner of such a socket cannot be changed, so the
+/// process could no longer use the socket after being moved to another zone.
 pub(crate) fn holds_mptcp(task: TaskRef<'_>) -> bool {
     let mut any = false;
     revoke::for_each_socket(task, Holders::Any, |sock| any |= sock.sock().is_mptcp());
@@ -131,7 +137,8 @@ fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScI
 }
 
 /// Moves a running process's sockets from the default zone to the process's new zone. A nonzero
-/// `port` makes the process a proxy: rules then match its server sockets under that port.
+/// `port` means that the process is a proxy for a server on that port: rules then treat the
+/// process's server sockets as if they were bound to `port`.
 pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result {
     let adopted = reassign(task, |_, owner| (owner == ScId::DEFAULT).then_some(zone));
     if port != 0 {
@@ -147,22 +154,27 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result 
     adopted
 }
 
-/// Assigns the sockets that systemd passes to a unit's command to the right zone. They outlive the
-/// service, so they may still belong to its zone under an earlier policy.
+/// Sets the owner of each socket that systemd passes to a service starting in `zone`. Such sockets
+/// outlive the service's processes, so they may still belong to a zone that an earlier policy
+/// chose.
 pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     let passed = match zone != ScId::DEFAULT && are_selected() {
-        // Leave other zones' sockets alone: the unit's file descriptor store may hold some.
+        // Give the service's zone only the sockets that `default` owns or that systemd created. The
+        // unit's file descriptor store may also hold other zones' sockets, which must keep their
+        // owners.
         true => reassign(task, |sock, owner| {
             (owner == ScId::DEFAULT || unit_socket_zone(sock).is_some()).then_some(zone)
         }),
         false => reassign(task, |sock, _| {
             let unit = unit_socket_zone(sock)?;
             Some(match sock.is_mediated().then(|| labelled_service(sock)) {
-                // The service did not enter the zone that the port's label names, so the socket
-                // returns to `default`.
+                // The policy assigns the socket's port to a zone that the service was expected to
+                // enter, but the service runs in a different zone. Give the socket back to
+                // `default`.
                 Some(Some(expected)) if expected == unit && expected != zone => ScId::DEFAULT,
-                // A file label has put the service into a zone that could not use the socket unless
-                // it owns it.
+                // Give the socket to the service's zone if that zone may not receive on sockets of
+                // `default`. The service, which entered the zone through its executable's extended
+                // attribute, could otherwise not use the socket that systemd passed to it.
                 Some(None)
                     if unit == ScId::DEFAULT
                         && port_label(sock).is_none()
@@ -182,14 +194,15 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     }
 }
 
-/// Returns the ScID that the policy's socket labels give to a TCP or UDP socket's port.
+/// Returns the ScID that the policy assigns to a TCP or UDP socket's local port, if it assigns one.
 fn port_label(sock: SockRef<'_>) -> Option<ScId> {
     let protocol = if sock.is_stream() { TCP } else { UDP };
     policy::with(|policy, _| Some(policy?.socket_label(protocol, sock.port())?.0))
 }
 
-/// Returns the port's label if the policy expects a labelled program to serve the port: a
-/// transition leads to that zone, and the default zone may not receive there.
+/// Returns the zone that the policy assigns to a socket's port, if the port's server is expected to
+/// run in that zone. That is assumed if a process of `default` may enter the zone at exec, and may
+/// not receive on the port without doing so.
 fn labelled_service(sock: SockRef<'_>) -> Option<ScId> {
     let is_entered = |zone| {
         policy::with(|policy, _| {
@@ -208,9 +221,9 @@ fn may_receive(zone: ScId, socket: ScId) -> bool {
     policy::with(|policy, _| policy.is_none_or(may))
 }
 
-/// Returns the zone that owns a socket unit's socket until the service starts; `None` for other
-/// sockets. systemd creates TCP and UDP sockets in the unit's cgroup, and others in its own. Does
-/// not sleep.
+/// Returns the zone that should own a socket of a systemd socket unit until the service starts;
+/// `None` for other sockets. Such a socket is recognized by its cgroup: the socket unit's, or
+/// `/init.scope` if the socket is not TCP or UDP. Does not sleep.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     let mut path = [0; MAX_PATH];
@@ -226,9 +239,9 @@ fn unit_socket_zone(sock: SockRef<'_>) -> Option<ScId> {
     is_of_unit.then(|| zone().unwrap_or(ScId::DEFAULT))
 }
 
-/// Gives a TCP or UDP socket of a socket unit to the zone of the unit's service, so that the
-/// connection which starts the service is checked as one to that zone. Returns whether it is such a
-/// socket. Does not sleep.
+/// Gives a TCP or UDP socket of a systemd socket unit to the zone of the unit's service, so that
+/// the connection which activates the service is checked against that zone's rules. Returns whether
+/// the socket belongs to a socket unit. Does not sleep.
 pub(in crate::hooks) fn assign_unit_socket(sock: SockRef<'_>) -> bool {
     let Some(zone) = (sock.is_mediated() && sock.is_movable())
         .then(|| unit_socket_zone(sock))

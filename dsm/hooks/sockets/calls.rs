@@ -24,8 +24,8 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::{hosts, transit};
 use core::sync::atomic::{fence, Ordering};
 
-/// Evaluates and enforces a zone's permission on a socket with the ScID `target`. Caches a grant
-/// that needs no logging in the verdict table.
+/// Decides whether the zone `subject` has a permission on a socket with the ScID `target`, and logs
+/// a denial. A grant that needs no logging is cached for all sockets with that ScID.
 #[inline(never)]
 pub(super) fn check_permission(
     generation: u64,
@@ -48,7 +48,8 @@ pub(super) fn check_permission(
     )
 }
 
-/// Whether the verdict table has cached this permission of a zone on the sockets of `target`.
+/// Whether the global cache of decisions shows that the zone `subject` has this permission on
+/// sockets with the ScID `target`.
 #[inline(always)]
 pub(super) fn is_granted(
     generation: u64,
@@ -73,7 +74,8 @@ struct Call<'a> {
 /// Why a socket call is allowed, which determines whether the result may be cached.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grant {
-    /// The policy allows the call, and the result holds for the rest of the generation.
+    /// The policy allows the call, and the result may be cached until the cached decisions are next
+    /// invalidated, as by a policy change.
     Cached,
     /// The call needs no check: there is no policy, or the socket is the kernel's, as when a
     /// process reads a file on NFS.
@@ -83,8 +85,8 @@ enum Grant {
 }
 
 impl Call<'_> {
-    /// Records the calling process for the flow records, and its port if it waits for packets
-    /// there. A sender's port is recorded with its packet instead.
+    /// Records the calling process, so that the manager can name it in traffic reports. If the call
+    /// waits for packets on a local port, also records that the process uses that port.
     #[inline(always)]
     fn record_user(&self, permission: SocketPermission) {
         let protocol = self.view.protocol();
@@ -94,8 +96,9 @@ impl Call<'_> {
             SocketPermission::Listen | SocketPermission::Accept | SocketPermission::Receive => {
                 self.view.local_port()
             }
-            // Record a UDP port at bind: a server that polls makes no receive call until a datagram
-            // has been allowed.
+            // Record the process that uses a UDP port as early as `bind`. A server that polls makes
+            // no receive call until a datagram arrives, so a denied datagram could otherwise not be
+            // attributed to it.
             SocketPermission::Bind if protocol == UDP => self.view.remote_port(),
             _ => 0,
         };
@@ -108,8 +111,9 @@ impl Call<'_> {
         }
     }
 
-    /// Checks a permission on the socket, whose ScID may depend on the local `port`. `is_known`
-    /// means that the socket has already cached the permission.
+    /// Checks the calling zone's permission on the socket. The policy may assign the socket an ScID
+    /// by its local `port`. `is_known` means that the permission is already cached in the socket's
+    /// state.
     #[inline(always)]
     fn check(
         &self,
@@ -139,8 +143,9 @@ impl Call<'_> {
         }
     }
 
-    /// Checks a socket permission that is not cached. Handles lost sockets, the kernel's sockets
-    /// and systemd before it evaluates the policy.
+    /// Checks a socket permission that is not cached. Three cases bypass the policy's rules: a
+    /// socket whose state could not be allocated is denied, a kernel socket is allowed, and systemd
+    /// may use any zone's socket.
     #[inline(never)]
     fn check_in_full(&self, permission: SocketPermission, target: ScId) -> Result<Grant, Refused> {
         let (sock, flow, ends, policy) = (
@@ -160,8 +165,9 @@ impl Call<'_> {
                 .map(|()| Grant::Once);
         }
         if self.subject != ScId::DEFAULT && sock.is_kernels() {
-            // A kernel socket that is older than the module, such as an NFS mount's, has no entry
-            // and would count as the default zone's.
+            // Allow the use of a kernel socket, such as an NFS mount's. If the socket was created
+            // before the module was loaded, it has no recorded owner and would be mistaken for the
+            // default zone's.
             return Ok(Grant::Unchecked);
         }
         // systemd may use a socket that it holds for a zone's service, for example to accept a
@@ -196,7 +202,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the host-name pattern that the socket remembers for the call's destination.
+    /// Returns the policy's host-name pattern that the call's destination address matched earlier,
+    /// as saved in the socket's state; `HostId::NONE` if there is none.
     fn pattern(&self, is_peer: bool) -> HostId {
         match (self.tcp, self.udp.zip(self.view.peer())) {
             (Some(tcp), _) if is_peer => tcp.connection.host(),
@@ -228,8 +235,9 @@ impl Call<'_> {
         .then_some(host)
     }
 
-    /// Checks a call's destination outside the cluster, unless NAT requires the packet to be
-    /// checked instead.
+    /// Checks whether the calling zone may reach a destination outside the cluster. On a node with
+    /// NAT the address may still be rewritten, so most such calls pass here, and the LOCAL_OUT hook
+    /// checks their packets instead.
     #[inline(never)]
     fn check_outside_destination(
         &self,
@@ -238,8 +246,8 @@ impl Call<'_> {
         is_peer: bool,
     ) -> Result<Grant, Refused> {
         let view = self.view;
-        // NAT may turn this address into a node's, as with a service address. Leave the check to
-        // LOCAL_OUT, which sees the real destination.
+        // NAT may rewrite the destination to a cluster node's address, as it does for a virtual
+        // service address. Leave the check to the LOCAL_OUT hook, which sees the real destination.
         if transit::has_nat() && !view.to_group() {
             if self.udp.is_some() || self.tcp.is_some_and(|tcp| tcp.connection.peer().is_some()) {
                 return Ok(grant);
@@ -277,7 +285,8 @@ impl Call<'_> {
         .map(|()| grant)
     }
 
-    /// Whether the socket has cached that the calling zone may use it in this way.
+    /// Whether the calling zone's permission for the operation `what` is cached in the socket's
+    /// state.
     #[inline(always)]
     fn is_known(&self, what: Use) -> bool {
         self.socket.is_some_and(|socket| {
@@ -285,12 +294,14 @@ impl Call<'_> {
         })
     }
 
-    /// Caches that the calling zone may use the socket in this way. Returns true if revocation has
-    /// aborted the connection, so that nothing more may be read.
+    /// Caches the calling zone's permission for the operation `what` in the socket's state. Returns
+    /// true if the module has aborted the TCP connection as no longer allowed, so that nothing more
+    /// may be read.
     #[inline(always)]
     fn allow(&self, what: Use, grant: Grant) -> bool {
-        // Do not record a zone as the user of an unchecked kernel socket: revocation could later
-        // abort the connection because of that zone.
+        // Do not record the calling zone as a user of a kernel socket, such as an NFS mount's. A
+        // policy change could otherwise abort the kernel's connection because that zone may not use
+        // it.
         let is_user = |socket: &&Socket| {
             grant == Grant::Cached
                 || grant == Grant::Unchecked && !self.view.sock().is_kernels()
@@ -300,8 +311,9 @@ impl Call<'_> {
             socket.allow(self.subject, what, self.generation, self.view.local_port());
         }
         self.tcp.is_some_and(|tcp| {
-            // Pairs with the fence in revocation: either this sees a concurrent abort, or the abort
-            // sees the cached permission and clears it.
+            // Pairs with the fence in `abort_if_forbidden`. If the connection is being aborted
+            // concurrently, either this thread sees the abort, or the aborting thread sees the
+            // newly cached permission and clears it.
             fence(Ordering::SeqCst);
             let is_ended = tcp.connection.state().is_ended();
             if is_ended {
@@ -311,7 +323,8 @@ impl Call<'_> {
         })
     }
 
-    /// Resets a closed TCP socket's state, because it is about to connect or to listen.
+    /// Resets the module's connection state for a closed TCP socket that is about to connect or to
+    /// listen.
     #[inline(always)]
     fn begin(&self, role: Role) {
         if let Some(tcp) = self.tcp.filter(|_| self.view.is_closed()) {
@@ -327,7 +340,8 @@ impl Call<'_> {
             return Ok(());
         }
         let mut grant = self.check(SocketPermission::Send, self.view.local_port(), false)?;
-        // An accepted connection needs no egress rule: the client's permission allowed it.
+        // Check the destination only if this end opened the connection. Replies on an accepted
+        // connection are covered by the rule that let the client connect.
         if tcp.connection.state().role() != Role::Passive {
             grant = self.check_egress(grant, None, has_peer)?;
         }
@@ -339,8 +353,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Decides whether the process may send a datagram to the call's peer. Updates their flow, and
-    /// caches the verdict there.
+    /// Decides whether the process may send a datagram to the call's destination. Updates the state
+    /// that the UDP socket keeps for that destination, and caches the verdict in that state.
     #[inline(always)]
     fn send_datagram(&self, udp: &Udp) -> Verdict {
         let (view, is_known) = (self.view, self.is_known(Use::Send));
@@ -377,8 +391,8 @@ impl Call<'_> {
     }
 }
 
-/// Looks up the socket and the calling zone, and runs `f` with them. With `adopts`, a socket that
-/// is older than the module first gets an entry.
+/// Looks up the socket's state and the calling zone, and runs `f` with them. If `adopts` is set and
+/// the socket was created before the module was loaded, first creates the socket's state.
 #[inline(always)]
 fn with_call<R>(
     view: &SockView<'_>,
@@ -386,9 +400,11 @@ fn with_call<R>(
     mut adopts: bool,
     f: impl Fn(&Call<'_>) -> R,
 ) -> R {
-    // The loop runs at most twice: once more after the socket has got its entry.
+    // The loop runs at most twice. The second pass follows the attempt to create a socket's missing
+    // state.
     loop {
-        // Read the generation before any state that the decision depends on.
+        // Read the cache generation counter before anything that the decision depends on, so that a
+        // concurrent policy change invalidates whatever this call caches.
         let generation = state::generation();
         let result = ptrmap::read(|held| {
             let sock = view.sock();
@@ -419,8 +435,9 @@ fn with_call<R>(
     }
 }
 
-/// Waits for the manager to match the call's destination to a host name. A program connects as soon
-/// as it has its DNS reply, which the manager may still be processing.
+/// Waits for the manager to match the call's destination address to a host name in the policy, if
+/// the call would otherwise be denied. A program connects as soon as it has its DNS reply, which
+/// the manager may still be processing.
 #[inline(never)]
 fn await_host(view: &SockView<'_>) {
     if let Some((host, inside)) = with_call(view, "", false, |call| {
@@ -444,8 +461,9 @@ pub(crate) fn connect(view: &SockView<'_>) -> Verdict {
     let Some(peer) = view.peer().filter(|_| !view.is_unspec()) else {
         return Ok(());
     };
-    // Resolvers sort a name's addresses by connecting a UDP socket to each without sending. With
-    // host-name rules, the destination is therefore checked only when a datagram is sent.
+    // If the policy has host-name rules, check a UDP destination when a datagram is sent, not at
+    // `connect`. Resolvers sort a name's addresses by connecting a UDP socket to each one without
+    // sending.
     let is_deferred = policy::has_host_names() && view.protocol() == UDP;
     if policy::has_host_names() && !is_deferred {
         await_host(view);
@@ -484,8 +502,8 @@ pub(crate) fn accept(view: &SockView<'_>) -> Verdict {
     })
 }
 
-/// Decides whether the process may receive on the socket. `Ok(true)` means that revocation has
-/// aborted the connection, so nothing more may be read.
+/// Decides whether the process may receive on the socket. `Ok(true)` means that the module has
+/// aborted the TCP connection as no longer allowed, so nothing more may be read.
 pub(crate) fn receive(view: &SockView<'_>, hook: &'static str) -> Result<bool, Refused> {
     with_call(view, hook, false, |call| {
         call.check(SocketPermission::Receive, view.local_port(), false)

@@ -44,8 +44,9 @@ pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdi
     }
 }
 
-/// Returns the running process's zone and the generation, if that zone needs a permission for
-/// traffic that cannot be labelled.
+/// Returns the running process's zone and the current cache generation, if that zone needs a
+/// permission to use sockets whose traffic cannot be labelled. Returns `None` if no check is
+/// needed.
 fn restricted() -> Option<(ScId, u64)> {
     let (generation, subject) = (state::generation(), ptrmap::read(tasks::current));
     (subject.0 > ScId::DEFAULT.0 && !allows_all(generation)).then_some((subject, generation))
@@ -74,8 +75,9 @@ pub(crate) fn unmediated(kind: Kind, hook: &'static str) -> Verdict {
         })
 }
 
-/// Decides whether the process may use an open socket whose traffic cannot be labelled. A protocol
-/// rule covers only the zone's own sockets, because packets are checked as the socket owner's.
+/// Decides whether the process may use an open socket whose traffic cannot be labelled. A rule that
+/// allows an IP protocol covers only sockets that the process's own zone owns, because the packet
+/// hooks apply the rules of the socket's owner.
 pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) -> Verdict {
     let is_own = ptrmap::read(|held| sockets::owner(sock, held) == Some(tasks::current(held)));
     let kind =
@@ -83,17 +85,19 @@ pub(crate) fn on_unmediated(sock: SockRef<'_>, sends: bool, hook: &'static str) 
     unmediated(kind.unwrap_or(Kind::Other), hook)
 }
 
-/// Records that the running zone is about to send on a socket that is not TCP, UDP or AF_UNIX.
+/// Records that the running process's zone is about to send on a socket that is not TCP, UDP or
+/// AF_UNIX, so that the packet hooks can tell which zone sent a packet.
 pub(crate) fn sends_other(sock: SockRef<'_>) {
     ptrmap::read(|held| {
         sockets::other(sock.key(), held).map(|other| other.sends_for(tasks::current(held)))
     });
 }
 
-/// Decides whether the process may read the packet data that ICMP errors quote. An attacker can
-/// choose that data, so it takes `create_unmediated`, which could read the ICMP messages anyway.
-/// `Ok(false)` means that the quote must be removed. With `more`, the call returns several errors,
-/// whose quotes cannot all be removed, so it is denied instead.
+/// Decides whether the process may read the packet data quoted in the ICMP errors on a socket's
+/// error queue. The sender of an error can choose that data, so reading it needs the permission
+/// `create_unmediated`. `Ok(false)` means that the error is returned without the data. If the call
+/// reads several errors (`more`), the data cannot be removed, so a call without the permission is
+/// denied.
 pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
     match restricted() {
         None => Ok(true),

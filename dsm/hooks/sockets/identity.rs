@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Guards connections to the manager's workload socket (docs/integrations/spiffe.md). The manager
-//! identifies a caller by the zone that owns the client socket, so a process must not connect with,
-//! or keep, another zone's socket.
+//! Guards the workload socket, the AF_UNIX socket on which the manager hands out SPIFFE identities
+//! (docs/integrations/spiffe.md). The manager identifies a client by the zone that owns the
+//! client's socket, so a process must not connect with, or keep, a socket of another zone.
 
 use crate::engine::identity::WORKLOAD_SOCKET;
 use crate::engine::{Decision, ProcessPermission, Reason, ScId};
@@ -14,15 +14,17 @@ use crate::sys::revoke::{self, Holders};
 use crate::sys::sync::ptrmap;
 use crate::sys::task::TaskRef;
 
-/// Whether this is the manager's workload socket, or its end of a connection to it. Does not sleep.
+/// Whether `server` is the manager's listening socket for SPIFFE identities, or the manager's end
+/// of a connection to that listener. Does not sleep.
 #[inline(never)] // Keeps the name buffer out of the caller's stack frame.
 pub(super) fn is_workload_socket(server: SockRef<'_>) -> bool {
     sockets::owner_now(server) == Some(ScId::MANAGEMENT)
         && server.unix_name().as_bytes() == WORKLOAD_SOCKET
 }
 
-/// Denies a connection to the workload socket if the client socket belongs to another zone than the
-/// running process, even in permissive mode. Does not sleep.
+/// Denies a connection to the manager's SPIFFE socket if the running process's zone does not own
+/// the client socket, even in permissive mode. The process would otherwise get the owner's
+/// identity. Does not sleep.
 pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
     let (subject, owner) =
         ptrmap::read(|held| (tasks::current(held), sockets::owner(client, held)));
@@ -34,8 +36,8 @@ pub(super) fn check_client(client: SockRef<'_>) -> Verdict {
     enforce(Decision::refused(Reason::NoPermission, 0), &context)
 }
 
-/// Shuts down the connections to the workload socket that a process made in its previous zone.
-/// Sleeps.
+/// Shuts down the connections to the manager's SPIFFE socket that a process made before it entered
+/// `zone`, so that the process cannot keep its previous zone's identity. Sleeps.
 pub(crate) fn leave(task: TaskRef<'_>, zone: ScId) {
     revoke::for_each_socket(task, Holders::Any, |held| {
         let client = held.sock();

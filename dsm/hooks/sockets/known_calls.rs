@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The fast paths for socket calls, which allow a zone to use its own socket by cached permissions.
-//! They never deny: `false` sends the call on to [`super::calls`]. Process context; RCU is held;
-//! must not sleep.
+//! The fast paths for socket calls, which use cached permissions to let a zone use its own socket.
+//! A fast path never denies: if it returns `false`, [`super::calls`] does the full check. Process
+//! context; RCU is held; must not sleep.
 
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::{Endpoint, Event};
@@ -18,7 +18,7 @@ use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::task::TaskRef;
 
-/// Whether the socket has cached that this task may receive on it.
+/// Whether a permission cached in the socket's state lets this task receive on the socket.
 #[inline(always)]
 pub(crate) fn may_receive(
     socket: Option<&Socket>,
@@ -29,7 +29,7 @@ pub(crate) fn may_receive(
     matches!(socket, Some(socket) if socket.may(tasks::scid(task, held), Use::Receive, state::generation(), port))
 }
 
-/// Whether the listener has cached that this task may accept its connections.
+/// Whether a permission cached in a listening socket's state lets this task accept connections.
 #[inline(always)]
 pub(crate) fn may_accept(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -67,7 +67,8 @@ pub(crate) fn may_connect(
             .inspect(|udp| contexts::set_user(udp))
             .is_some();
     }
-    // If every segment needs a label, the general path must first reserve space for it.
+    // If the policy labels every TCP segment and not just the handshake, fall back to the full
+    // check, which reserves space for the label.
     let Some(tcp) = sockets::peek_tcp(sock, held).filter(|tcp| is_own(tcp) && policy::handshake())
     else {
         return false;
@@ -76,8 +77,9 @@ pub(crate) fn may_connect(
     true
 }
 
-/// Whether the connection has cached that this task may send on it, and no label space has to be
-/// reserved or released.
+/// Whether a TCP send can skip the full check: this task's permission to send is cached, the
+/// connection's data segments carry no label, and the socket has no reserved label space to
+/// release.
 #[inline(always)]
 pub(crate) fn may_stream(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: &Held<'_>) -> bool {
     sockets::peek_tcp(sock, held).is_some_and(|tcp| {
@@ -133,8 +135,9 @@ fn may_send_further(
     true
 }
 
-/// Whether cached permissions let a zone send its first datagram to a peer on a node. If so,
-/// creates the flow and caches the verdict.
+/// Whether cached permissions let a zone send a datagram to an address on a cluster node, when no
+/// verdict is cached for that destination yet. If so, starts tracking the exchange with the
+/// destination and caches the verdict.
 #[inline(never)]
 fn may_send_first(
     udp: &Udp,
@@ -145,7 +148,8 @@ fn may_send_first(
     held: &Held<'_>,
 ) -> bool {
     let generation = state::generation();
-    // Without a policy no permissions are cached, so this returns false and tracks no flow.
+    // Without a policy no permissions are cached, so the function returns false and does not track
+    // the destination.
     let permissions = Service::of_calls(generation, subject, subject).permissions();
     if permissions & SocketPermission::Send.bit() == 0
         || !contexts::is_user(udp)
@@ -165,7 +169,8 @@ fn may_send_first(
             return false;
         }
         udp.allow(subject, Use::Send, generation, port);
-        // Receiving can be cached too, because the datagram itself records the process's port.
+        // Cache the permission to receive as well. The full check of a receive call would also
+        // record which process uses the port, but sending this datagram already records that.
         if permissions & SocketPermission::Receive.bit() != 0 {
             udp.allow(subject, Use::Receive, generation, port);
         }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Creates the module's entry for a socket: when it is created, when it is cloned for a connection,
-//! or at the first call on a socket that is older than the module. Cloning runs in softirq, and the
-//! rest in process context.
+//! Creates the state that the module keeps for a socket, such as its owning zone. This happens when
+//! the socket is created or cloned for a connection, or on first use if the socket predates the
+//! module. Cloning runs in softirq, and the rest in process context.
 
 use super::room::is_labelling;
 use crate::counters::{self, Event};
@@ -34,18 +34,20 @@ pub(crate) fn created(sock: SockRef<'_>, is_mediated: bool, kern: bool) -> Resul
     }
 }
 
-/// Gives a socket that is older than the module an entry, owned by the default zone. Sleeps.
+/// Creates the module's state for a socket that was opened before the module was loaded, with the
+/// default zone as its owner. Sleeps.
 #[cold]
 pub(super) fn adopt(sock: SockRef<'_>) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
-    // If memory is short, the socket stays without an entry, which also means the default zone.
+    // If memory is short, the socket gets no state. A socket without state is also treated as the
+    // default zone's.
     if !sock.is_lost() && sockets::insert(sock, ScId::DEFAULT, Context::Process).is_ok() {
         counters::add(Event::Adopted);
     }
 }
 
-/// Gives a cloned socket its parent's owner. If memory is short, marks the clone as lost, so that
-/// every use of it is denied.
+/// Gives a cloned socket its parent's owner. If memory is short, flags the clone so that every use
+/// of it is denied.
 pub(crate) fn cloned(parent: SockRef<'_>, is_mediated: bool, child: &Cloned<'_>) {
     let kept = ptrmap::read(|held| match is_mediated {
         true => sockets::clone(parent, child.sock(), held),
@@ -61,17 +63,18 @@ pub(crate) fn cloned(parent: SockRef<'_>, is_mediated: bool, child: &Cloned<'_>)
     }
 }
 
-/// Gives an accepted or peeled-off SCTP socket its parent's owner. Some kernels create these
-/// without cloning.
+/// Gives an accepted or peeled-off SCTP socket its parent's owner, unless it already has one. Some
+/// kernels create such sockets without calling the clone hook.
 pub(crate) fn branched(parent: SockRef<'_>, child: &Cloned<'_>) {
     if ptrmap::read(|held| sockets::other(child.sock().key(), held).is_none()) {
         cloned(parent, false, child);
     }
 }
 
-/// Sets up the state of a newly accepted TCP connection, and binds it to the label of its
-/// handshake. Calls `reserve` to reserve label space if every segment needs a label, or if the
-/// socket is an MPTCP subflow (`part`), which sees no send call that could do so.
+/// Sets up the state of a newly accepted TCP connection, and records the peer's zone and node from
+/// the handshake's label. Calls `reserve` to reserve header space for labels if the policy labels
+/// every segment. An MPTCP subflow (`part`) also gets the space now, because no send call is ever
+/// made on a subflow.
 #[inline(always)]
 pub(crate) fn accepted(
     child: SockRef<'_>,
@@ -102,8 +105,8 @@ pub(crate) fn accepted(
         );
         if let Some((label, generation)) = label.filter(|(label, _)| label.seal.label.stream) {
             counters::add(Event::FlowBound);
-            // The listener's verdict on the handshake's label also holds for the new socket, so
-            // cache it.
+            // The handshake's label was already checked and allowed on the listening socket. Cache
+            // that verdict for the accepted socket.
             if generation != 0 {
                 tcp.connection.allow_label(state, generation, &label.seal);
             }
@@ -112,9 +115,9 @@ pub(crate) fn accepted(
     });
 }
 
-/// Gives an MPTCP subflow (`part`), which the kernel has created, to the owner of its MPTCP socket.
-/// The subflow counts as a client until it is seen to listen. `reserve` reserves label space.
-/// Sleeps.
+/// Makes the zone that owns the MPTCP socket `whole` the owner of its kernel-created subflow
+/// `part`. The subflow is treated as a client until it is seen to listen. `reserve` reserves header
+/// space for labels. Sleeps.
 pub(crate) fn adopt_part(
     whole: SockRef<'_>,
     part: SockRef<'_>,
@@ -128,8 +131,8 @@ pub(crate) fn adopt_part(
     });
     let owner = owner.ok_or(ENOMEM)?;
     if !is_known {
-        // The subflow was created while its hook was not registered: hooks are added and removed
-        // one at a time.
+        // Create the subflow's missing state. The module registers its hooks one at a time, so the
+        // socket creation hook may not have been active when the subflow was created.
         let _inside = ptrmap::read(|_| Sleeper::enter());
         sockets::insert(part, owner, Context::Process)?;
     }

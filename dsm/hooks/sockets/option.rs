@@ -31,8 +31,9 @@ const IPV6_RTHDR: i32 = 57;
 const IPV6_RECVDSTOPTS: i32 = 58;
 const IPV6_DSTOPTS: i32 = 59;
 
-/// Decides whether the process may set a socket option. No process may replace IP options that hold
-/// reserved label space. A policy's zones may use no option that sets or reveals IP options.
+/// Decides whether the process may set a socket option. No process may replace the placeholder IP
+/// options with which the module reserves space for a label. Zones that the policy defines may use
+/// no socket option that sets or reveals IP options.
 pub(crate) fn set(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     let replaces = match (level, name) {
         (SOL_IP, IP_OPTIONS) => view.reserved(Family::V4),
@@ -55,8 +56,8 @@ pub(crate) fn set(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Decides whether the process may set an option on a ping socket, which has no reserved label
-/// space. A policy's zones may not set or reveal IP options.
+/// Decides whether the process may set an option on a ping socket. Zones that the policy defines
+/// may not set IP options or ask to receive them, because IP options carry the labels.
 pub(crate) fn set_bare(level: i32, name: i32) -> Verdict {
     match (level, name) {
         (SOL_IP, IP_OPTIONS | IP_RECVOPTS | IP_RETOPTS) if is_of_zone() => Err(Refused),
@@ -64,8 +65,8 @@ pub(crate) fn set_bare(level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Whether the process runs in a zone that a policy defines, rather than in `default` or an exempt
-/// zone.
+/// Whether the process runs in a zone that the policy defines, rather than in `default`, the
+/// management zone or the kernel.
 fn is_of_zone() -> bool {
     ptrmap::read(tasks::current).0 > ScId::DEFAULT.0
 }
@@ -85,8 +86,8 @@ pub(crate) fn maps_ring(level: i32, name: i32) -> bool {
     level == SOL_PACKET && name == PACKET_RX_RING
 }
 
-/// Decides whether the process may read a socket option. IP options that only hold reserved label
-/// space are hidden.
+/// Decides whether the process may read a socket option. It may not read the placeholder IP options
+/// with which the module reserves space for a label.
 pub(crate) fn get(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     let shows = match (level, name) {
         (SOL_IP, IP_OPTIONS) => view.reserved(Family::V4),
@@ -100,13 +101,15 @@ pub(crate) fn get(view: &SockView<'_>, level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Whether an extended attribute is the file's DSI label, which only this module protects.
+/// Whether `name` is the extended attribute that holds a file's DSI label: the ScID that a process
+/// enters by executing the file.
 pub(crate) fn is_label(name: &CStr) -> bool {
     name.to_bytes() == xattr::NAME.as_bytes()
 }
 
-/// Decides whether the process may change a file's extended attribute. Changing the DSI label needs
-/// CAP_MAC_ADMIN, and therefore the system permission `label`.
+/// Decides whether the process may change a file's extended attribute. Changing the attribute that
+/// assigns a program to a zone needs `CAP_MAC_ADMIN`, which a zone can use only if the policy
+/// grants it the system permission `label`.
 pub(crate) fn attribute(name: &CStr) -> Verdict {
     if is_label(name) && !task::may_label() {
         Err(Refused)

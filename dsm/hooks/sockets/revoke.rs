@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Revocation: aborts the TCP connections and discards the queued datagrams that are no longer
-//! allowed. It runs when a rule expires, and after each change that may forbid traffic, before the
-//! command returns. New packets are denied in any case. Revocation also wakes a process that waits
-//! for them, and removes data that arrived earlier but is still unread.
+//! allowed. Revocation runs when a rule expires, and as part of each command that may forbid
+//! traffic. The packet hooks already deny new packets; revocation also wakes blocked readers, and
+//! removes data that arrived earlier but is still unread.
 //!
 //! Process context; no lock is held; sleeps. Permissive mode aborts no connection.
 
@@ -32,13 +32,14 @@ pub(crate) fn revoke_forbidden() {
     let mut sweep = Sweep::begin();
     let mut withdrawn: u64 = 0;
     let mut any_ended = false;
-    // Sweeps run one at a time, so a socket that another command has marked is already dealt with.
+    // Let only one command scan the sockets at a time. A connection that is already flagged as
+    // aborted has then been fully handled by an earlier scan.
     let one = lock::SWEEP.lock();
-    // Wait until the hooks that saw the old state have delivered their packets and bound their
-    // peers.
+    // Wait for an RCU grace period, so that packet hooks still using the old policy have queued
+    // their packets and recorded each connection's peer before the sockets are scanned.
     ptrmap::wait_for_readers();
-    // Wait again, for a CPU that queues a datagram on behalf of one of those hooks
-    // (udp_prod_queue).
+    // Wait for a second RCU grace period. UDP may leave a datagram that the old policy allowed on
+    // `udp_prod_queue`, for another CPU to move to the socket's receive queue.
     ptrmap::wait_for_readers();
     sockets::sweep::for_each(|sock, is_stream| {
         if is_stream {
@@ -58,7 +59,8 @@ pub(crate) fn revoke_forbidden() {
     }
 }
 
-/// Runs once a second: revokes the traffic of rules that have expired, and expires idle UDP flows.
+/// Runs once a second. Aborts the connections and discards the datagrams that an expired rule
+/// allowed, and drops the state that UDP sockets keep for idle peers.
 pub(crate) fn each_second() {
     if policy::with(|policy, _| policy.is_none()) {
         return;
@@ -69,14 +71,15 @@ pub(crate) fn each_second() {
     let now = clock::tick();
     udp::age(now);
     if now % 60 == 0 {
-        // Invalidate the caches once a minute, so that each active flow takes the general path once
-        // and is renewed.
+        // Invalidate all cached decisions once a minute. Each active UDP exchange then goes through
+        // the full check once, which updates its time of last use and keeps it from expiring.
         state::changed();
         workload::assign_unit_sockets();
     }
 }
 
-/// Aborts the connections that only this process holds, if its new ScID may not use them.
+/// Aborts the TCP connections that a process may not use in its new zone `scid`. Connections that
+/// another process also holds are left alone.
 pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     let mut sweep = Sweep::begin();
     let mut any_ended = false;
@@ -86,17 +89,19 @@ pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
     finish(sweep, any_ended);
 }
 
-/// Aborts a socket's connection if it is no longer allowed, which also blocks its unread data.
-/// Checks the ScID `user`, or else the zones that last used the socket. Returns whether this call
-/// aborted it.
+/// Aborts a socket's TCP connection if it is no longer allowed, which also makes its unread data
+/// unreadable. The socket permissions are checked for the zone `user` if given, and otherwise for
+/// the zones that last sent and received on the socket. Returns whether this call aborted the
+/// connection.
 fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> bool {
     let ended = ptrmap::read(|held| {
         let Some(tcp) = sockets::tcp(sock.sock(), held) else {
             return false;
         };
         let state = tcp.connection.state();
-        // A connection that is older than the module cannot be evaluated until its peer sends a
-        // label.
+        // The peer's zone is unknown for a connection opened before the module was loaded, until
+        // the peer sends a label. Skip such a connection, unless a process that holds it is
+        // changing its zone.
         let is_known =
             user.is_some() || state.role() != Role::Unknown || tcp.connection.peer().is_some();
         let is_forbidden = |at| !may_continue((tcp, state), &at, user, held);
@@ -117,7 +122,8 @@ fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> 
     ended
 }
 
-/// Waits until the aborts of a sweep have taken effect, and logs their number.
+/// Waits until the connection aborts that a scan of the sockets has started are complete, and logs
+/// their number.
 fn finish(sweep: Sweep, any_ended: bool) {
     if any_ended {
         // Wait until every receive call that raced with an abort has cleared its cached permission.
@@ -129,7 +135,8 @@ fn finish(sweep: Sweep, any_ended: bool) {
     }
 }
 
-/// Whether the current policy still allows an established TCP connection and its users.
+/// Whether the current policy still allows an established TCP connection, and still lets the zones
+/// that use its socket send and receive.
 fn may_continue(
     (tcp, state): (&Tcp, State),
     at: &Established,
@@ -139,8 +146,8 @@ fn may_continue(
     let (owner, own_port, policy) = (tcp.owner(), tcp.ruled_port(at.port), policy::get(held));
     let policy = policy.as_ref();
     let scid = policy::socket_scid(policy, owner, TCP, own_port);
-    // Check the socket permissions too: a process may be blocked in a call that was allowed
-    // earlier.
+    // Check the permissions to send and receive on the socket as well as the network rules, because
+    // a process may be blocked in a call that an earlier policy allowed.
     let may = |user: ScId, permission| {
         decide(policy, user, |policy| {
             policy.socket(user, nodes::own(), scid, permission)
@@ -162,9 +169,11 @@ fn may_continue(
         }
         // The peer's node has been removed from the cluster, or has changed its address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
-        // If the local address is not in the node map, as behind NAT, the peer counts as outside.
+        // If the connection's local address is not one of the node's registered addresses, as
+        // behind NAT, the peer sends no labels and counts as `outside`.
         (None, Some(_)) if nodes::is_unmapped(at.local, held) => Peer::OUTSIDE,
-        // The peer has sent no label yet. Its next packet will be checked for one.
+        // Keep a connection whose peer node has sent no label yet. The receive hook will check the
+        // peer's next packet.
         (None, Some(_)) => return true,
         (None, None) => Peer::OUTSIDE,
     };
@@ -195,8 +204,8 @@ fn may_continue(
     };
     let (decision, pattern) = host.decide(policy, held, &|policy| ask(Some(policy)));
     if pattern != HostId::NONE {
-        // Remember the host-name pattern: until now, a rule may have allowed the connection by its
-        // address.
+        // Save the host-name pattern that allows the connection, for later checks. The connection
+        // may have none saved yet, if an address rule allowed it until now.
         tcp.connection.set_host(state, pattern);
     }
     decision.permit

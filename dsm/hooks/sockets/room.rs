@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Reserves space for a label in a socket's packets if they may be too large to insert one later,
-//! and releases it again. Process context; sleeps.
+//! Reserves header space for a label in a socket's packets when they may be too large to have a
+//! label inserted later, and releases the space when it must not or need not be kept. Process
+//! context; sleeps.
 
 use crate::state::sockets::{self, Socket};
 use crate::state::{self, nodes, policy};
@@ -9,12 +10,14 @@ use crate::sys::net::{Destination, Family, Sleeper, SockView};
 use crate::sys::sync::ptrmap::{self, Held};
 use core::net::IpAddr;
 
-/// Whether packets to this address get labels: it belongs to a node, and this node has an SnID.
+/// Whether packets to this address get labels: the address belongs to a cluster node, and the local
+/// node has an SnID.
 pub(super) fn is_labelling(address: IpAddr, held: &Held<'_>) -> bool {
     !nodes::own().is_none() && nodes::get(address, held).is_some()
 }
 
-/// Reserves or releases a socket's label space as needed, before it connects or sends.
+/// Before a socket connects or sends, reserves or releases the header space for labels in its
+/// packets as needed.
 #[inline(always)]
 pub(super) fn adjust(view: &SockView<'_>) {
     let is_idle = match view.is_stream() {

@@ -19,8 +19,9 @@ use crate::sys::task::TaskRef;
 use crate::sys::{local::UnixName, task};
 use core::sync::atomic::Ordering;
 
-/// Checks a permission of the running process on a socket's owner. `target` is `None` if the owner
-/// was lost for lack of memory, which is denied.
+/// Checks whether the running process has a permission on `target`, the zone that owns a socket. If
+/// the owner could not be recorded for lack of memory, `target` is `None` and the operation is
+/// denied.
 fn check_owner(target: Option<ScId>, permission: ProcessPermission, hook: &'static str) -> Verdict {
     if allows_all(state::generation()) {
         return Ok(());
@@ -32,8 +33,8 @@ fn check_owner(target: Option<ScId>, permission: ProcessPermission, hook: &'stat
     }
 }
 
-/// Returns the AF_UNIX socket name that rules match. A relative name is replaced by the path of its
-/// file as PID 1 sees it.
+/// Returns the name under which the policy's rules match an AF_UNIX socket. If the socket was bound
+/// to a relative path, this is the absolute path of the socket file as PID 1 sees it.
 fn name_of(sock: SockRef<'_>) -> UnixName {
     let mut name = sock.unix_name();
     if name
@@ -128,8 +129,9 @@ pub(crate) fn connect(client: SockRef<'_>, listener: SockRef<'_>, end: SockRef<'
     sockets::own(end, owner, Context::Atomic).map_err(|_| Refused)
 }
 
-/// The fast path of [`check_send_on_connection`]: whether it is already known to allow this task to
-/// send. `peer` is the kernel address of the other end.
+/// Whether a send on the connected AF_UNIX socket `own` can skip [`check_send_on_connection`],
+/// because the permission is cached or no check applies. `peer` is the kernel address of the socket
+/// at the other end.
 #[inline(always)]
 pub(crate) fn is_send_cached(
     own: SockRef<'_>,
@@ -146,9 +148,10 @@ pub(crate) fn is_send_cached(
     }
 }
 
-/// Decides whether the process may still send on an AF_UNIX connection: one of the two zones must
-/// be allowed to connect to the other. Another zone's socket is not checked here, because that
-/// happened when it was inherited or passed.
+/// Decides whether the process may still send on an AF_UNIX connection: one of the zones that own
+/// the two ends must be allowed to connect to the other. If the process's zone does not own the
+/// sending socket, the send is allowed, because access was checked when the socket was inherited or
+/// passed.
 pub(crate) fn check_send_on_connection(
     own: SockRef<'_>,
     peer: SockRef<'_>,
@@ -169,7 +172,8 @@ pub(crate) fn check_send_on_connection(
         if theirs != ours {
             check_either_direction([(own, ours), (peer, theirs)], hook)?;
         }
-        // The result holds for the whole generation, because the peer and both owners never change.
+        // Cache the permission until the cached decisions are next invalidated, as by a policy
+        // change. A connected socket's peer and the owners of both ends never change.
         ptrmap::read(|held| {
             sockets::other(own.key(), held)
                 .map(|own| own.allowed.store(generation, Ordering::Relaxed))
@@ -178,8 +182,8 @@ pub(crate) fn check_send_on_connection(
     Ok(())
 }
 
-/// Allows an AF_UNIX connection if either owner may connect to the other end. The module does not
-/// record which of them connected.
+/// Allows an established AF_UNIX connection if the owner of either end may connect to the other
+/// end. Both directions are tried, because the module does not record which end was the client.
 #[inline(never)] // Keeps the name buffers out of the caller's stack frame.
 fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static str) -> Verdict {
     let check = |(client, subject): (SockRef<'_>, ScId), (server, target)| {
@@ -193,7 +197,8 @@ fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static 
         return Ok(());
     }
     let back = check(peer, own);
-    // If both directions get the same decision, report the end that has a name as the server.
+    // Choose which end the audit log shows as the server. If connecting in either direction gets
+    // the same decision, prefer the end that is bound to a name.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
     let (first, second) = if is_server {
         (back, forth)
