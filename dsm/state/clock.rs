@@ -13,7 +13,7 @@ pub(crate) fn now() -> u32 {
     NOW.load(Ordering::Relaxed)
 }
 
-/// Advances the flow clock by one second, and returns the new time.
+/// Advances the clock by which UDP flows expire by one second, and returns the new time.
 pub(crate) fn tick() -> u32 {
     NOW.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
 }

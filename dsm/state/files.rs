@@ -2,10 +2,11 @@
 
 //! Holds the active policy's file rules, mapped onto PID 1's mounts (docs/internals/files.md).
 //!
-//! The module reads PID 1's mounts itself, so the rules hold without a manager. A new mount makes
-//! the [`View`] stale before any process can reach it, and the next zone that accesses a file first
-//! renews the view. A replacement module rebuilds all this from the policy, and imports only the
-//! last trusted targets of symbolic links.
+//! The module reads PID 1's mounts itself, so the rules hold without a manager. A [`View`] combines
+//! the rules with a snapshot of those mounts. A new mount marks the snapshot as stale before any
+//! process can reach the mount, and the next file check in a zone first rebuilds it. A replacement
+//! module rebuilds this state from the policy, and imports only the last trusted targets of
+//! symbolic links.
 
 pub(crate) mod lookup;
 
@@ -31,8 +32,8 @@ use lookup::{inspect, Targets};
 /// For how many nanoseconds a renamed directory counts as being at both its old and its new path.
 /// No hook reports when a rename has finished.
 const MOVE_TIME: u64 = 60_000_000_000;
-/// The size limit, in bytes, for the records of renamed directories. Beyond it, the older records
-/// are dropped.
+/// The size limit, in bytes, for the list of recently renamed directories. A list that exceeds it
+/// is emptied before the next rename is added.
 const MAX_MOVES: usize = 8192;
 
 /// The file rules of one policy.
@@ -48,13 +49,16 @@ pub(crate) struct Rules {
 pub(crate) struct View {
     pub(crate) rules: Arc<Rules>,
     pub(crate) places: Places<Heap>,
-    /// The records of the rules whose paths can no longer be followed to their files.
+    /// The file rules whose paths can no longer be resolved to files, encoded for the netlink
+    /// status report.
     lapses: KVVec<u8>,
-    /// The value of [`MOUNT_CHANGES`] before the mounts were read.
+    /// The value of the counter [`MOUNT_CHANGES`] before PID 1's mounts were read. If the counter
+    /// differs now, this snapshot of the mounts is stale.
     changes: u64,
 }
 
-/// The inputs from which the next view of the file rules is built.
+/// The file rules and the open mount table that are kept for rebuilding the [`View`] when PID 1's
+/// mounts change.
 struct Source {
     rules: Arc<Rules>,
     /// Keeps PID 1's mount table open, so that the kernel reports changes to it.
@@ -63,14 +67,14 @@ struct Source {
 
 struct State {
     source: Option<Source>,
-    /// The resolved links of the policy's paths and of the home directories. Changing them also
-    /// needs [`lock::LINKS`].
+    /// The resolved symbolic links in the policy's paths and in the paths of home directories.
+    /// Changing this field also needs [`lock::LINKS`].
     links: KVVec<u8>,
-    /// The records of recently renamed directories that lie above a mount's root, and the time of
-    /// the last such rename.
+    /// The recently renamed directories that contain the root of a mount, and the time of the last
+    /// such rename.
     moves: (KVVec<u8>, u64),
-    /// Replaced views. The worker frees them, so that no process has to wait for an RCU grace
-    /// period.
+    /// Outdated snapshots of the file rules and mounts, which RCU readers may still use. The
+    /// background worker frees them, so that no process has to wait for a grace period.
     retired: KVec<Retired<View>>,
 }
 
@@ -89,21 +93,23 @@ static MOUNT_CHANGES: AtomicU64 = AtomicU64::new(0);
 /// Counts the events after which a path in the policy may resolve through a different symbolic
 /// link.
 static LINK_CHANGES: AtomicU64 = AtomicU64::new(0);
-/// The value of [`LINK_CHANGES`] just before the published links were resolved.
+/// The value of the counter [`LINK_CHANGES`] just before the symbolic links in the policy's paths
+/// were last resolved.
 static LINKS_RESOLVED: AtomicU64 = AtomicU64::new(0);
-/// The value of [`LINK_CHANGES`] just before the worker last ran. A change is counted before it
-/// happens, so only the worker, which runs after a delay, is sure to have seen its result.
+/// The value of the counter [`LINK_CHANGES`] just before the background worker last resolved the
+/// policy's symbolic links. A change to a link is counted before it takes effect, so only the
+/// worker, which runs after a delay, is sure to have seen the new link.
 static LINKS_SETTLED: AtomicU64 = AtomicU64::new(0);
 
 impl View {
-    /// Whether PID 1's mounts are unchanged since this view was built.
+    /// Whether PID 1's mounts are unchanged since this snapshot of them was taken.
     #[inline(always)]
     pub(crate) fn is_current(&self) -> bool {
         self.changes == MOUNT_CHANGES.load(Ordering::Acquire)
     }
 
-    /// Returns a file's position in its file system; `None` if the kernel does not know its
-    /// directory.
+    /// Returns a file's device and its path from the root of its file system, by which the file
+    /// rules identify it; `None` if the kernel does not know the file's parent directory.
     pub(crate) fn locate<'r>(
         &'r self,
         file: Dentry<'_>,
@@ -117,8 +123,9 @@ impl View {
         )
     }
 
-    /// Whether a path in the policy may pass through a link that this view has not resolved: links
-    /// are changing, or this one is on a network file system.
+    /// Whether the module may not know this symbolic link's current target, although a path in the
+    /// policy might pass through the link. That is the case while links are changing, and always
+    /// for a link on a network file system.
     #[inline(always)]
     pub(crate) fn may_lack(&self, link: Dentry<'_>) -> bool {
         !self.rules.paths.is_empty()
@@ -127,13 +134,15 @@ impl View {
     }
 }
 
-/// Returns the latest view of the file rules; `None` without a policy. Any context.
+/// Returns the file rules with the latest snapshot of PID 1's mounts; `None` without a policy. Any
+/// context.
 #[inline(always)]
 pub(crate) fn view<'a>(held: &'a Held<'_>) -> Option<&'a View> {
     VIEW.get(held)
 }
 
-/// Calls `f` with the path of a file, if PID 1 can reach it in the latest view. Does not sleep.
+/// Calls `f` with the path under which PID 1 sees a file, according to the latest snapshot of its
+/// mounts. Returns `None` if there is no such path. Does not sleep.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(crate) fn with_path<R>(
     file: Dentry<'_>,
@@ -144,7 +153,7 @@ pub(crate) fn with_path<R>(
     write_path(view(held)?, file, &mut path, held).then(|| f(path.as_bytes()))
 }
 
-#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
+#[inline(never)] // Keeps the buffer for the file's name components out of the caller's stack frame.
 fn write_path(view: &View, file: Dentry<'_>, path: &mut PathBuf, held: &Held<'_>) -> bool {
     view.locate(file, &mut Room::new(), held)
         .is_some_and(|at| at.write_path(path))
@@ -177,7 +186,8 @@ fn append(to: &mut KVVec<u8>, record: Record<'_>) -> Result {
     Ok(())
 }
 
-/// Resolves the symbolic links in the policy's paths, and publishes a new view with the result.
+/// Resolves the symbolic links in the policy's paths, rereads PID 1's mounts, and publishes the
+/// result for the file hooks.
 fn resolve(rules: Arc<Rules>, targets: &Targets) -> Result {
     let changes = LINK_CHANGES.load(Ordering::Acquire);
     let mut earlier = KVVec::new();
@@ -208,7 +218,7 @@ fn with_scratch<const N: usize>(f: impl FnOnce(&mut [PathBuf; N]) -> Result) -> 
 }
 
 /// Allocates `count` path buffers on the heap. Sleeps.
-#[inline(never)] // Keeps the template path buffer out of the caller's stack frame.
+#[inline(never)] // Keeps the `PathBuf` that initializes the buffers out of the caller's stack frame.
 pub(crate) fn scratch(count: usize) -> Result<KVVec<PathBuf>> {
     Heap::filled(count, PathBuf::ROOT).ok_or(ENOMEM)
 }
@@ -222,8 +232,8 @@ fn read_links(rules: &Rules, targets: &Targets, earlier: &[u8]) -> Result<KVVec<
         .then(|| task::with_init(|init| Table::of_file(init, ACCOUNTS))?.read())
     {
         Some(Err(error)) if error == ENOENT => Some(KVVec::new()),
-        // Keep the earlier records if the accounts cannot be read. Root in a zone can make the open
-        // fail by holding a lease on the file.
+        // If `/etc/passwd` cannot be read, keep protecting the `.ssh` directories that were found
+        // earlier. Root in a zone can make the open fail by holding a lease on the file.
         Some(Err(_)) if records(earlier).any(|it| is_key(&it)) => {
             records(earlier)
                 .filter(is_key)
@@ -266,7 +276,7 @@ fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
     Ok(layers)
 }
 
-/// Builds a view of the rules on PID 1's current mounts. Takes no file lock.
+/// Maps the file rules onto PID 1's current mounts. Takes no VFS lock.
 fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<View>, Table)> {
     let mut watch = task::with_init(|init| Table::open(init, true))?;
     let changes = MOUNT_CHANGES.load(Ordering::Acquire);
@@ -292,8 +302,8 @@ fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<V
     ))
 }
 
-/// Copies the records of rules that cannot be followed to their files into `buffer`, as many as
-/// fit. Returns the number of bytes. Any context.
+/// Copies the list of file rules whose paths can no longer be resolved to files into `buffer`.
+/// Returns the length in bytes of the complete entries that fit. Any context.
 pub(crate) fn lapses(buffer: &mut [u8]) -> usize {
     VIEW.with(|view| {
         let lapses = view.map_or(&[][..], |view| &view.lapses);
@@ -314,14 +324,15 @@ pub(crate) fn lapses(buffer: &mut [u8]) -> usize {
 impl State {
     fn publish(&mut self, view: Option<KBox<View>>) {
         if let Some(old) = VIEW.swap(view) {
-            // If memory is short, the old view is freed here instead of by the worker.
+            // Queue the outdated snapshot of rules and mounts for the background worker to free. If
+            // the queue cannot grow for lack of memory, the snapshot is freed here instead.
             let _ = self.retired.push(old, GFP_KERNEL);
         }
     }
 }
 
-/// Rebuilds the view if the mounts have changed, so that it includes every mount that the caller
-/// has reached. The caller may hold file locks. Sleeps.
+/// Maps the file rules onto PID 1's mounts again if the mounts have changed, so that the rules
+/// cover every mount that the caller has reached. The caller may hold VFS locks. Sleeps.
 #[cold]
 pub(crate) fn renew(_inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
@@ -341,14 +352,15 @@ pub(crate) fn renew(_inside: &Sleeper) -> Result {
     Ok(())
 }
 
-/// Marks the view as stale, because PID 1's mounts are changing. Any context.
+/// Marks the module's snapshot of PID 1's mounts as stale, because the mounts are changing. Any
+/// context.
 pub(crate) fn mounts_changed() {
     MOUNT_CHANGES.fetch_add(1, Ordering::AcqRel);
     links_changed();
 }
 
-/// Records that a directory above a mount's root is about to be renamed, and marks the view as
-/// stale. The caller may hold file locks. Sleeps.
+/// Records that a directory that contains the root of a mount is about to be renamed, and marks the
+/// module's snapshot of the mounts as stale. The caller may hold VFS locks. Sleeps.
 pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
     if state.moves.0.len() > MAX_MOVES {
@@ -360,9 +372,9 @@ pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     Ok(())
 }
 
-/// Stores the target of a link that a process follows on a listed path, and resolves the paths
-/// again, unless the link is already [known](lookup::is_seen). The caller holds no file lock.
-/// Sleeps.
+/// Stores the target of a symbolic link that a process is following on a path that the policy
+/// lists, and resolves the policy's paths again. Does nothing if the link is already
+/// [known](lookup::is_seen). The caller must hold no VFS lock. Sleeps.
 pub(crate) fn learn(version: u64, target: &[u8], _inside: &Sleeper) {
     let mut targets = TARGETS.lock();
     if !lookup::is_seen(version) && targets.add(version, target).is_ok() {
@@ -377,8 +389,8 @@ pub(crate) fn links_changed() {
     mounts::update_soon();
 }
 
-/// Resolves the policy's paths now if a link may have changed, as when systemd has just linked a
-/// unit's state directory. The caller holds no file lock. Sleeps.
+/// Resolves the policy's paths now if a symbolic link on one of them may have changed, as when
+/// systemd has just linked a unit's state directory. The caller must hold no VFS lock. Sleeps.
 pub(crate) fn settle_links(_inside: &Sleeper) {
     if LINKS_RESOLVED.load(Ordering::Acquire) != LINK_CHANGES.load(Ordering::Acquire) {
         resolve_again(&TARGETS.lock());
@@ -399,7 +411,8 @@ fn resolve_again(targets: &Targets) {
     }
 }
 
-/// The background worker: rebuilds the view of links and mounts, and frees replaced views. Sleeps.
+/// The background worker for the file rules: resolves the policy's symbolic links again, rereads
+/// PID 1's mounts, and frees outdated snapshots of them. Sleeps.
 pub(crate) fn update() {
     let changes = LINK_CHANGES.load(Ordering::Acquire);
     let mut state = STATE.lock();
@@ -417,12 +430,14 @@ fn free_retired() {
     Retired::free_all(retired);
 }
 
-/// Exports the resolved links for a module replacement. They must precede the policy.
+/// Exports the resolved symbolic links of the policy's paths for a module replacement. Call this
+/// before exporting the policy, because importing the policy uses the links.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LINKS, &[], &STATE.lock().links);
 }
 
-/// Imports the previous module's resolved links. The policy, which follows, is resolved with them.
+/// Imports the symbolic link targets that the module being replaced had resolved. They are used to
+/// resolve the paths of the policy, which is imported later.
 pub(crate) fn import(links: &[u8]) -> Result {
     Ok(STATE.lock().links.extend_from_slice(links, GFP_KERNEL)?)
 }

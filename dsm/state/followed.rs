@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Remembers the names in the targets of the zone-made symbolic links that a task has followed
-//! during its current system call.
+//! Remembers, for the duration of a system call, the path components in the targets of the symbolic
+//! links that a task has followed and that a zone has created.
 //!
-//! A zone's link may stay within the zone's own paths, and yet lead on through one of root's links.
-//! The kernel does not tell a hook how a lookup reached a link, but that link's name must have
-//! appeared in the earlier target. A replacement module does not import this, because it matters
-//! for one call only.
+//! A zone's link can point into the zone's own directories, and still lead outside them through a
+//! second link that root created there. A hook cannot see how a lookup reached the second link, but
+//! can check whether its name appeared in the first link's target. A replacement module does not
+//! import this state, because it matters for one call only.
 
 use crate::engine::files::components;
 use crate::engine::instance::Name;
@@ -17,8 +17,9 @@ use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// For each task, a signature of its system call and a Bloom filter of the names in the link
-/// targets. Only the task itself uses its entry.
+/// For each task, a value that identifies its current system call, and a Bloom filter of the path
+/// components in the symbolic link targets followed during that call. Only the task itself uses its
+/// entry.
 static TASKS: PtrMap<[AtomicU64; 2], { 1 << 6 }> = PtrMap::new(Size::Others);
 
 /// Frees the table of followed links. Called at unload, after all hooks have stopped.
@@ -48,7 +49,8 @@ fn names() -> u64 {
     }
 }
 
-/// Records that the running task follows a zone's link with this target. Sleeps.
+/// Records the path components of `target`, because the running task is following a symbolic link
+/// that a zone created with this target. Sleeps.
 pub(crate) fn add(target: &[u8]) -> Result {
     let entry = [
         call_signature(),
@@ -59,8 +61,8 @@ pub(crate) fn add(target: &[u8]) -> Result {
     })
 }
 
-/// Whether this name may have appeared in the target of a zone's link that the task followed in the
-/// current system call.
+/// Whether a file name may have appeared in the target of a symbolic link that a zone created and
+/// that the running task followed in its current system call. False positives are possible.
 pub(crate) fn has(name: &[u8]) -> bool {
     names() & bits(name) == bits(name)
 }

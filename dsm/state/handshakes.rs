@@ -13,7 +13,7 @@ use crate::sys::sync::seqcell::SeqCell;
 
 const LINES: usize = 1 << 9;
 
-/// The label of the last handshake that each CPU has completed.
+/// For each CPU, the label of the last received segment that may complete a TCP handshake.
 static ENDED: [Lane<SeqCell<9>>; LINES] = [const { Lane(SeqCell::new()) }; LINES];
 
 /// Identifies one TCP handshake.
@@ -51,8 +51,9 @@ impl Handshake {
         &ENDED[count::processor() % LINES].0
     }
 
-    /// Saves the label of a segment that may complete this handshake. `generation` is that of its
-    /// verdict, or 0 if the verdict must not be cached.
+    /// Saves the verified label of a segment that may complete this TCP handshake, for the socket
+    /// that the kernel creates next. `generation` is the generation counter under which the segment
+    /// was allowed, or 0 if that verdict must not be cached.
     #[inline(always)]
     pub(crate) fn set_label(&self, verified: &Verified, generation: u64) {
         let Label {
@@ -74,8 +75,9 @@ impl Handshake {
         );
     }
 
-    /// Returns the label and generation that were saved for this handshake. The label has no port,
-    /// because rules do not name a client's port.
+    /// Returns the client's label and the generation counter that [`Self::set_label`] saved for
+    /// this TCP handshake. The port in the result is 0, because policy rules never match a client's
+    /// port.
     #[inline(always)]
     pub(crate) fn label(&self) -> Option<(Verified, u64)> {
         let [word, mac, generation] = Self::line().behind(&self.key())?;

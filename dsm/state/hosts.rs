@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! The addresses that host names have resolved to, for each zone. Only the manager adds and removes
-//! them, so they remain while it is stopped. A change invalidates no cached verdict: an entry never
-//! causes a denial, and an open flow outlives its address.
+//! addresses, so they remain while it is stopped. A change invalidates no cached verdict: adding an
+//! address never causes a denial, and open flows may continue after their address is removed.
 
 use super::records;
 use crate::engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
@@ -20,8 +20,8 @@ use kernel::{alloc::KVVec, prelude::*};
 struct Key(Address, u32);
 
 impl rcu::Key for Key {
-    /// Uses a keyed hash, because the owner of a DNS name chooses the addresses and could force
-    /// collisions.
+    /// Hashes the address and zone with a secret seed, because the owner of a DNS name chooses its
+    /// addresses and could otherwise force collisions.
     #[inline(always)]
     fn hash(self) -> u32 {
         let Self(Address(high, low), zone) = self;
@@ -32,11 +32,13 @@ impl rcu::Key for Key {
 type Patterns = [HostId; MAX_PATTERNS];
 
 static KNOWN: RcuMap<Key, Patterns> = RcuMap::empty();
-/// The write side of the host table; `None` until the first address is added.
+/// The handle through which the RCU table of resolved addresses is changed; `None` until the first
+/// address is added.
 static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> =
     Guarded::new(&lock::HOSTS, None);
 
-/// Returns the host-name patterns through which a zone has resolved this address. Any context.
+/// Returns the policy's host-name patterns that match a name which this zone has resolved to this
+/// address. Any context.
 #[inline(always)]
 pub(crate) fn patterns<'a>(
     zone: ScId,

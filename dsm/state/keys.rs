@@ -1,20 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Stores label keys by epoch, two at a time so that both are valid during a key rotation. Callers
-//! check who may change them. The packet path reads the copies that `nodes` makes.
+//! Stores the keys that authenticate packet labels. Each key has an epoch, which is its number in
+//! the key rotation, and two keys are kept so that both are valid during a rotation. Callers check
+//! who may change the keys. Packet hooks read the copies that `nodes` makes.
 
 use crate::refusal::Refusal;
 use crate::sys::secret::Secret;
 
-/// A label key and its epoch.
+/// A key that authenticates packet labels, with its epoch (its number in the key rotation).
 pub(crate) struct Key {
-    /// The full epoch number. A label carries only its low eight bits.
+    /// The key's full number in the key rotation. A packet label carries only the low eight bits.
     pub(crate) epoch: u32,
     /// The secret key material.
     pub(crate) secret: Secret,
 }
 
-/// At most two keys, whose epochs differ in the eight bits that a label carries.
+/// At most two keys for packet labels. Their epochs (rotation numbers) differ in the low eight
+/// bits, by which a label identifies its key.
 pub(crate) struct Keys([Option<Key>; 2]);
 
 impl Keys {
@@ -41,8 +43,9 @@ impl Keys {
             .or_else(|| self.iter().max_by_key(|key| key.epoch))
     }
 
-    /// Chooses the slot for an epoch's key: that of the same epoch, a free one, or that of the
-    /// older key unless it is `active`. An error names the netlink attribute `attr`.
+    /// Chooses which of the two slots receives a new key. In order of preference: the slot with the
+    /// same epoch, a free slot, or the slot of the older key. The key of the `active` epoch is
+    /// never evicted. An error names the netlink attribute `attr`.
     fn place(&self, epoch: u32, active: Option<u32>, attr: u16) -> Result<usize, Refusal> {
         if epoch == 0 {
             return Err(Refusal::EpochZero { attr });
@@ -76,7 +79,8 @@ impl Keys {
         }
     }
 
-    /// Stores a key in the slot that [`Self::place`] chooses.
+    /// Stores a key. If both slots hold keys of other epochs, evicts the older key, or the newer
+    /// one if the older is `active`.
     pub(crate) fn set(&mut self, key: Key, active: Option<u32>, attr: u16) -> Result<(), Refusal> {
         let place = self.place(key.epoch, active, attr)?;
         if let Some(to) = self.0.get_mut(place) {
@@ -96,11 +100,13 @@ impl Keys {
     }
 }
 
-/// This node's receive secrets, and the epoch with which it labels packets.
+/// This node's secrets for verifying incoming labels, and the key epoch (rotation number) that it
+/// uses for outgoing labels.
 pub(crate) struct Ring {
     /// The secrets from which the keys for incoming labels are derived.
     pub(crate) secrets: Keys,
-    /// The epoch for outgoing labels; `None` until one is activated.
+    /// The epoch (rotation number) of the keys that label outgoing packets; `None` until an epoch
+    /// is activated.
     pub(crate) active: Option<u32>,
 }
 

@@ -2,9 +2,9 @@
 
 //! Tracks the processes in the default zone that PID 1 is starting, or has started in a sandbox.
 //!
-//! Whoever builds a sandbox can control the program inside it, so a sandboxed process may enter a
+//! The creator of a sandbox can control the program inside it, so a sandboxed process may enter a
 //! zone only if the node's systemd built the sandbox. The parent's PID cannot prove that, because
-//! PID 1 adopts orphans. Children of PID 1 are therefore marked when they are created.
+//! PID 1 adopts orphans. Children of PID 1 are therefore recorded when they are created.
 
 use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{self, Context, PtrMap};
@@ -18,12 +18,13 @@ use kernel::prelude::*;
 pub(crate) enum Launch {
     /// The process still runs systemd's own code, and prepares a unit's command or socket.
     Launcher,
-    /// The process runs a unit's command in the sandbox that systemd built, and has added no other.
+    /// The process runs a unit's command in the sandbox that systemd built, and has not changed
+    /// that sandbox.
     Service,
 }
 
-/// The table value for [`Launch::Launcher`]. Any other value identifies the [`task::sandbox`] that
-/// systemd built.
+/// The value stored for a child of PID 1 that still runs systemd's own code. Any other stored value
+/// identifies the [`task::sandbox`] that systemd built for the process.
 const LAUNCHER: u64 = u64::MAX;
 
 static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Others);
@@ -39,8 +40,8 @@ fn mark() -> Option<u64> {
     ptrmap::read(|held| Some(TASKS.get(task.key(), held)?.load(Ordering::Relaxed)))
 }
 
-/// Returns the launch stage of the running process, if PID 1 started it and its sandbox is
-/// unchanged.
+/// Returns whether the running process is still in systemd's own code or already runs a unit's
+/// command; `None` if it is not tracked as started by PID 1, or has changed its sandbox since.
 #[inline]
 pub(crate) fn current() -> Option<Launch> {
     match mark()? {
@@ -54,8 +55,8 @@ pub(crate) fn is_service_manager() -> bool {
     task::is_init() || mark() == Some(LAUNCHER)
 }
 
-/// Marks a new task as a launcher if PID 1 creates it, and otherwise copies its parent's mark.
-/// Sleeps.
+/// Records a new task as running systemd's own code if PID 1 creates it. Any other new task
+/// inherits its parent's [`Launch`] state, if the parent has one. Sleeps.
 #[inline]
 pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     match task::is_init().then_some(LAUNCHER).or_else(mark) {
@@ -64,9 +65,9 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     }
 }
 
-/// Ends the launcher stage of a task that has executed a unit's command and stays in the default
-/// zone. Its sandbox remains trusted, because the command may be a script that then executes the
-/// labelled program.
+/// Records that a child of PID 1 has executed a unit's command and stays in the default zone. The
+/// sandbox that systemd built for it remains trusted, because the command may be a script that then
+/// executes a program that enters a zone.
 pub(crate) fn leave(task: TaskRef<'_>) {
     if !task::is_sandboxed() {
         return forget(task);
@@ -78,13 +79,13 @@ pub(crate) fn leave(task: TaskRef<'_>) {
     });
 }
 
-/// Removes a task's launch mark. Any context.
+/// Stops tracking a task as one that PID 1 has started. Any context.
 #[inline]
 pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());
 }
 
-/// The table of launch marks, for export to a replacement module.
+/// The table of the tasks that PID 1 has started, for export to a replacement module.
 pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for AtomicU64 {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The recording levels, which select the flows that are recorded. During a change, a flow may see
-//! a mix of old and new levels; no verdict depends on them.
+//! The recording levels, which select the network flows that the module reports to the manager.
+//! While the levels are being changed, a reader may see a mix of old and new ones. That is
+//! harmless, because no access decision depends on them.
 
 use crate::engine::records::{Level, MAX_ZONE_LEVELS};
 use crate::engine::ScId;
@@ -11,12 +12,12 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use kernel::prelude::*;
 
 static DEFAULT: AtomicU32 = AtomicU32::new(Level::Flows as u32);
-/// The zones that have their own recording level, each as `ScID << 32 | level`. A zero ends the
-/// list.
+/// The zones that override the node's level of flow recording, each stored as `ScID << 32 | level`.
+/// A zero ends the list.
 static ZONES: [AtomicU64; MAX_ZONE_LEVELS] = [const { AtomicU64::new(0) }; MAX_ZONE_LEVELS];
 
-/// Returns a flow's recording level: the higher of its two zones' own levels, or the node's if
-/// neither has one. Any context.
+/// Returns the level of recording for traffic between two zones: the higher of the levels set for
+/// these zones, or the node's default level if neither zone has one. Any context.
 #[inline]
 pub(crate) fn of(ends: [ScId; 2]) -> Level {
     let zones = ZONES.iter().map(|zone| zone.load(Ordering::Relaxed));
@@ -34,8 +35,8 @@ pub(crate) fn is_off() -> bool {
     DEFAULT.load(Ordering::Relaxed) == Level::Off as u32 && ZONES[0].load(Ordering::Relaxed) == 0
 }
 
-/// Replaces the node's and the zones' recording levels. `zones` holds pairs of a ScID and its
-/// level. Process context; sleeps.
+/// Sets how much traffic is recorded for the manager. `level` is the node's default, and `zones`
+/// holds pairs of a ScID and a level that overrides the default. Process context; sleeps.
 pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     let pairs = zones.chunks_exact(8).map(|pair| {
         let number = |bytes: Option<&[u8; 4]>| bytes.copied().map_or(0, u32::from_ne_bytes);
@@ -57,12 +58,14 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     for zone in &ZONES {
         zone.store(words.next().unwrap_or(0), Ordering::Relaxed);
     }
-    // Invalidate the cached verdicts, because they also store whether their flows are recorded.
+    // Invalidate the cached verdicts, because each also stores whether the traffic that it allows
+    // is recorded.
     super::changed();
     Ok(())
 }
 
-/// Exports the node's recording level, and then the zones', for a module replacement.
+/// Exports the levels of flow recording for a module replacement: the node's default, and then the
+/// level of each zone that has its own.
 pub(crate) fn export(sink: &mut Sink) {
     let words: [u64; MAX_ZONE_LEVELS + 1] =
         core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {
@@ -72,7 +75,7 @@ pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LEVELS, &words, &[]);
 }
 
-/// Imports the previous module's recording levels.
+/// Imports the levels of flow recording from the module being replaced.
 pub(crate) fn import(record: &Record<'_>) {
     let [level] = record.first();
     DEFAULT.store(level as u32, Ordering::Relaxed);

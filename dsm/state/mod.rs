@@ -32,19 +32,20 @@ pub(crate) mod verdicts;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The generation counter. It starts at 1, so that a zeroed cache entry is never valid.
+/// The cache generation: a counter whose increase invalidates every cached access decision. It
+/// starts at 1, so that a zeroed cache entry is never valid.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
-/// Returns the generation, which increases with each change of policy, mode, node map or keys. A
-/// cached verdict is valid only in its own generation. Read this before the state that a decision
-/// depends on.
+/// Returns the cache generation, a counter that increases with each change of policy, mode, node
+/// map or keys. A cached verdict is valid only while the counter keeps its value. Read the counter
+/// before the state that a decision depends on.
 #[inline(always)]
 pub(crate) fn generation() -> u64 {
     GENERATION.load(Ordering::Acquire)
 }
 
-/// Starts a new generation, which invalidates all cached verdicts. Call this after publishing a
-/// change that decisions depend on.
+/// Invalidates all cached verdicts by increasing the generation counter. Call this after publishing
+/// a change that access decisions depend on.
 pub(crate) fn changed() {
     GENERATION.fetch_add(1, Ordering::AcqRel);
 }
@@ -52,8 +53,9 @@ pub(crate) fn changed() {
 /// Set when the module starts to unload.
 static CLOSING: AtomicBool = AtomicBool::new(false);
 
-/// Stops hooks from setting up anything that outlives them, such as label space in sockets, and
-/// waits for those that are doing so. Sleeps.
+/// Prepares for unloading: stops hooks from making lasting changes to kernel objects, such as
+/// reserving room for labels in a socket, and waits for the hooks that are already doing so.
+/// Sleeps.
 pub(crate) fn close() {
     CLOSING.store(true, Ordering::Release);
     crate::sys::sync::ptrmap::synchronize();

@@ -26,10 +26,12 @@ pub(crate) enum Kind {
     Unlisted,
 }
 
-/// A network's key: two words of address, and one with the kind and the prefix length.
+/// The hash table key of an IP network: two words of address, and one word with the network's
+/// [`Kind`] and prefix length.
 type Key = [u64; 3];
 
-/// Maps each network to the node that owns it. A private network has `SnId::NONE`.
+/// Maps each IP network to the node that owns it. A network that exists only inside the local node
+/// maps to `SnId::NONE`.
 static OWNERS: RcuMap<Key, SnId> = RcuMap::empty();
 
 /// Bitmaps of the prefix lengths that have been used, for each kind of network and IP version. Bit
@@ -120,8 +122,8 @@ impl Networks {
         })
     }
 
-    /// Replaces a node's networks, or the private ones for `SnId::NONE`. Returns whether any node
-    /// has lost a network.
+    /// Replaces the IP networks that belong to a node. `SnId::NONE` selects the networks that exist
+    /// only inside the local node. Returns whether any node has lost a network.
     pub(super) fn set(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
         let mut lost = false;
@@ -144,8 +146,9 @@ impl Networks {
         Ok(self.replace(snid, list) || lost)
     }
 
-    /// Exports each node's networks for a module replacement, in the format of `networks-set`. One
-    /// word gives the offset of the unlisted ones.
+    /// Exports each node's networks for a module replacement, in the format of the netlink command
+    /// `networks-set`. Each record also gives the byte offset of the networks that the server has
+    /// not accepted, which come last.
     pub(super) fn export(&self, sink: &mut Sink) -> Result {
         for (snid, list) in self.lists.iter() {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
@@ -179,8 +182,9 @@ impl Networks {
         self.lists.remove(snid);
     }
 
-    /// Stores a node's new list, and removes its old networks that are not in it, unless another
-    /// node has taken them over. Returns whether any was removed.
+    /// Stores a node's new list of networks. Removes the node's other networks from the lookup
+    /// table, except those that another node has taken over. Returns whether any network was
+    /// removed.
     fn replace(&mut self, snid: SnId, new: List) -> bool {
         let Some(list) = self.lists.get_mut(snid) else {
             return false;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! The node map: which node an address belongs to, and the keys for packets to and from that node.
-//! The packet path only reads it, without locks or allocation. Commands build whole new entries,
-//! and publish nothing until every allocation for the change has succeeded.
+//! Packet hooks only read the map, without locks or allocation. Netlink commands build whole new
+//! entries, and publish nothing until every allocation for the change has succeeded.
 
 pub(crate) mod handover;
 
@@ -40,10 +40,10 @@ pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
 pub(crate) const MOST_ADDRESSES: usize = genl::MOST_ADDRESSES;
 const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
 
-/// The key under which all of 127.0.0.0/8 is looked up.
+/// 127.0.0.1, the address under which the node map looks up all of 127.0.0.0/8.
 const LOOPBACK: u32 = 0x7F00_0001;
 
-/// Maps IPv4 addresses, in host byte order, to nodes. The packet path reads it.
+/// Maps IPv4 addresses, in host byte order, to nodes. Packet hooks read this table under RCU.
 static BY_V4: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 /// Maps IPv6 addresses to nodes.
 static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
@@ -59,10 +59,12 @@ struct PairKey {
     key: Secret,
 }
 
-/// A node's SnID and keys, as the packet path reads them.
+/// A node's SnID, and the keys with which packet hooks label packets to that node and verify
+/// packets from it.
 pub(crate) struct Node {
     snid: SnId,
-    // Whether the other nodes also have this entry's addresses in their node maps.
+    // Whether this entry's addresses are in the cluster-wide node map. False for addresses that
+    // only the local node knows, such as loopback.
     listed: bool,
     tx: Option<PairKey>,
     rx: [Option<PairKey>; 2],
@@ -75,14 +77,15 @@ impl Node {
         self.snid
     }
 
-    /// Returns the key for labelling packets to this node, with the eight bits of its epoch that a
-    /// label carries.
+    /// Returns the key for labelling packets to this node, and the low eight bits of the key's
+    /// epoch (rotation number), which the label carries.
     #[inline]
     pub(crate) fn tx(&self) -> Option<(u8, &[u8; 16])> {
         self.tx.as_ref().map(|tx| (tx.epoch, tx.key.bytes()))
     }
 
-    /// Returns the key that verifies this node's labels of an epoch.
+    /// Returns the key that verifies labels sent by this node, given the key epoch (rotation
+    /// number) that the label carries.
     #[inline]
     pub(crate) fn rx(&self, epoch: u8) -> Option<&[u8; 16]> {
         self.rx
@@ -166,7 +169,8 @@ impl Entry {
     }
 }
 
-/// The write sides of the three lookup tables, which netlink commands change.
+/// The handles through which netlink commands change the RCU tables that look nodes up by IPv4
+/// address, IPv6 address and SnID.
 struct Table {
     v4: Writer<u32, Arc<Node>>,
     v6: Writer<[u64; 2], Arc<Node>>,
@@ -217,7 +221,8 @@ pub(crate) fn local(scid: ScId) -> Peer {
     Peer { scid, snid: own() }
 }
 
-/// A node's addresses and keys, from which commands build its entries for the packet path.
+/// A node's addresses and keys, from which netlink commands build the lookup entries that packet
+/// hooks read.
 struct Record {
     addresses: KVec<IpAddr>,
     keys: Keys,
@@ -233,8 +238,8 @@ pub(crate) struct NodeSet {
     pub(crate) key: Option<Key>,
 }
 
-/// The node map with this node's identity and keys, as netlink commands change it. [`MAP`] holds
-/// the only one, under a lock.
+/// The writable form of the node map, with this node's identity and keys. Netlink commands change
+/// the only instance, which [`MAP`] holds under a lock.
 pub(crate) struct Map {
     table: Table,
     networks: Networks,
@@ -253,9 +258,9 @@ fn pair(epoch: u32, secret: &Secret, sender: SnId) -> PairKey {
     }
 }
 
-/// Builds a node's entry for the packet path. Its send key comes from `keys`, and its receive keys
-/// are derived from this node's secrets. Without `keys`, builds the entry for local addresses that
-/// are not in the cluster's map.
+/// Builds the entry that packet hooks read for a node. The key for sending to another node comes
+/// from `keys`, and the keys for receiving are derived from the local node's secrets. Without
+/// `keys`, builds the entry for local addresses that are not in the cluster's map.
 fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     let mut secrets = ring.secrets.iter();
     let mut rx = || secrets.next().map(|key| pair(key.epoch, &key.secret, snid));
@@ -353,18 +358,20 @@ impl Map {
         self.nodes.len()
     }
 
-    /// Wipes this node's receive secrets. The packet path keeps its own derived keys.
+    /// Wipes the secrets from which this node derives its keys for verifying labels. Packet hooks
+    /// keep using the keys that are already derived.
     pub(crate) fn forget_keys(&mut self) {
         self.ring = Ring::none();
     }
 
-    /// Returns the key epoch of outgoing labels, or 0 if none is active.
+    /// Returns the epoch (rotation number) of the keys for outgoing labels, or 0 if no epoch is
+    /// active.
     pub(crate) fn key_epoch(&self) -> u32 {
         self.ring.active.unwrap_or(0)
     }
 
-    /// Returns the node that the cluster's map assigns an address to. An address that is only on a
-    /// local interface has none.
+    /// Returns the node that the cluster's map assigns an address to; `None` also for an address
+    /// that is on a local interface but not in that map.
     fn owner(&self, address: IpAddr) -> Option<SnId> {
         let snid = self.table.get(address)?.snid;
         self.nodes
@@ -373,7 +380,8 @@ impl Map {
             .map(|_| snid)
     }
 
-    /// Allocates new entries for all addresses, with this SnID and key ring.
+    /// Allocates new lookup entries for every address in the node map, without publishing them. The
+    /// entries use `own` as the local SnID, and derive keys from `ring`.
     fn prepare_all(&self, own: SnId, ring: &Ring) -> Result<KVVec<Entry>, Refusal> {
         let mut all = KVVec::new();
         let mut mine = KVec::new();
@@ -402,8 +410,8 @@ impl Map {
         Ok(())
     }
 
-    /// Sets this node's SnID. A different SnID clears all keys and the node map, because they were
-    /// made for the old one.
+    /// Sets this node's SnID. Changing it clears all keys and the node map, because they were made
+    /// for the old SnID.
     pub(crate) fn set_snid(&mut self, snid: SnId) -> Result<(), Refusal> {
         if snid == self.snid {
             return Ok(());
@@ -497,8 +505,8 @@ impl Map {
         Ok(lost)
     }
 
-    /// Replaces a node's networks, or the private ones for `SnId::NONE`. Returns whether any node
-    /// has lost a network.
+    /// Replaces the IP networks that belong to a node. `SnId::NONE` selects the networks that exist
+    /// only inside the local node. Returns whether any node has lost a network.
     pub(crate) fn set_networks(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         if !snid.is_none() && self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
@@ -506,8 +514,9 @@ impl Map {
         self.networks.set(snid, list)
     }
 
-    /// Returns the addresses to remove when a node keeps only `stay`. One that is on a local
-    /// interface gets an entry for the local node instead.
+    /// Returns the addresses to remove from the lookup tables when a node keeps only the addresses
+    /// in `stay`. A dropped address that is on a local interface is not returned: an entry that
+    /// maps it to the local node is added to `entries` instead.
     fn gone(
         &self,
         snid: SnId,
@@ -581,8 +590,8 @@ impl Map {
         Some(shown)
     }
 
-    /// Sets this node's receive secret for an epoch, activates that epoch for outgoing labels, or
-    /// both.
+    /// Performs one or both steps of a key rotation: stores the secret from which the keys for
+    /// incoming labels of `epoch` are derived, and switches outgoing labels to the keys of `epoch`.
     pub(crate) fn set_key(
         &mut self,
         epoch: u32,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Records three facts about files: which zone created a file in a shared directory or a System V
-//! object, which zones a container engine has mounted a directory for, and which zone made a file
-//! whose mark is not on disk yet.
+//! Records in memory which zone created a file in a shared directory or a System V IPC object, and
+//! into which zones' containers a directory is mounted. Also records which zone made a symbolic
+//! link, set-id program or device node, until that is written to the file's extended attribute
+//! `trusted.dsi.zone`.
 //!
 //! A file is identified by a number that stays the same when the kernel evicts and rereads its
 //! inode, and a System V object by its kernel address.
@@ -16,14 +17,16 @@ use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// What is recorded about one file or System V object. In its fields, ScID 0 means no zone.
+/// The zones associated with one file or System V IPC object, such as its creator. In a field that
+/// holds a ScID, 0 means no zone.
 #[derive(Default)]
 struct Object {
     creator: AtomicU32,
     user: AtomicU32,
     /// The zones whose containers were last started with this file mounted, newest first.
     given: [AtomicU32; 4],
-    /// The device of a file that was mounted into a container.
+    /// The device number of the file system that holds the file. Set only if the file was mounted
+    /// into a container.
     device: AtomicU32,
     maker: AtomicU32,
 }
@@ -32,12 +35,14 @@ const BUCKETS: usize = 1 << 10;
 
 static OBJECTS: PtrMap<Object, BUCKETS> = PtrMap::new(Size::Others);
 
-/// Frees the table of objects. Called at unload, after all hooks have stopped.
+/// Frees the table that associates files and System V IPC objects with zones. Called at unload,
+/// after all hooks have stopped.
 pub(crate) fn exit() {
     OBJECTS.destroy();
 }
 
-/// Updates an object's entry, and creates the entry first if needed. Any context.
+/// Applies `change` to the entry of a file or System V IPC object, and creates the entry first if
+/// needed. Any context.
 fn change(id: u64, change: impl FnOnce(&Object)) {
     ptrmap::read(|held| {
         if OBJECTS.get(id as usize, held).is_none() {
@@ -52,7 +57,7 @@ fn change(id: u64, change: impl FnOnce(&Object)) {
     });
 }
 
-/// Returns the zone that created an object, if that is recorded. Any context.
+/// Returns the zone that created a file or System V IPC object, if that is recorded. Any context.
 pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
     match OBJECTS
         .get(id as usize, held)
@@ -63,8 +68,8 @@ pub(crate) fn creator(id: u64, held: &Held<'_>) -> Creator {
     }
 }
 
-/// Records a zone as an object's creator, unless it has one. Returns whether the creator is now
-/// this zone. Any context.
+/// Records a zone as the creator of a file or System V IPC object, unless a creator is already
+/// recorded. Returns whether the creator is now this zone. Any context.
 pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     let mut is_set = false;
     change(id, |object| {
@@ -80,9 +85,9 @@ pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     is_set
 }
 
-/// Forgets `default` as the creator of this user's objects, after one of the user's running
-/// processes has been moved to a zone. The objects then count as older than the policy, so the
-/// process can claim its own. Sleeps.
+/// Clears the recorded creator of the files and System V IPC objects that this user created in the
+/// default zone. Called after one of the user's running processes has been moved to another zone,
+/// so that this zone can claim the objects that the process still uses. Sleeps.
 pub(crate) fn release_defaults(user: u32) {
     for bucket in 0..BUCKETS {
         OBJECTS.with_bucket(bucket, |_, object| {
@@ -98,11 +103,12 @@ pub(crate) fn release_defaults(user: u32) {
     }
 }
 
-/// Returns the zones into whose containers an engine has mounted a file. Unused slots hold
-/// `ScId::KERNEL`. Any context.
+/// Returns the last four zones into whose containers a container engine has mounted a file. Unused
+/// slots hold `ScId::KERNEL`. Any context.
 pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
-    // Compare the device too, because a FUSE server chooses its own inode numbers. Records from
-    // handover version 3 have device 0.
+    // Match the device number as well as the file's ID, because a FUSE server chooses its own inode
+    // numbers and could imitate another file. Device 0 always matches: entries imported from a
+    // module with export format version 3 have no device.
     let object = OBJECTS
         .get(inode.id as usize, held)
         .filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
@@ -114,7 +120,7 @@ pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
     })
 }
 
-/// Records that an engine has mounted a file into a container of this zone. Any context.
+/// Records that a container engine has mounted a file into a container of this zone. Any context.
 pub(crate) fn give(inode: &Inode, zone: ScId) {
     change(inode.id, |object| {
         object.device.store(inode.device, Ordering::Relaxed);
@@ -138,8 +144,9 @@ pub(crate) fn forget_device(device: u32) {
     OBJECTS.pick(0..BUCKETS, choose, |key| forget(key as u64));
 }
 
-/// Records that a confined zone has made or moved a link, set-id program or device node, and
-/// schedules the mark to be written to the file. Any context.
+/// Records that a zone under file confinement has made or moved a symbolic link, set-id program or
+/// device node. Also schedules writing the zone to the file's extended attribute
+/// `trusted.dsi.zone`. Any context.
 pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) {
     if file.has_marks() {
         change(id, |object| object.maker.store(zone.0, Ordering::Relaxed));
@@ -147,7 +154,9 @@ pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) 
     }
 }
 
-/// Drops a file's entry once its mark is on disk, unless the entry holds other facts. Any context.
+/// Removes a file's in-memory entry once the zone that made the file has been written to its
+/// extended attribute. Keeps an entry that also records a creator or a container mount. Any
+/// context.
 pub(crate) fn marked(id: u64) {
     let is_unused = |object: &Object| {
         [&object.creator, &object.given[0]]
@@ -157,11 +166,12 @@ pub(crate) fn marked(id: u64) {
     OBJECTS.remove_if(id as usize, is_unused);
 }
 
-/// Returns the confined zone that made a file, `ScId::KERNEL` if none did, or `None` if the file
-/// system cannot tell. Sleeps.
+/// Returns the zone under file confinement that made a symbolic link, set-id program or device
+/// node. Returns `ScId::KERNEL` if no such zone did, and `None` if the file system cannot tell.
+/// Sleeps.
 pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
-    // Read the table before the mark on disk, because the entry is dropped after the mark is
-    // written.
+    // Look for the zone in the in-memory table before reading the file's extended attribute. The
+    // table entry is removed after the attribute is written, so the opposite order could miss both.
     let recorded = ptrmap::read(|held| {
         Some(
             OBJECTS
@@ -176,13 +186,14 @@ pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
         .map(ScId)
 }
 
-/// Removes the entry of an object that no longer exists. Any context.
+/// Removes the entry of a file or System V IPC object that no longer exists. Any context.
 #[inline]
 pub(crate) fn forget(id: u64) {
     OBJECTS.remove(id as usize);
 }
 
-/// The table of objects, for export to a replacement module.
+/// The table that associates files and System V IPC objects with zones, for export to a replacement
+/// module.
 pub(crate) static TABLE: &dyn Table = &OBJECTS;
 
 impl Entry for Object {

@@ -14,10 +14,11 @@ use kernel::prelude::*;
 /// Maps the kernel address of an object to the zone that owns it.
 pub(crate) struct Owners<const BUCKETS: usize> {
     zones: PtrMap<AtomicU32, BUCKETS>,
-    // The object whose entry could not be allocated, `NONE`, or `MANY`. With `MANY`, a missing
-    // entry no longer implies the default zone.
+    // The address of the object whose owning zone could not be recorded for lack of memory; `NONE`
+    // if there is no such object, or `MANY` if there are several. With `MANY`, an object without an
+    // entry cannot be assumed to belong to the default zone.
     lost: AtomicUsize,
-    // What log messages call these objects.
+    // The name for this kind of object, such as "credentials", in log messages.
     name: &'static str,
 }
 
@@ -29,7 +30,8 @@ pub(crate) static FILES: Owners<{ 1 << 8 }> = Owners::new("I/O signals (F_SETOWN
 /// Maps credentials to the zone that created them.
 pub(crate) static CREDS: Owners<{ 1 << 12 }> = Owners::new("credentials");
 
-/// Frees both tables of owners. Called at unload, after all hooks have stopped.
+/// Frees the tables that map files and credentials to their owning zones. Called at unload, after
+/// all hooks have stopped.
 pub(crate) fn exit() {
     CREDS.zones.destroy();
     FILES.zones.destroy();
@@ -49,7 +51,7 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         lost == MANY || lost == object
     }
 
-    /// Records a zone as an object's owner. Fails if memory is short.
+    /// Records a zone as the owner of a file or of credentials. Fails if memory is short.
     pub(crate) fn try_set(&self, object: usize, scid: ScId, context: Context) -> Result {
         let known = ptrmap::read(|held| match self.zones.get(object, held) {
             Some(zone) => {
@@ -65,8 +67,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
             .insert(object, context, || AtomicU32::new(scid.0))
     }
 
-    /// Records a zone as an object's owner. If memory is short, marks the owner as lost and logs an
-    /// error. Any context.
+    /// Records a zone as the owner of a file or of credentials. If memory is short, marks the owner
+    /// as unknown and logs an error. Any context.
     pub(crate) fn set(&self, object: usize, scid: ScId) {
         if self.try_set(object, scid, Context::Atomic).is_ok() || self.is_lost(object) {
             return;
@@ -84,8 +86,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         pr_err!("out of memory: {} of {scope} may have no known zone, and be denied: restart a program that fails\n", self.name);
     }
 
-    /// Returns the zone that owns an object; `None` if the owner was lost for lack of memory. Any
-    /// context.
+    /// Returns the zone that owns a file or credentials; `None` if the owner could not be recorded
+    /// for lack of memory. Any context.
     pub(crate) fn get(&self, object: usize, held: &Held<'_>) -> Option<ScId> {
         match self.zones.get(object, held) {
             Some(zone) => Some(ScId(zone.load(Ordering::Relaxed))),
@@ -99,7 +101,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
     pub(crate) fn forget(&self, object: usize) {
         self.zones.remove(object);
         if self.lost.load(Ordering::Relaxed) == object {
-            // The exchange fails, as it should, if another object's owner has been lost meanwhile.
+            // Clear the note that this object's owner is unknown. Compare and exchange, so that the
+            // value `MANY` survives if recording another object's owner has failed meanwhile.
             let _ = self
                 .lost
                 .compare_exchange(object, NONE, Ordering::Relaxed, Ordering::Relaxed);
@@ -123,7 +126,8 @@ impl Entry for AtomicU32 {
     }
 }
 
-/// Exports which objects have lost their owner, for a module replacement.
+/// Exports, for a module replacement, which files and credentials have an unknown owning zone
+/// because memory was short.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(
         kind::LOST_OWNERS,
@@ -132,7 +136,8 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Imports from the previous module which objects have lost their owner.
+/// Imports, from the module being replaced, which files and credentials have an unknown owning zone
+/// because memory was short.
 pub(crate) fn import(record: &Record<'_>) {
     let [files, creds] = record.first();
     FILES.lost.store(files as usize, Ordering::Relaxed);

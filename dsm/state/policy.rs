@@ -17,18 +17,18 @@ use kernel::{alloc::KVVec, prelude::*};
 /// policy forbids unloading.
 static INSTALL: Guarded<lock::INSTALL, Option<Stay>> = Guarded::new(&lock::INSTALL, None);
 
-/// The SnID that a release file must name: the node's SnID when unloading became forbidden, or else
-/// its first one afterwards. Root can change the node's SnID, but not this one. 0 means none.
-/// Written under [`INSTALL`].
+/// The SnID that a release file, the signed permission to unload the module, must name. It is the
+/// node's SnID at the time when unloading became forbidden, or else its first SnID afterwards, so
+/// that root cannot use another node's file by changing the SnID. 0 means none. Written under
+/// [`INSTALL`].
 static PINNED_SNID: AtomicU32 = AtomicU32::new(0);
-/// The value of [`PINNED_SNID`] if the previous module did not export one.
+/// The value of [`PINNED_SNID`] if the module being replaced did not export the SnID that a signed
+/// permission to unload must name. While unloading is forbidden, no such permission is then
+/// accepted.
 const UNPINNED: u32 = u32::MAX;
 
-/// The active policy's image, with its metadata and epoch.
-///
-/// # Invariants
-///
-/// `meta` is the result of validating `image`.
+/// The active policy's binary image, with its metadata and its epoch, which counts the policies
+/// installed so far.
 struct InForce {
     image: KVVec<u8>,
     meta: PolicyMeta,
@@ -41,10 +41,12 @@ static IN_FORCE: RcuCell<InForce> = RcuCell::empty();
 static EPOCH: AtomicU64 = AtomicU64::new(0);
 
 /// The time against which time-limited rules are evaluated. It is updated with each policy and by
-/// the timer, never on the packet path, so a cached verdict stays right for its whole generation.
+/// the timer, never by packet hooks, so that no rule expires without the cached verdicts being
+/// invalidated.
 static TIME: AtomicU64 = AtomicU64::new(0);
 
-/// The number of the node's current phase, to which rules can be limited.
+/// The number of the node's current operating phase, such as installation or execution. A rule can
+/// be limited to certain phases.
 static PHASE: AtomicU32 = AtomicU32::new(Phase::Execution.number());
 
 /// Whether TCP connections are labelled only in their handshakes. False without a policy.
@@ -72,8 +74,9 @@ pub(crate) fn has_host_names() -> bool {
     HAS_HOST_NAMES.load(Ordering::Relaxed)
 }
 
-/// Calls `f` with the active policy, if any, and its epoch. A verdict remains valid while [`epoch`]
-/// returns that value. Any context; `f` must not sleep.
+/// Calls `f` with the active policy, if any, and its epoch, which counts policy installations. The
+/// policy has not been replaced as long as [`epoch`] returns the same number. Any context; `f` must
+/// not sleep.
 #[inline]
 pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
     IN_FORCE.with(|in_force| match in_force {
@@ -92,8 +95,8 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
 }
 
-/// Returns the ScID under which rules see a socket: the label of its local port, or else its
-/// owner's ScID.
+/// Returns the ScID by which policy rules match a socket: the ScID that the policy assigns to the
+/// socket's local port, or else that of the owning zone.
 #[inline(always)]
 pub(crate) fn socket_scid(
     policy: Option<&Policy<'_>>,
@@ -108,7 +111,8 @@ pub(crate) fn socket_scid(
         .map_or(owner, |(scid, _rule)| scid)
 }
 
-/// Returns the phase and time against which the conditions of rules are evaluated.
+/// Returns the node's operating phase and the time, which decide whether a rule that is limited to
+/// a phase or has an expiry time applies.
 #[inline]
 pub(crate) fn moment() -> Moment {
     Moment {
@@ -117,13 +121,15 @@ pub(crate) fn moment() -> Moment {
     }
 }
 
-/// Returns the node's current phase, to which rules can be limited. Any context.
+/// Returns the node's current operating phase, such as installation or execution. A rule can be
+/// limited to certain phases. Any context.
 #[inline]
 pub(crate) fn phase() -> Phase {
     Phase::from_number(PHASE.load(Ordering::Relaxed)).unwrap_or(Phase::Execution)
 }
 
-/// Sets the node's phase. Returns true if it has changed. Process context.
+/// Sets the node's operating phase, such as installation or execution, to which rules can be
+/// limited. Returns true if the phase has changed. Process context.
 pub(crate) fn set_phase(phase: Phase) -> bool {
     let _install = INSTALL.lock();
     let differs = PHASE.swap(phase.number(), Ordering::Relaxed) != phase.number();
@@ -134,8 +140,8 @@ pub(crate) fn set_phase(phase: Phase) -> bool {
     differs
 }
 
-/// Stores the time. Returns true if a rule expired, or became valid again because the clock was set
-/// back. Process context.
+/// Updates the time against which time-limited rules are evaluated. Returns true if a rule expired,
+/// or became valid again because the clock was set back. Process context.
 pub(crate) fn refresh_clock() -> bool {
     let _install = INSTALL.lock();
     let now = clock::now();
@@ -150,7 +156,8 @@ pub(crate) fn refresh_clock() -> bool {
     differs
 }
 
-/// Returns the active policy's epoch, which counts installations; 0 without a policy. Any context.
+/// Returns the policy epoch, which is the number of policies installed so far; 0 without a policy.
+/// Any context.
 #[inline]
 pub(crate) fn epoch() -> u64 {
     EPOCH.load(Ordering::Acquire)
@@ -167,7 +174,8 @@ pub(crate) fn mode() -> Mode {
     })
 }
 
-/// Returns the active policy's version; 0 without a policy and for a boot policy. Any context.
+/// Returns the active policy's version; 0 without a policy, and for the initial policy that is
+/// loaded during boot. Any context.
 pub(crate) fn version() -> u64 {
     with(|policy, _| policy.map_or(0, |policy| policy.meta().version()))
 }
@@ -182,8 +190,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     if meta.enforcing() && meta.has_programs() && !crate::sys::measure::is_available() {
         return Err(Refusal::NoIma);
     }
-    // Hold the lock from the version check to the swap, so that no other policy is installed in
-    // between.
+    // Hold the installation lock from the check of the policy's version until the policy is active,
+    // so that no other policy is installed in between.
     let mut stay = INSTALL.lock();
     if *meta.cluster() != nodes::cluster()? {
         return Err(Refusal::OtherCluster {
@@ -191,7 +199,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         });
     }
     let in_force = version();
-    // A boot policy has version 0, and is accepted only as the first policy.
+    // The initial policy that is loaded during boot has version 0. That version is accepted only if
+    // no policy has been installed yet.
     let is_boot_policy = meta.version() == 0 && epoch() == 0;
     if meta.version() <= in_force && !is_boot_policy {
         return Err(Refusal::VersionNotRising {
@@ -211,8 +220,9 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     activate(image, meta, epoch() + 1, &mut stay)
 }
 
-/// Pins this SnID as the one that a release file must name, unless one is already pinned. A boot
-/// policy is installed before the node has an SnID.
+/// Stores the SnID that a signed permission to unload the module must name, unless one is already
+/// stored. This is needed because a policy that is loaded during boot can forbid unloading before
+/// the node has an SnID.
 pub(crate) fn pin_first_snid(snid: SnId) {
     let _install = INSTALL.lock();
     if PINNED_SNID.load(Ordering::Relaxed) == 0 {
@@ -220,8 +230,8 @@ pub(crate) fn pin_first_snid(snid: SnId) {
     }
 }
 
-/// Verifies this node's release file, and allows unloading the module until the next policy or
-/// replacement. The policy stays active.
+/// Verifies a release file, in which the policy's signers permit unloading the module on this node.
+/// Unloading is then allowed until the next policy or module replacement. The policy stays active.
 pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let release = Release::parse(bytes).map_err(|error| Refusal::Release { error })?;
     let signers = signers::SIGNERS.lock();
@@ -229,7 +239,8 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let mut stay = INSTALL.lock();
     let cluster = nodes::cluster()?;
     let snid = match PINNED_SNID.load(Ordering::Relaxed) {
-        // Accept the node's current SnID too while root can unload the module anyway.
+        // If unloading is not forbidden, the signed permission to unload may also name the node's
+        // current SnID, because it grants nothing that root could not do anyway.
         pinned if stay.is_none() && pinned != release.snid.get() => nodes::own().get(),
         UNPINNED => return Err(Refusal::SnidUnpinned),
         pinned => pinned,
@@ -237,8 +248,9 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     if snid == 0 {
         return Err(Refusal::NoSnid);
     }
-    // Use the minimum version too: a boot policy has version 0, under which every old release file
-    // would be valid.
+    // Check the signed permission to unload against the minimum policy version as well as the
+    // active one. A policy that is loaded during boot has version 0, under which every outdated
+    // permission would be valid.
     release
         .check(&cluster, snid, version().max(params::min_version()))
         .map_err(|error| Refusal::Release { error })?;
@@ -257,12 +269,13 @@ fn validate(image: &[u8]) -> Result<PolicyMeta, Refusal> {
     Ok(image.meta())
 }
 
-/// Exports the phase, the pinned SnID, and the active policy with its epoch, for a module
-/// replacement. Without a policy, the record has no bytes.
+/// Exports, for a module replacement, the active policy with its installation count, the node's
+/// operating phase, and the SnID that a signed permission to unload must name. Without a policy,
+/// the exported image is empty.
 pub(crate) fn export(sink: &mut Sink) {
     let mut image = KVVec::new();
-    // Copy the image, because the importing module sleeps, which an RCU reader must not. Commands
-    // are frozen, so both reads see the same policy.
+    // Copy the policy image out of RCU, because the importing module may sleep. Netlink commands
+    // are blocked during a replacement, so the length and the bytes are read from the same policy.
     let len = IN_FORCE.with(|active| active.map_or(0, |active| active.image.len()));
     if image.resize(len, 0, GFP_KERNEL).is_err() {
         return sink.fail(ENOMEM);
@@ -284,13 +297,15 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Imports the previous module's phase, pinned SnID and policy. That module has already verified
-/// the signatures.
+/// Imports the policy, the node's operating phase, and the SnID that a signed permission to unload
+/// must name, from the module being replaced. That module has already verified the policy's
+/// signatures.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     let [phase, epoch] = record.first();
     PHASE.store(phase as u32, Ordering::Relaxed);
-    // If the previous module pinned no SnID, root may have changed it, so the current one is not
-    // trusted. The node's identity has already been imported.
+    // An older module does not export the SnID that a signed permission to unload must name. Do not
+    // substitute the node's current SnID, which has already been imported, because root may have
+    // changed it.
     let pinned = match record.words.get(2) {
         Some(pinned) => *pinned as u32,
         None if nodes::own().is_none() => 0,
@@ -319,14 +334,15 @@ fn activate(
     epoch: u64,
     stay: &mut Option<Stay>,
 ) -> Result<u64, Refusal> {
-    // With `hooks_only`, nothing would unregister the encryption hooks at unload, so do not
-    // register them.
+    // Do not register the netfilter hooks for encryption in the benchmark mode `hooks_only`,
+    // because nothing would unregister them at unload.
     if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
     }
     let stays = !meta.unload() && !params::unload();
     if stays && stay.is_none() {
-        // This is `None` if the module is already being unloaded, which cannot be stopped.
+        // Take a module reference to prevent unloading. This yields `None` if the module is already
+        // being unloaded, which cannot be stopped.
         *stay = Stay::new();
     }
     // INVARIANT: `meta` comes from validating this image, which can no longer change.
@@ -335,8 +351,9 @@ fn activate(
     files::activate(&Policy::from_validated(&next.image, &next.meta))
         .map_err(|_| Refusal::NoMemory)?;
     TIME.store(clock::now(), Ordering::Relaxed);
-    // Set the host-name flags first: replacing the policy waits for an RCU grace period, during
-    // which the new policy already applies.
+    // Turn the matching of host names and the watching of DNS replies on or off before replacing
+    // the policy. The replacement waits for an RCU grace period, during which the new policy
+    // already applies.
     HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);
     hosts::watch(meta.watches_dns());
     IN_FORCE.replace(Some(next));

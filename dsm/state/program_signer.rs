@@ -9,7 +9,8 @@ use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::{cms, errors};
 use kernel::prelude::*;
 
-/// The program signer's key, and its certificate for export to a replacement module.
+/// The public key that verifies signed programs, and its certificate, which is kept for export to a
+/// replacement module.
 static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> =
     Guarded::new(&lock::PROGRAMS, None);
 
@@ -23,8 +24,8 @@ pub(crate) fn set(certificate: &[u8]) -> Result {
 
 /// Verifies a detached CMS signature with the program signer's key. Sleeps.
 pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
-    // Reject a signature that includes certificates: the kernel would trust any that the key has
-    // issued.
+    // Reject a signature that includes certificates. The kernel would otherwise accept a signature
+    // from any certificate that the trusted key has issued.
     if brings_certificates(signature) != Some(false) {
         return Err(errors::bad_message());
     }

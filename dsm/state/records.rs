@@ -23,7 +23,8 @@ const PERIOD_SECONDS: u64 = 60;
 
 type Flows = BusyCounts<4096, 6>;
 
-// There are four flow tables, so that a flood of one kind cannot displace the others.
+// Flows are recorded in four separate tables, by verdict and by kind of peer, so that a flood of
+// one kind of flow cannot displace the records of the other kinds.
 const ALLOWED: usize = 0;
 const ALLOWED_WITH_ADDRESS: usize = 1;
 const REFUSED_FROM_ZONES: usize = 2;
@@ -39,12 +40,14 @@ struct Tables {
 }
 
 static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
-/// Counts the switches between the two sets of tables. Its lowest bit selects the set that hooks
-/// add to. It starts at 1, so that [`Ticket::NONE`] is never valid.
+/// Counts how often the manager's collection of records has swapped the two sets of record tables.
+/// The lowest bit selects the set that hooks add to. The count starts at 1, so that the zero handle
+/// [`Ticket::NONE`] is never valid.
 static SWITCHES: AtomicU64 = AtomicU64::new(1);
 static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static PERIOD: AtomicU16 = AtomicU16::new(0);
-/// When the current recording period began, in seconds since 1970; 0 before the first [`take`].
+/// When the current one-minute recording period began, in seconds since 1970; 0 until the manager
+/// first collects the records.
 static PERIOD_START: AtomicU64 = AtomicU64::new(0);
 
 /// Seeds the record tables' hash with random numbers. Called before any hook runs.
@@ -54,7 +57,8 @@ pub(crate) fn init() {
     }
 }
 
-/// Returns the number of the current recording period.
+/// Returns the number of the current recording period. A period lasts about a minute, and active
+/// flows and processes are recorded once in each.
 #[inline(always)]
 pub(crate) fn period() -> u16 {
     PERIOD.load(Ordering::Relaxed)
@@ -76,18 +80,22 @@ fn active<'a>(_held: &'a Held<'_>) -> (&'a Tables, u64) {
     (&TABLES[switches as usize % 2], switches)
 }
 
-/// A handle to a flow record's counter, valid until the manager next collects the records. It
-/// encodes the number of switches, a table and a slot.
+/// A handle to the counter of a recorded flow, valid until the manager next collects the records.
+/// It encodes the value of [`SWITCHES`], which detects an expired handle, and the counter's table
+/// and slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ticket(pub(super) u64);
 
 impl Ticket {
-    /// No counter is known, so each flow must go through [`add_flow`].
+    /// The handle that refers to no counter. A caller that has it must record each flow with
+    /// [`add_flow`].
     pub(crate) const NONE: Self = Self(0);
-    /// The ticket for flows that the recording level leaves out.
+    /// The handle for flows that are configured not to be recorded. It never expires, and counting
+    /// through it does nothing.
     pub(crate) const UNRECORDED: Self = Self(1);
 
-    /// Returns the ticket's counter; `None` if the ticket has expired. Any context.
+    /// Returns the flow counter that this handle refers to; `None` if the manager has collected the
+    /// records since the handle was made. Any context.
     #[inline(always)]
     pub(crate) fn counter<'a>(self, held: &'a Held<'_>) -> Option<Counter<'a>> {
         let (tables, switches) = active(held);
@@ -110,7 +118,8 @@ impl Counter<'_> {
     }
 }
 
-/// Records a flow, and counts it if it is new. Returns a ticket for the record's counter. Any
+/// Records a flow for the manager, and increments the record's counter if the flow is new. Returns
+/// a handle through which later flows with the same key can be counted without a lookup. Any
 /// context.
 pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
     let (tables, switches) = active(held);
@@ -128,8 +137,8 @@ pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
         ..*key
     };
     let ticket = match key.verdict {
-        // If the table with addresses is full, record the flow without its address, so that the
-        // count between the zones stays right.
+        // If the table for allowed flows with a peer address is full, record the flow without the
+        // address, so that the number of flows between the two zones stays right.
         Verdict::Allowed if key.address != plain.address => {
             add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain))
         }
@@ -154,7 +163,8 @@ pub(crate) fn add_port(pid: u32, protocol: u8, port: u16, held: &Held<'_>) -> bo
     add_detail(held, |tables| &tables.ports, &[word])
 }
 
-/// Records a process's description. Returns false if the table is full. Any context.
+/// Records the description of a process for the manager to collect. Returns false if the table of
+/// processes is full. Any context.
 pub(crate) fn add_process(words: &[u64; process::WORDS], held: &Held<'_>) -> bool {
     add_detail(held, |tables| &tables.processes, words)
 }
@@ -182,8 +192,9 @@ pub(crate) fn push(reply: &mut KVVec<u64>, kind: u32, [words, more]: [&[u64]; 2]
     Ok(reply.extend_from_slice(more, GFP_KERNEL)?)
 }
 
-/// Removes all records and returns them for the manager. Starts a new recording period if one is
-/// due. `now` is in seconds. Process context; sleeps.
+/// Removes and returns all recorded flows, rules, ports and processes, for the manager. Starts a
+/// new one-minute recording period if the current one has ended. `now` is in seconds. Process
+/// context; sleeps.
 pub(crate) fn take(now: u64) -> KVVec<u64> {
     let _one = lock::RECORDS.lock();
     let start = PERIOD_START.load(Ordering::Relaxed);
@@ -191,8 +202,8 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
         PERIOD_START.store(now, Ordering::Relaxed);
         if start != 0 {
             PERIOD.fetch_add(1, Ordering::Relaxed);
-            // Invalidate the caches, so that each active flow takes the general path once and is
-            // recorded again.
+            // Invalidate the cached verdicts, so that the next packet of each active flow gets the
+            // full check, which records the flow again for the new period.
             super::changed();
         }
     }
@@ -202,7 +213,8 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
     }
     let full = SWITCHES.fetch_add(1, Ordering::AcqRel) as usize % 2;
     ptrmap::wait_for_readers();
-    // If memory is short, the remaining records stay for a later call.
+    // If the reply cannot grow for lack of memory, the remaining records stay in the tables until a
+    // later collection.
     let _ = TABLES.get(full).map(|tables| tables.drain(&mut reply));
     reply
 }

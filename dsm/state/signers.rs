@@ -2,7 +2,8 @@
 
 //! The signers whose policies this module accepts. Trust starts from the anchor, a certificate that
 //! is set once and stays until the module is unloaded. Each later set of signers must be signed by
-//! the current one. Even root cannot change them in any other way, short of reloading the module.
+//! the current set. Even root cannot change the signers in any other way, short of reloading the
+//! module.
 
 use super::nodes;
 use crate::engine::signers::{brings_certificates, signatures, SignerSet, MAX_SIGNERS};
@@ -16,15 +17,17 @@ use kernel::{
     prelude::*,
 };
 
-/// The current policy signers; `None` until the anchor is set.
+/// The current policy signers; `None` until the trust anchor, the first signer's certificate, is
+/// set.
 pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
     Guarded::new(&lock::SIGNERS, None);
 
 /// The maximum size of the anchor certificate, in bytes.
 const MOST_ANCHOR: usize = 64 << 10;
 
-/// Whether the anchor is set, and how often the signers have changed, for readers without the lock.
-/// Both are written under the lock, after the change itself.
+/// Whether the trust anchor for policies is set, and how often the signers have changed, for
+/// readers that do not hold the lock of [`SIGNERS`]. Both values are written under that lock, after
+/// the change itself.
 static ANCHORED: AtomicBool = AtomicBool::new(false);
 static VERSION: AtomicU64 = AtomicU64::new(0);
 
@@ -33,12 +36,14 @@ pub(crate) struct Signers {
     keys: KVec<cms::Signer>,
     needed: usize,
     version: u64,
-    /// The SHA-256 of one policy image that stays valid without these signers' signatures.
+    /// The SHA-256 of one policy image that is accepted without the current signers' signatures, so
+    /// that the active policy stays valid when its signers are replaced.
     keeps: Option<[u8; 32]>,
-    /// The anchor certificate as it was given, so that setting the same one again is not an error.
+    /// The trust anchor's certificate as it was given, kept so that setting an identical
+    /// certificate again is not an error.
     anchor: KVec<u8>,
-    /// The last accepted signer set, for export to a replacement module. Empty while only the
-    /// anchor signs.
+    /// The last accepted set of signers in encoded form, for export to a replacement module. Empty
+    /// while the trust anchor is the only signer.
     set: KVVec<u8>,
 }
 
@@ -135,7 +140,7 @@ fn keys_of(set: &SignerSet<'_>) -> Result<KVec<cms::Signer>, Refusal> {
     Ok(keys)
 }
 
-/// Exports the anchor and the current signers for a module replacement.
+/// Exports the trust anchor's certificate and the current policy signers for a module replacement.
 pub(crate) fn export(sink: &mut Sink) {
     if let Some(signers) = SIGNERS.lock().as_ref() {
         sink.put(kind::ANCHOR, &[], &signers.anchor);
@@ -173,7 +178,8 @@ impl Signers {
         Ok(())
     }
 
-    /// Verifies the signatures over a node's release file.
+    /// Verifies the policy signers' signatures over a release file, which permits one node to
+    /// unload the module.
     pub(crate) fn verify_release(&self, release: &[u8], signature: &[u8]) -> Result<(), Refusal> {
         signed(&self.keys, self.needed, release, signature).map_err(|refusal| match refusal {
             Refusal::SignatureWrong => Refusal::ReleaseChanged,
@@ -191,8 +197,8 @@ impl Signers {
     }
 }
 
-/// Checks that at least `needed` distinct keys have signed the data. The engine's limits bound both
-/// loops.
+/// Checks that at least `needed` distinct keys have signed the data. The numbers of keys and of
+/// signatures are both limited, which bounds the work.
 fn signed(
     keys: &[cms::Signer],
     needed: usize,
@@ -246,7 +252,8 @@ fn signed(
     })
 }
 
-/// Drops the anchor and all signers. Called at unload, after all commands have stopped.
+/// Drops the trust anchor and all policy signers. Called at unload, after all netlink commands have
+/// stopped.
 pub(crate) fn clear() {
     let signers = SIGNERS.lock().take();
     drop(signers);

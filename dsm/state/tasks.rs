@@ -17,8 +17,8 @@ struct Task {
     // The zone change of an exec in progress, as `from << 32 | to`. It is applied once the exec can
     // no longer fail.
     pending: AtomicU64,
-    // Whether the task's zone had a container selector when the task entered it. Later policies may
-    // not have the zone at all.
+    // Whether the policy assigned containers to the task's zone when the task entered it. This is
+    // stored because a later policy may not define the zone at all.
     is_container: AtomicBool,
 }
 
@@ -81,14 +81,15 @@ pub(crate) fn set(task: TaskRef<'_>, scid: ScId, context: Context) -> Result {
         return Ok(());
     }
     TASKS.insert(task.key(), context, || Task::new(scid, step(scid, scid)))?;
-    // Store again, because a concurrent exec of the task may have created the entry first.
+    // Store the ScID again, because a concurrent exec of the task may have created the task's entry
+    // first, with another ScID.
     store();
     Ok(())
 }
 
-/// Sets the ScID of all threads of a process. Fails if another process traces or monitors it, or
-/// shares its memory, because that access would continue in the new zone. Makes two passes, to
-/// catch threads that are being created. On failure, nothing has changed. Sleeps.
+/// Moves all threads of a process to a zone. Fails if another process traces or monitors the
+/// process or shares its memory, because that access would continue in the new zone. Walks the
+/// threads twice, to catch those that are being created. On failure, nothing has changed. Sleeps.
 pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let process = Hold::on(task);
     let is_controlled_by_others = || process.is_watched() || process.is_shared();
@@ -99,7 +100,8 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let set = task::for_each_thread(task, scid)
         .and_then(|()| task::for_each_thread(task, scid))
         .and_then(|()| {
-            // Wait for any ptrace check that saw the old ScID, so that its tracer is visible below.
+            // Wait for running ptrace checks that saw the process's old ScID, so that the repeated
+            // test for tracers sees any tracer that they allowed.
             ptrmap::wait_for_readers();
             if is_controlled_by_others() {
                 Err(EBUSY)
@@ -108,8 +110,8 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
             }
         });
     if set.is_err() {
-        // The rollback cannot fail: every changed thread already has an entry, so it needs no
-        // memory.
+        // Restore the threads' old ScID. This cannot fail: every changed thread already has a table
+        // entry, so no memory is needed.
         let _ = task::for_each_thread(task, before);
     }
     set
@@ -129,14 +131,15 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a task, or an ancestor, entered its zone while the zone had a container selector.
+/// Whether a task, or an ancestor, entered its zone while the policy assigned containers to that
+/// zone.
 pub(crate) fn is_container(task: TaskRef<'_>, held: &Held<'_>) -> bool {
     TASKS
         .get(task.key(), held)
         .is_some_and(|entry| entry.is_container.load(Ordering::Relaxed))
 }
 
-/// Records whether the zone that a task has just entered has a container selector.
+/// Records whether the policy assigns containers to the zone that a task has just entered.
 pub(crate) fn set_container(task: TaskRef<'_>, is_container: bool) {
     ptrmap::read(|held| {
         if let Some(entry) = TASKS.get(task.key(), held) {
@@ -168,7 +171,8 @@ pub(crate) fn prepare(task: TaskRef<'_>, from: ScId, to: ScId) -> Result {
 }
 
 /// Applies the zone change of a completed exec, and returns the old and the new ScID. If the
-/// manager has moved the task meanwhile, the task keeps that ScID, which is returned as both.
+/// manager has moved the task to another zone during the exec, the task stays there, and that
+/// zone's ScID is returned twice.
 pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
     ptrmap::read(|held| {
         let Some(entry) = TASKS.get(task.key(), held) else {

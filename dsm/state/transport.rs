@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tracks the nodes that labelled packets are known to reach. Some networks drop IP options, so
-//! until a policy is enforced, labels are sent only on paths that the manager's probes have
-//! verified.
+//! Tracks which nodes labelled packets are known to reach. Some networks drop the IP option that
+//! carries the label. Unless the policy is enforcing, packets to a node are therefore labelled only
+//! after a labelled probe from the manager has reached that node.
 
 use super::nodes::{self, VERIFIED};
 use super::policy;
@@ -12,14 +12,16 @@ use crate::sys::{packet, transit};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::error::Result;
 
-/// Whether the manager probes the paths to other nodes. If it does not, every path counts as
-/// verified.
+/// Whether the manager sends probes to test that labelled packets reach the other nodes. Without
+/// probes, the module assumes that labels reach every node.
 static PROBING: AtomicBool = AtomicBool::new(false);
 
-/// Sets whether the manager probes paths. The caller must then invalidate the cached labels.
+/// Sets whether the manager sends probes to test that labelled packets reach the other nodes. The
+/// caller must then invalidate the cached labels.
 pub(crate) fn set_probing(probing: bool) {
-    // Release ordering publishes the paths that the same command has verified first, so that they
-    // never lose their labels.
+    // The calling command has already stored which nodes labels are known to reach. Release
+    // ordering publishes that set before this flag, so that packets to those nodes are never sent
+    // unlabelled in between.
     PROBING.store(probing, Ordering::Release);
 }
 
@@ -38,13 +40,15 @@ pub(crate) fn carries_labels(snid: SnId) -> bool {
         || policy::mode() == Mode::Enforcing
 }
 
-/// Whether the path to a node is ready for held packets: the manager has verified it, or will not
-/// move it into the tunnel. Any context.
+/// Whether the route to a node is ready for the packets that were queued to wait for the node's
+/// key. It is ready once a labelled probe has reached the node, or at once if neither probing nor
+/// encryption is on. Any context.
 pub(crate) fn is_settled(snid: SnId) -> bool {
     VERIFIED.contains(snid) || !PROBING.load(Ordering::Relaxed) && !transit::is_encrypting()
 }
 
-/// Exports the settings of `transport-set` and the verified paths, for a module replacement.
+/// Exports, for a module replacement, the settings of the netlink command `transport-set` and the
+/// set of nodes that labelled probes have reached.
 pub(crate) fn export(sink: &mut Sink) {
     let settings = [
         packet::label_option().into(),
@@ -57,7 +61,8 @@ pub(crate) fn export(sink: &mut Sink) {
     }
 }
 
-/// Imports one record of the previous module's transport settings or verified paths.
+/// Imports one record from the module being replaced: either the settings of `transport-set`, or a
+/// part of the set of nodes that labelled probes have reached.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [first, second, fetching] = record.first();
     if record.kind == kind::TRANSPORT {

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The [flows](crate::engine::flow::udp) of UDP sockets. A socket's first flow is stored in its
-//! entry, and all further flows share one table.
+//! Tracks UDP [flows](crate::engine::flow::udp), each of which is the traffic between one socket
+//! and one remote address and port. A socket's first flow is stored with the socket's own state,
+//! and all further flows share one hash table.
 //!
-//! A cache hit does not renew a first flow's idle timer. All caches are invalidated once a minute,
-//! so an active flow is renewed then.
+//! A datagram that a cached verdict allows does not reset the idle timer of a socket's first flow.
+//! All cached verdicts are invalidated once a minute, and the next datagram then resets it.
 
 use super::clock;
 use super::sockets::{self, Flow, Udp};
@@ -21,15 +22,17 @@ use crate::sys::{count, params};
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use kernel::prelude::*;
 
-/// The wildcard peer address of a multicast or broadcast flow, because any member of the group may
-/// reply.
+/// The wildcard that is stored as the remote address when a socket sends to a multicast or
+/// broadcast group, because any member of the group may reply.
 const ANYWHERE: Address = Address(0, 0);
 
-/// An entry in the shared table of UDP flows. Its key and its peer together determine the socket's
-/// ID, so a match of both identifies the flow exactly.
+/// The state of a UDP socket's traffic with one peer, in the hash table that all sockets share. The
+/// table key is the peer's hash XORed with the socket's unique ID, so if both the table key and the
+/// stored peer match, the entry belongs to the right socket.
 struct Further {
     flow: Flow,
-    /// The kernel address of the flow's socket; 0 if the flow was imported as only a hash.
+    /// The kernel address of the UDP socket that this entry belongs to; 0 if the entry was imported
+    /// from an older module that did not export the address.
     socket: usize,
 }
 
@@ -59,8 +62,8 @@ fn key(udp: &Udp, (address @ Address(high, low), port): Endpoint) -> usize {
     (hash ^ udp.id) as usize
 }
 
-/// Returns the flow stored under the hash of a socket and a peer. Hashes can collide, so the caller
-/// must compare the flow's peer.
+/// Returns the UDP flow that the shared table stores under the hash of a socket and a peer. Hashes
+/// can collide, so the caller must check that the returned flow has this peer.
 #[inline(always)]
 pub(crate) fn candidate<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     match udp.has_further.load(Relaxed) {
@@ -69,14 +72,15 @@ pub(crate) fn candidate<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Op
     }
 }
 
-/// Looks up a socket's flow with a peer in the shared table, which does not hold the socket's first
-/// flow.
+/// Looks up a UDP socket's flow with a peer in the table that all sockets share. The flow with the
+/// socket's first peer is stored in the socket's own state, so this function does not find it.
 #[inline(always)]
 pub(crate) fn further<'a>(udp: &Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     candidate(udp, peer, held).filter(|flow| flow.state.is_with(peer))
 }
 
-/// Looks up a socket's flow with a peer, in the socket's entry and then in the shared table.
+/// Looks up a UDP socket's flow with a peer, first in the socket's own state and then in the table
+/// that all sockets share.
 #[inline(always)]
 pub(crate) fn find<'a>(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Option<&'a Flow> {
     if udp.first.state.is_with(peer) {
@@ -94,7 +98,8 @@ pub(crate) struct Pair<'a> {
     port: u16,
     /// The flow between the socket and the peer, if there is one.
     pub(crate) flow: Option<&'a Flow>,
-    /// Whether the socket is the flow's client or its server, if that is known.
+    /// Whether the local UDP socket is the client or the server towards this peer, if that is
+    /// known.
     pub(crate) side: Option<Side>,
 }
 
@@ -105,8 +110,8 @@ impl<'a> Pair<'a> {
         Self::with(udp, peer, candidate(udp, peer, held), held)
     }
 
-    /// Looks up the flow like [`Self::of`], for a caller that already has the table's
-    /// [`candidate`].
+    /// Looks up the UDP flow between a socket and a peer, for a caller that has already searched
+    /// the shared flow table with [`candidate`] and passes the result.
     #[inline(always)]
     pub(crate) fn with(
         udp: &'a Udp,
@@ -135,15 +140,15 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Whether the socket has sent to a multicast or broadcast group on the peer's port, so that
-    /// any member may reply.
+    /// Whether the socket has sent to a multicast or broadcast group on the peer's port number. If
+    /// so, a datagram from this peer may be a group member's reply.
     #[inline(always)]
     pub(crate) fn has_asked_group(&self, held: &Held<'_>) -> bool {
         self.udp.has_groups.load(Relaxed) && is_groups_client(self.udp, self.port, held)
     }
 
-    /// Updates the flow for a sent, received or refused datagram, and creates it if needed. Returns
-    /// the flow, if there is one now.
+    /// Updates the state of the UDP flow between the socket and the peer after a datagram was sent,
+    /// received or denied. Creates the flow if needed, and returns it if it now exists.
     #[inline(always)]
     pub(crate) fn apply(&self, event: Event, held: &'a Held<'_>) -> Option<&'a Flow> {
         let flow = match self.flow {
@@ -154,8 +159,9 @@ impl<'a> Pair<'a> {
         };
         flow.state.apply(event, self.side, clock::now());
         if event.apply(self.side).is_none() {
-            // The flow now has no client or server. Its next datagram decides that, so it must not
-            // pass by a cached verdict.
+            // After this event, the socket is neither the client nor the server of this peer. Clear
+            // the cached verdicts, so that the next datagram gets the full check, which assigns
+            // those roles.
             flow.forget_verdicts();
         }
         Some(flow)
@@ -205,12 +211,13 @@ fn insert<'a>(
     flow
 }
 
-/// Makes room in the full flow table by evicting the oldest flow near a key. Returns whether one
-/// was evicted.
+/// Makes room in the full UDP flow table by evicting a long-idle flow from the hash bucket of `key`
+/// or from one of the next buckets. Returns whether a flow was evicted.
 #[cold]
 fn evict_near(key: usize, event: Event) -> bool {
     let (first, now, mut oldest) = (FURTHER.index(key), clock::now(), None);
-    // Search several buckets, because a table with a low limit has few flows in each.
+    // Search up to 16 hash buckets for a flow to evict, because many buckets are empty if the limit
+    // on flows is low.
     for index in first..first + 16 {
         FURTHER.with_bucket(index % BUCKETS, |object, Further { flow, .. }| {
             oldest = oldest.max(
@@ -227,15 +234,15 @@ fn evict_near(key: usize, event: Event) -> bool {
     false
 }
 
-/// Removes the flows that have expired or whose socket is gone. If the table is crowded, also
-/// evicts idle flows early. Called once a second; sleeps.
+/// Removes the UDP flows that have expired or whose socket is gone. If the flow table is nearly
+/// full, also evicts idle flows early. Called once a second; sleeps.
 pub(crate) fn age(now: u32) {
-    /// The number of flows in which the local socket is the client, estimated from the last
-    /// second's sample.
+    /// The number of UDP flows in which the local socket is the client, estimated from the hash
+    /// buckets that the previous call scanned.
     static CLIENTS: AtomicU64 = AtomicU64::new(0);
     let aging = Aging::new(now, Size::Flows.estimate(), params::flows());
-    // Client flows age by their own count, so that a flood of incoming requests does not shorten
-    // their lifetime.
+    // Whether a local client's flow is evicted early depends on the number of client flows only, so
+    // that a flood of incoming requests does not shorten its lifetime.
     let of_clients = Aging::new(now, CLIENTS.load(Relaxed) * 2, params::flows());
     let fate = |key_of_flow, Further { flow, socket }: &Further| {
         let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
@@ -269,11 +276,13 @@ pub(crate) fn age(now: u32) {
     );
 }
 
-/// The hash key of the flows imported from handover version 2, which passes only a keyed hash of
-/// each flow. They stay in the table under that hash until they expire.
+/// The SipHash key for looking up UDP flows that were imported from a replaced module with export
+/// format version 2. That format identifies each flow only by a keyed hash, so such flows stay in
+/// the table under that hash until they expire.
 static INHERITED_KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static INHERITED_UNTIL: AtomicU32 = AtomicU32::new(0);
-/// The bit that marks a version 2 flow hash as valid. It is clear if the flow was forgotten.
+/// The bit that is set in each valid UDP flow hash from a replaced module with export format
+/// version 2. It is clear if that module had discarded the flow.
 const INHERITED: u64 = 1 << 63;
 
 #[cold]
@@ -292,9 +301,9 @@ fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>)
         .side(clock::now())
 }
 
-/// The flow table, for export to a replacement module. The hash function `key` is therefore part of
-/// the record format. Traffic decides the table's size, so flows that do not fit are evicted: they
-/// must neither fail a replacement nor keep the node's hooks waiting.
+/// The UDP flow table, for export to a replacement module. Entries keep their table keys, so both
+/// modules must use the same hash function `key`. Flows that do not fit are dropped, because remote
+/// traffic controls the table's size and must not make a replacement fail or stall.
 pub(crate) struct Passed;
 
 impl Table for Passed {
@@ -329,8 +338,8 @@ impl Table for Passed {
     }
 }
 
-/// Exports the keys of both flow hashes, the flow limit and the number of flows, for a module
-/// replacement.
+/// Exports, for a module replacement, the secret seeds with which UDP flows are hashed, the limit
+/// on flows and the current number of flows.
 pub(crate) fn export(sink: &mut Sink) {
     let [a, b, low, high] =
         [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
@@ -350,8 +359,8 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Imports the previous module's hash keys and flow limit, or one flow record of handover version
-/// 2.
+/// Imports one record from the module being replaced: either the hash seeds and size limit of the
+/// UDP flow table, or one UDP flow in export format version 2.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [low, high, left, a, b, limit, flows] = record.first();
     if record.kind == kind::REPLY {

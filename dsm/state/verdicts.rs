@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The verdict table, which caches the policy's permits by service. All clients of a service share
-//! one entry, so the policy is evaluated only once in each generation. An entry's key includes all
-//! that its verdict depends on, and an eviction only costs time.
+//! The verdict table, which caches the policy's decisions to allow traffic. All connections from
+//! one zone and node to one service share an entry, so the policy is evaluated only once until the
+//! caches are invalidated. An entry's key includes all that the decision depends on, so an eviction
+//! only costs another evaluation.
 
 use super::records::Ticket;
 use crate::engine::counting::Lane;
@@ -11,8 +12,8 @@ use crate::sys::sync::seqcell::SeqCell;
 
 const SETS: usize = 1 << 12;
 
-/// The verdict table has two entries for each hash. With one, two busy services would often evict
-/// each other.
+/// The table of cached policy decisions. It is two-way set-associative, so that two busy services
+/// with the same hash do not keep evicting each other.
 static LINES: [[Lane<SeqCell<5>>; 2]; SETS] = [const { [const { Lane(SeqCell::new()) }; 2] }; SETS];
 
 /// The direction of a packet relative to the socket that receives it.
@@ -28,13 +29,14 @@ pub(crate) enum Kind {
     Reply,
 }
 
-/// The key of an entry in the verdict table.
+/// The key of a cached policy decision, either on packets to one service or on a zone's socket
+/// calls.
 #[derive(Clone, Copy)]
 pub(crate) struct Service([u64; 3]);
 
 impl Service {
-    /// Returns the key for packets from a zone on a node to the sockets of `owner`. `port` is the
-    /// server's.
+    /// Returns the cache key for the policy's decision on packets from `source`, a zone on a node,
+    /// to the sockets of the zone `owner`. `port` is the server's port, also for replies.
     #[inline(always)]
     pub(crate) fn of_packets(
         generation: u64,
@@ -51,7 +53,8 @@ impl Service {
         ])
     }
 
-    /// Returns the key for a zone's system calls on sockets with the ScID `target`.
+    /// Returns the cache key for the policy's decisions on system calls that the zone `subject`
+    /// makes on sockets with the ScID `target`.
     #[inline(always)]
     pub(crate) fn of_calls(generation: u64, subject: ScId, target: ScId) -> Self {
         Self([
@@ -98,7 +101,7 @@ impl Service {
         self.set([(self.permissions() | bit).into(), 0]);
     }
 
-    /// Returns the cached permit for this service's packets, if there is one.
+    /// Returns the cached decision that allows the packets described by this key, if there is one.
     #[inline(always)]
     pub(crate) fn permit(&self) -> Option<Permit> {
         self.get().map(|[word, ticket]| Permit {
@@ -107,12 +110,13 @@ impl Service {
         })
     }
 
-    /// Caches the permit for this service's packets.
+    /// Caches a decision that allows the packets described by this key.
     pub(crate) fn set_permit(self, permit: Permit) {
         self.set([permit.word, permit.ticket.0]);
     }
 
-    /// Stores a new flow record ticket with the service's permit, if a permit is cached.
+    /// Attaches the handle of a flow counter to the decision that is cached under this key, so that
+    /// later flows can be counted without a lookup. Does nothing if no decision is cached.
     #[inline(always)]
     pub(crate) fn set_ticket(self, ticket: Ticket) {
         if let Some(permit) = self.permit().filter(|permit| permit.ticket != ticket) {
@@ -121,12 +125,13 @@ impl Service {
     }
 }
 
-/// A cached decision that lets packets pass, possibly only because of permissive mode or a staged
-/// rule.
+/// A cached decision that lets packets pass. This includes packets that pass only because the node
+/// is in permissive mode, or because the rule that denies them is staged (logged but not enforced).
 #[derive(Clone, Copy)]
 pub(crate) struct Permit {
     word: u64,
-    /// The handle to the record in which the service's flows are counted.
+    /// The handle of the counter in which the flows that this decision allows are counted for the
+    /// manager.
     pub(crate) ticket: Ticket,
 }
 
@@ -134,8 +139,8 @@ impl Permit {
     const LOGGED: u64 = 1 << 8;
     const NEEDS_TUNNEL: u64 = 1 << 9;
 
-    /// Packs a decision for the verdict table. With `needs_tunnel`, it holds only for packets that
-    /// come through the tunnel.
+    /// Packs a decision to allow packets into the form in which it is cached. With `needs_tunnel`,
+    /// the decision holds only for packets that arrive through the WireGuard tunnel.
     pub(crate) fn new(decision: Decision, needs_tunnel: bool) -> Self {
         let flags = if decision.audit { Self::LOGGED } else { 0 }
             | if needs_tunnel { Self::NEEDS_TUNNEL } else { 0 };
@@ -156,19 +161,20 @@ impl Permit {
         }
     }
 
-    /// Returns the number of the decision's reason.
+    /// Returns the numeric code of the [`Reason`] for the cached decision.
     #[inline(always)]
     pub(crate) fn reason(self) -> u32 {
         (self.word as u8).into()
     }
 
-    /// Whether each flow that this permit allows must be logged.
+    /// Whether each flow that this cached decision allows must be logged.
     #[inline(always)]
     pub(crate) fn is_logged(self) -> bool {
         self.word & Self::LOGGED != 0
     }
 
-    /// Returns the permit, unless it holds only for packets that come through the tunnel.
+    /// Returns this cached decision if it also allows packets that arrive outside the WireGuard
+    /// tunnel, and `None` otherwise.
     #[inline(always)]
     pub(crate) fn without_tunnel(self) -> Option<Self> {
         (self.word & Self::NEEDS_TUNNEL == 0).then_some(self)

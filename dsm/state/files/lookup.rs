@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Looks up PID 1's paths for the engine's link resolver, without ever waiting for a file server or
-//! an automount.
+//! Looks up paths as PID 1 sees them, to resolve the symbolic links in the policy's paths. A lookup
+//! never waits for a file server or an automount.
 //!
-//! It therefore cannot read a symbolic link on a network file system. Instead, a process that
-//! follows such a link on a listed path reads the target and passes it here.
+//! The lookup therefore cannot read a symbolic link on a network file system. Instead, a process
+//! that follows such a link on one of the policy's paths reads the target, and passes it to this
+//! code.
 
 use crate::engine::files::{Component, PathBuf};
 use crate::engine::ScId;
@@ -23,15 +24,16 @@ const SLOTS: usize = 64;
 /// recently followed on the policy's paths.
 static SEEN: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 
-/// The targets of the links in [`SEEN`], in the same order. A target that could not be read is
-/// empty.
+/// The targets of the symbolic links that processes most recently followed on the policy's paths,
+/// in the order of [`SEEN`]. A target that could not be read is empty.
 pub(super) struct Targets {
     targets: [KVVec<u8>; SLOTS],
     versions: [u64; SLOTS],
     next: usize,
 }
 
-/// Whether the policy's paths have already been resolved with this version of a link. Any context.
+/// Whether the policy's paths have already been resolved with the target of the symbolic link that
+/// `version` identifies. Any context.
 pub(crate) fn is_seen(version: u64) -> bool {
     SEEN.iter().any(|it| it.load(Ordering::Acquire) == version)
 }
@@ -60,7 +62,8 @@ impl Targets {
         Ok(())
     }
 
-    /// Marks all stored links as seen. Called once the published view includes them.
+    /// Makes [`is_seen`] return true for all stored symbolic links. Call this after publishing file
+    /// rules that were resolved with their targets.
     pub(super) fn publish(&self) {
         SEEN.iter()
             .zip(&self.versions)
@@ -84,8 +87,9 @@ impl Targets {
     }
 }
 
-/// Looks up a path as PID 1, and reports whether it is a directory, a link or something else.
-/// Without `targets`, the caller may hold file locks, so only the kernel's dentry cache is used.
+/// Looks up a path as PID 1, and reports whether it is a directory, a symbolic link or something
+/// else. If `targets` is `None`, only the kernel's dentry cache is used, because the caller may
+/// then hold VFS locks.
 pub(super) fn inspect(
     init: TaskRef<'_>,
     path: &PathBuf,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Exports and imports the node map for a module replacement. The records are in an order in which
-//! netlink commands could have built the map.
+//! Exports and imports the node map for a module replacement. The export is ordered so that the new
+//! module can apply each record as if it were a netlink command.
 
 use super::{NodeSet, MAP};
 use crate::engine::SnId;

@@ -17,7 +17,7 @@ use core::sync::atomic::{
     Ordering::Release,
 };
 
-/// A frequent socket call whose permission the socket's entry caches.
+/// A frequent socket operation, for which the module caches per socket that the policy allows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     /// Sending on the socket.
@@ -32,23 +32,27 @@ pub(crate) enum Use {
 pub(crate) struct Socket {
     owner: AtomicU32,
     pub(super) borrowers: Borrowers,
-    /// The owner's cached permissions: one bit for each allowed [`Use`], with the generation and
-    /// local port for which they hold.
+    /// Caches which operations the owning zone may perform on the socket: one bit for each allowed
+    /// [`Use`], and the generation counter and local port for which the bits are valid.
     uses: AtomicU64,
     /// The zones that last sent and last received on the socket; `ScId::KERNEL` if none has.
     pub(super) users: [AtomicU32; 2],
-    /// The process, port and period that were last recorded as using the socket.
+    /// The PID, local port and one-minute recording period with which the socket's user was last
+    /// recorded for the manager. It avoids recording the same process on every call.
     pub(crate) recorded_user: AtomicU64,
-    /// The last period in which the socket's connection got a flow record.
+    /// The number of the last one-minute recording period in which the socket's connection was
+    /// recorded for the manager.
     recorded: AtomicU16,
     /// If the socket belongs to a proxy, the port of the server behind it; otherwise 0.
     pub(super) proxied: AtomicU16,
-    /// The IP versions for which label space has been requested, whether or not that succeeded.
+    /// One bit for each IP version for which the module has tried to reserve room for a label in
+    /// the socket's packets, whether or not that succeeded.
     pub(super) reserved: AtomicU8,
-    /// Whether a sweep may take a reference on the socket. False while the kernel is still cloning
-    /// it.
+    /// Whether code that iterates over all sockets may take a reference on this one. False while
+    /// the kernel is still cloning the socket, because its reference count is not valid yet.
     pub(super) live: AtomicBool,
-    /// The number of the last sweep that visited the socket.
+    /// The number of the last iteration over all sockets that visited this one, so that no
+    /// iteration visits it twice.
     pub(super) swept: AtomicU8,
 }
 
@@ -62,18 +66,20 @@ pub(crate) struct Tcp {
 /// The entry of a UDP socket.
 pub(crate) struct Udp {
     pub(super) socket: Socket,
-    /// A unique ID that no other socket has had.
+    /// A unique ID that no other socket has had. Unlike the socket's address it is never reused, so
+    /// the UDP flow table identifies the socket by it.
     pub(in crate::state) id: u64,
     /// The socket's kernel address.
     pub(in crate::state) key: usize,
     /// Whether the socket may have sent to a multicast or broadcast group.
     pub(in crate::state) has_groups: AtomicBool,
-    /// Whether the socket may have flows in the shared flow table.
+    /// Whether the socket may have entries in the shared UDP flow table, which stores every peer of
+    /// a socket except the first.
     pub(in crate::state) has_further: AtomicBool,
-    /// The host-name pattern that allowed the socket's first flow.
+    /// The policy's host-name pattern that allowed traffic with the socket's first peer.
     pub(super) host: AtomicU32,
-    /// The flow with the socket's first peer, which for most clients is the only one. It is never
-    /// evicted.
+    /// The state of the socket's traffic with its first peer, which for most clients is the only
+    /// peer. Unlike entries in the shared UDP flow table, it is never evicted.
     pub(crate) first: Flow,
 }
 
@@ -110,8 +116,8 @@ impl Udp {
         }
     }
 
-    /// Returns the host-name pattern that allowed the flow with a peer. Only the socket's first
-    /// flow remembers one.
+    /// Returns the policy's host-name pattern that allowed this socket's traffic with a peer. The
+    /// pattern is stored only for the socket's first peer; any other gets `HostId::NONE`.
     pub(crate) fn host(&self, peer: Endpoint) -> HostId {
         if self.first.state.is_with(peer) {
             HostId::new(self.host.load(Relaxed))
@@ -120,8 +126,8 @@ impl Udp {
         }
     }
 
-    /// Remembers the host-name pattern that allows the flow with a peer, if that is the socket's
-    /// first flow.
+    /// Stores the policy's host-name pattern that allows this socket's traffic with a peer. Does
+    /// nothing unless the peer is the socket's first.
     pub(crate) fn set_host(&self, peer: Endpoint, host: HostId) {
         if self.first.state.is_with(peer) {
             self.host.store(host.get(), Relaxed);
@@ -169,8 +175,9 @@ impl Socket {
         }
     }
 
-    /// Returns the initial state for a socket cloned from this listener. It inherits the
-    /// reservation flags, because IPv6 copies the listener's label space to the clone.
+    /// Returns the initial state for a socket cloned from this listener. The clone inherits the
+    /// flags that say whether room for a label is reserved, because IPv6 copies the listener's
+    /// reserved option space to the clone.
     #[inline(always)]
     pub(super) fn for_clone(&self) -> Self {
         Self {
@@ -181,7 +188,8 @@ impl Socket {
         }
     }
 
-    /// Marks a cloned socket as complete, so that sweeps may visit it.
+    /// Marks a cloned socket as fully initialized, so that code that iterates over all sockets may
+    /// take a reference on it.
     pub(crate) fn set_live(&self) {
         self.live.store(true, Release);
     }
@@ -190,8 +198,8 @@ impl Socket {
         self.live.load(Acquire)
     }
 
-    /// Returns the zone that owns the socket for the policy, which may count the kernel's sockets
-    /// as the default zone's.
+    /// Returns the zone that the policy treats as the socket's owner. A socket of the kernel counts
+    /// as the default zone's if the policy says so.
     #[inline(always)]
     pub(crate) fn owner(&self) -> ScId {
         match self.creator() {
@@ -217,8 +225,8 @@ impl Socket {
         self.owner.store(owner.0, Relaxed);
     }
 
-    /// Marks the socket as a proxy for a server on `port`, so that rules match that port instead of
-    /// its own. Accepted connections inherit this.
+    /// Marks the socket as a proxy for a server on `port`, so that policy rules match `port`
+    /// instead of the socket's local port. Accepted connections inherit the setting.
     pub(crate) fn set_proxied_port(&self, port: u16) {
         self.proxied.store(port, Relaxed);
     }
@@ -233,16 +241,18 @@ impl Socket {
         }
     }
 
-    /// Whether `subject` owns the socket and has this use cached as allowed, for this generation
-    /// and local port.
+    /// Whether the zone `subject` owns the socket and has a cached permission for the operation
+    /// `what`. The cache counts only if it was filled with the same generation counter and local
+    /// port.
     #[inline(always)]
     pub(crate) fn may(&self, subject: ScId, what: Use, generation: u64, port: u16) -> bool {
         self.uses.load(Relaxed) & (!7 | what as u64) == use_stamp(generation, port) | what as u64
             && subject == self.creator()
     }
 
-    /// Records the zone that uses the socket, for revocation. Caches the permission only for the
-    /// owner; other zones are checked on every call.
+    /// Records that the zone `subject` was allowed an operation on the socket, so that a later
+    /// policy change can recheck the last sender and receiver. Caches the permission only if
+    /// `subject` owns the socket; other zones are checked on every call.
     #[inline(always)]
     pub(crate) fn allow(&self, subject: ScId, what: Use, generation: u64, port: u16) {
         if let Some(user) = self.users.get(what as usize - 1) {
@@ -288,7 +298,8 @@ impl Socket {
         !self.borrowers.is_empty()
     }
 
-    /// Returns the zone that sends a datagram on this socket; see [`Borrowers::sending_zone`].
+    /// Returns the zone that sends a datagram on this socket, which can differ from the owner if
+    /// zones share the socket; `None` if unknown. [`Borrowers::sending_zone`] has the details.
     #[inline(always)]
     pub(crate) fn sending_zone(
         &self,
@@ -298,14 +309,16 @@ impl Socket {
         self.borrowers.sending_zone(self.creator(), running, may)
     }
 
-    /// Whether the socket's connection has a flow record in this period.
+    /// Whether the socket's connection has already been recorded for the manager in the current
+    /// one-minute recording period.
     #[inline(always)]
     pub(crate) fn is_recorded(&self) -> bool {
         self.recorded.load(Relaxed) == records::period()
     }
 
-    /// Whether this packet must record the connection: it has no flow record in this period, and
-    /// `is_recorder` agrees. If so, marks it as recorded.
+    /// Whether the caller must record the socket's connection for the manager now. Returns true,
+    /// and marks the connection as recorded, if it has no record in the current one-minute period
+    /// and `is_recorder` returns true.
     #[inline(always)]
     pub(crate) fn is_due(&self, is_recorder: impl FnOnce() -> bool) -> bool {
         let is_due = !self.is_recorded() && is_recorder();
@@ -315,21 +328,21 @@ impl Socket {
         is_due
     }
 
-    /// Whether the caller must reserve label space for this IP version. Returns true only once,
-    /// until the space is released.
+    /// Whether the caller must reserve room for a label in the socket's packets of this IP version.
+    /// Returns true only once, until the reservation is released.
     pub(crate) fn to_reserve(&self, family: Family) -> bool {
         let bit = family as u8;
         self.reserved.load(Relaxed) & bit == 0 && self.reserved.fetch_or(bit, Relaxed) & bit == 0
     }
 
-    /// Whether the socket may have label space reserved.
+    /// Whether room for a label may have been reserved in the socket's packets.
     #[inline(always)]
     pub(crate) fn may_hold_room(&self) -> bool {
         self.reserved.load(Relaxed) != 0
     }
 
-    /// Whether the caller must release the socket's label space. Returns true only once for each
-    /// reservation.
+    /// Whether the caller must release the room that was reserved for a label in the socket's
+    /// packets. Returns true only once for each reservation.
     pub(crate) fn to_unreserve(&self) -> bool {
         self.reserved.swap(0, Relaxed) != 0
     }

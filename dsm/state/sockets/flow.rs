@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A UDP flow with its cached verdicts. Each cache key includes everything that its verdict depends
-//! on, including the generation. An IPv4 key includes the peer's address; an IPv6 key does not, so
-//! it is valid only for the flow's own peer.
+//! The state and cached verdicts of a UDP flow, which is the traffic between one socket and one
+//! peer. Each cache key includes everything that its verdict depends on, including the generation
+//! counter. The exception is the peer's IPv6 address, so for IPv6 the caller must first check that
+//! the datagram's peer is the flow's.
 
 use crate::engine::flow::udp::UdpFlow;
 use crate::engine::packet::{Ends, LabelWords, Tuple};
@@ -11,14 +12,16 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 /// The label value that means a datagram has no label.
 pub(crate) const NO_LABEL: LabelWords = [0; 3];
-/// A bit that is flipped in a cache key's generation, to distinguish IPv6 from IPv4, and sending to
-/// a group from sending to one peer.
+/// A bit that is XORed into the generation counter in a cache key. It distinguishes IPv6 from IPv4
+/// datagrams, and sending to a multicast or broadcast group from sending to one peer.
 const OTHER_KIND: u64 = 1 << 47;
 
-/// A UDP flow's state, with its caches for send calls, incoming datagrams and the outgoing label.
+/// The state of the traffic between one UDP socket and one peer, with cached verdicts for sending
+/// and receiving, and the cached label for outgoing datagrams.
 #[derive(Default)]
 pub(crate) struct Flow {
-    /// The flow's peer, the local socket's side, and the time of last use.
+    /// The peer's address and port, whether the local socket is the client or the server, and the
+    /// time of last use.
     pub(crate) state: UdpFlow,
     sent: AtomicU64,
     inbound: SeqCell<6>,
@@ -91,7 +94,7 @@ fn call(generation: u64, port: u16, to_group: bool) -> u64 {
 }
 
 impl Flow {
-    /// Creates a flow in this state, with empty caches.
+    /// Creates a UDP flow with the given state and no cached verdicts.
     #[inline(always)]
     pub(crate) fn new(state: UdpFlow) -> Self {
         Self {
@@ -100,21 +103,23 @@ impl Flow {
         }
     }
 
-    /// Whether the flow has cached that the socket's owner may send to the peer from this port.
+    /// Whether a cached verdict allows the zone that owns the socket to send to this UDP flow's
+    /// peer from the local port `port`.
     #[inline(always)]
     pub(crate) fn may_send(&self, generation: u64, port: u16, to_group: bool) -> bool {
         self.sent.load(Ordering::Relaxed) == call(generation, port, to_group)
     }
 
-    /// Caches that the socket's owner may send to the peer from this port.
+    /// Caches that the zone that owns the socket may send to this UDP flow's peer from the local
+    /// port `port`.
     #[inline(always)]
     pub(crate) fn allow_send(&self, generation: u64, port: u16, to_group: bool) {
         self.sent
             .store(call(generation, port, to_group), Ordering::Relaxed);
     }
 
-    /// Whether the flow has cached that a datagram with these addresses and this label may be
-    /// received.
+    /// Whether a cached verdict allows the socket to receive a datagram with these addresses, ports
+    /// and label.
     #[inline(always)]
     pub(crate) fn may_arrive(
         &self,
@@ -139,21 +144,22 @@ impl Flow {
         }
     }
 
-    /// Clears the cached verdicts for sending and receiving, by storing generation 0, which is
-    /// never current.
+    /// Clears a UDP flow's cached verdicts for sending and receiving. They are overwritten with
+    /// entries for the value 0 of the generation counter, which starts at 1, so they never match.
     pub(crate) fn forget_verdicts(&self) {
         self.allow_send(0, 0, false);
         self.inbound.set_both([0], []);
     }
 
-    /// Returns the cached label for the owner's outgoing datagram. [`NO_LABEL`] means that it is
-    /// allowed to leave the cluster.
+    /// Returns the cached label for a datagram that the socket's owning zone sends. [`NO_LABEL`]
+    /// means that the datagram may go to a host outside the cluster, without a label.
     #[inline(always)]
     pub(crate) fn label(&self, generation: u64, datagram: Datagram) -> Option<LabelWords> {
         self.outbound.behind(&outbound(generation, datagram))
     }
 
-    /// Caches the label for the owner's outgoing datagrams with these addresses and ports.
+    /// Caches the label for the datagrams that the socket's owning zone sends with these addresses
+    /// and ports.
     #[inline(always)]
     pub(crate) fn set_label(&self, generation: u64, datagram: Datagram, label: LabelWords) {
         self.outbound

@@ -14,16 +14,16 @@ use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-/// The TCP sockets, for export to a replacement module. Their records have the same kind as those
-/// of UDP sockets.
+/// The TCP sockets, for export to a replacement module. TCP and UDP sockets are exported with the
+/// same record type.
 pub(crate) static TCP_TABLE: &dyn Table = &STREAMS;
 /// The UDP sockets, for export to a replacement module.
 pub(crate) static UDP_TABLE: &dyn Table = &DATAGRAMS;
 /// The sockets that are neither TCP nor UDP, for export to a replacement module.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
-/// Exports the highest socket ID, so that the next module does not reuse an ID that the flow table
-/// refers to.
+/// Exports the highest ID given to a UDP socket, so that the replacement module does not reuse an
+/// ID that the UDP flow table still refers to.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LAST_SOCKET, &[live::highest_id()], &[]);
 }
@@ -35,7 +35,8 @@ pub(crate) fn import(record: &Record<'_>) {
 }
 
 impl Socket {
-    /// Encodes the words with which both TCP and UDP socket records start.
+    /// Encodes the 64-bit words that TCP and UDP sockets have in common when they are exported to a
+    /// replacement module.
     fn to_words(
         &self,
         object: u64,
@@ -111,7 +112,8 @@ impl Entry for Udp {
         );
     }
 
-    /// Imports a UDP socket. A record of handover version 2 lacks the last six words.
+    /// Imports a UDP socket from the module being replaced. In export format version 2, the record
+    /// lacks the last six words.
     fn import(record: &Record<'_>) -> Self {
         let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Limits the number of sockets with an entry. The limit is compared with an estimate, so that no
-//! CPU has to sum the other CPUs' counters.
+//! Limits the number of sockets that the module tracks. The limit is compared with an estimate of
+//! that number, so that no CPU has to sum the other CPUs' counters.
 
 use crate::counters::{self, Event};
 use crate::engine::ScId;
@@ -9,8 +9,8 @@ use crate::sys::{params, sync::size::Size};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::prelude::*;
 
-/// Set from when the socket limit is reached until the count has fallen well below it, so that each
-/// episode is logged once.
+/// Set when the socket limit is reached, and cleared when the number of sockets has fallen well
+/// below the limit, so that the warning is logged only once in between.
 static FULL: AtomicBool = AtomicBool::new(false);
 
 /// Fails if the socket limit is reached. The kernel and the management zone are exempt.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Looks up a socket's entry and owner. A socket without an entry belongs to the default zone: it
-//! is older than the module, or is neither TCP nor UDP.
+//! Looks up the module's entry for a socket, and the zone that owns the socket. A socket without an
+//! entry counts as the default zone's. Sockets that are older than the module have no entry, nor do
+//! the default zone's sockets that are neither TCP nor UDP.
 
 mod entry;
 mod flow;
@@ -40,13 +41,15 @@ pub(crate) fn udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> 
     DATAGRAMS.get(sock.key(), held)
 }
 
-/// Looks up a TCP socket's entry for a fast path. Unlike [`tcp`], it may miss an entry that exists.
+/// Looks up the module's entry for a TCP socket. This is faster than [`tcp`] but may miss an entry
+/// that exists, so `None` proves nothing.
 #[inline(always)]
 pub(crate) fn peek_tcp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Tcp> {
     STREAMS.peek(sock.key(), held)
 }
 
-/// Looks up a UDP socket's entry for a fast path. Unlike [`udp`], it may miss an entry that exists.
+/// Looks up the module's entry for a UDP socket. This is faster than [`udp`] but may miss an entry
+/// that exists, so `None` proves nothing.
 #[inline(always)]
 pub(crate) fn peek_udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.peek(sock.key(), held)
@@ -57,7 +60,8 @@ pub(super) fn udp_at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.get(key, held)
 }
 
-/// Returns the common part of a TCP or UDP socket's entry.
+/// Returns the state that the module keeps for both TCP and UDP sockets, such as the owning zone;
+/// `None` if the socket has no such entry.
 #[inline(always)]
 pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socket> {
     let key = sock.key();
@@ -67,14 +71,15 @@ pub(crate) fn get<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Socke
         .or_else(|| DATAGRAMS.get(key, held).map(|udp| &**udp))
 }
 
-/// Returns the entry of a socket that is neither TCP nor UDP, by its kernel address. The default
-/// zone's sockets have none.
+/// Returns the module's entry for a socket that is neither TCP nor UDP, by its kernel address. Such
+/// a socket has no entry if the default zone owns it.
 #[inline(always)]
 pub(crate) fn other<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Other> {
     OTHERS.get(key, held)
 }
 
-/// Fails if the socket limit leaves no room for a listener's next connection.
+/// Fails if the module already tracks its maximum number of sockets, and so could not track a
+/// listener's next connection.
 #[inline]
 pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
     limit::check(|| ptrmap::read(|held| owner_at(listener.key(), held)))
@@ -130,21 +135,22 @@ pub(crate) fn give(sock: SockRef<'_>, zone: ScId) -> Result {
             OTHERS.remove(sock.key());
             return Ok(());
         }
-        // Replace the entry atomically: without one, the socket would briefly belong to the default
-        // zone.
+        // Replace the socket's entry atomically. Removing it first would make the socket briefly
+        // count as the default zone's.
         return OTHERS.replace(sock.key(), Context::Atomic, || Other::new(zone, true));
     }
     let set = || ptrmap::read(|held| get(sock, held).map(|socket| socket.give_to(zone)));
     if set().is_none() {
-        // The socket is older than the module. A concurrent call may create its entry first, so set
-        // the owner again afterwards.
+        // The socket has no entry because it is older than the module, so create one. Set the owner
+        // again afterwards, because a concurrent call may have created the entry first.
         insert(sock, zone, Context::Atomic)?;
         set();
     }
     Ok(())
 }
 
-/// Returns the owner of a socket of any kind; `None` if it was lost for lack of memory.
+/// Returns the zone that owns a socket of any kind; `None` if the owner could not be recorded for
+/// lack of memory.
 pub(crate) fn owner(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
     let other = || other(sock.key(), held).map(|other| other.owner);
     get(sock, held)
@@ -158,8 +164,9 @@ pub(crate) fn owner_now(sock: SockRef<'_>) -> Option<ScId> {
     ptrmap::read(|held| owner(sock, held))
 }
 
-/// Returns the owner of the TCP or UDP socket at this kernel address. The caller need not hold the
-/// socket, which may be freed, and its entry reused, during the lookup.
+/// Returns the zone that owns the TCP or UDP socket at this kernel address. The caller needs no
+/// reference on the socket: the lookup tolerates that the socket is freed and its entry reused
+/// meanwhile.
 pub(crate) fn owner_at(key: usize, held: &Held<'_>) -> ScId {
     let of_udp = || DATAGRAMS.sample(key, held, |udp| udp.owner());
     STREAMS
@@ -174,8 +181,8 @@ pub(crate) fn owner_of(socket: Option<&Socket>) -> ScId {
     socket.map_or(ScId::DEFAULT, Socket::owner)
 }
 
-/// Returns the ScID that created a TCP or UDP socket or was given it; `None` if that was lost for
-/// lack of memory.
+/// Returns the ScID of the zone that created a TCP or UDP socket, or to which the socket was later
+/// transferred; `None` if that could not be recorded for lack of memory.
 pub(crate) fn creator(sock: SockRef<'_>, held: &Held<'_>) -> Option<ScId> {
     match get(sock, held) {
         Some(socket) => Some(socket.creator()),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tracks the zones other than its owner that send on a socket, and defines the entry for sockets
-//! that are neither TCP nor UDP.
+//! Tracks which zones send on a socket that another zone owns. Also defines the state that the
+//! module keeps for sockets that are neither TCP nor UDP.
 
 use crate::engine::ScId;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicU8, Ordering};
@@ -11,8 +11,8 @@ use core::sync::atomic::{AtomicU32, AtomicU64, AtomicU8, Ordering};
 pub(super) struct Borrowers(pub(super) AtomicU32);
 
 impl Borrowers {
-    /// No other zone has sent. The kernel's ScID is free for this, because a kernel thread sends as
-    /// the owner.
+    /// Means that only the owning zone has sent on the socket. The kernel's ScID can serve as this
+    /// value, because a kernel thread's packets count as the owner's.
     const NONE: u32 = ScId::KERNEL.0;
     const MANY: u32 = u32::MAX;
 
@@ -25,8 +25,8 @@ impl Borrowers {
         self.0.load(Ordering::Relaxed) == Self::NONE
     }
 
-    /// Records that `subject` has been allowed to send on the socket, if it is another zone than
-    /// the owner.
+    /// Records that the zone `subject` has been allowed to send on the socket. Does nothing if
+    /// `subject` is the socket's owner or the kernel.
     #[inline(always)]
     pub(super) fn note(&self, owner: ScId, subject: ScId) {
         if subject != owner
@@ -45,10 +45,13 @@ impl Borrowers {
         }
     }
 
-    /// Returns the zone that sends a datagram: the running zone if it may use the socket, or the
-    /// owner if only the owner does or the kernel runs. `None` if the sender is unknown, as when a
-    /// packet that was queued to a user-space filter continues in the filter's process. If many
-    /// zones use the socket, `may` checks the running one.
+    /// Returns the zone to which an outgoing datagram is attributed. That is the socket's owner if
+    /// no other zone has sent on the socket, or if the kernel itself is sending, as in softirq.
+    /// Otherwise it is the running process's zone, provided that this zone is a known sender on the
+    /// socket; if several zones share the socket, `may` decides that.
+    ///
+    /// Returns `None` for any other running zone, as when a packet that was queued to a user-space
+    /// filter continues in the filter's process.
     #[inline(always)]
     pub(super) fn sending_zone(
         &self,
@@ -73,12 +76,16 @@ pub(crate) struct Other {
     /// The zone that owns the socket.
     pub(crate) owner: ScId,
     pub(super) borrowers: Borrowers,
-    /// Whether a sweep may take a reference on the socket. Raw and ICMP sockets always allow it,
-    /// because they are never cloned.
+    /// Whether code that iterates over all sockets may take a reference on this one. False for a
+    /// socket that was recorded while the kernel was still building it, as for a clone, because its
+    /// reference count may not be valid. Raw and ICMP sockets are never cloned, so they are always
+    /// visited.
     pub(super) is_live: bool,
-    /// The number of the last sweep that visited the socket.
+    /// The number of the last iteration over all sockets that visited this one, so that no
+    /// iteration visits it twice.
     pub(super) swept: AtomicU8,
-    /// The last generation in which the owner was allowed to send on this AF_UNIX connection.
+    /// Caches that the owning zone may send on this AF_UNIX connection. Holds the generation
+    /// counter at the time of the check, and is valid until that counter changes.
     pub(crate) allowed: AtomicU64,
 }
 
@@ -98,8 +105,8 @@ impl Other {
         self.borrowers.note(self.owner, subject);
     }
 
-    /// Returns the zone that sends a packet on this socket while a process of `running` runs;
-    /// `None` if the sender is unknown.
+    /// Returns the zone to which a packet on this socket is attributed, given that the current
+    /// process is in the zone `running`; `None` if the sender is unknown.
     pub(crate) fn sending_zone(&self, running: ScId) -> Option<ScId> {
         self.borrowers
             .sending_zone(self.owner, || running, |_| true)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Iterates over all sockets that have an entry. Process context; sleeps.
+//! Iterates over all sockets that the module tracks. Process context; sleeps.
 
 use super::entry::Socket;
 use super::tables::{DATAGRAMS, OTHERS, STREAMS};
@@ -10,12 +10,12 @@ use crate::sys::sockets::hold;
 use crate::sys::sync::ptrmap::{Object, PtrMap};
 use core::sync::atomic::{AtomicU8, Ordering};
 
-/// The number of the last sweep over the sockets. It is always odd, so it never equals the 0 in a
-/// new entry.
+/// The number of the last iteration over all sockets. Each visited socket stores it, so that none
+/// is visited twice. It is always odd, so it never equals the 0 with which a new socket starts.
 static SWEEP: AtomicU8 = AtomicU8::new(1);
 
-/// Calls `f` with each fully created TCP and UDP socket and its peer. The table's bucket is locked,
-/// so `f` must not sleep.
+/// Calls `f` with each fully created TCP and UDP socket, and with the peer's zone and node for a
+/// TCP connection. A hash bucket is locked during the call, so `f` must not sleep.
 pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket, Option<Peer>)) {
     STREAMS.for_each(|object, tcp| {
         if tcp.is_live() {
@@ -39,8 +39,8 @@ fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(
     );
 }
 
-/// Calls `f` with each socket, and with whether it is a TCP socket. Only one sweep may run at a
-/// time.
+/// Calls `f` with a reference to each tracked socket, and with whether it is a TCP socket. Skips a
+/// socket whose reference count may not be valid. Calls to this function must not overlap.
 pub(crate) fn for_each(mut f: impl FnMut(HeldSock, bool)) {
     let sweep = SWEEP.fetch_add(2, Ordering::Relaxed).wrapping_add(2);
     let is_new = |swept: &AtomicU8| swept.swap(sweep, Ordering::Relaxed) != sweep;
@@ -57,7 +57,8 @@ pub(crate) fn for_each(mut f: impl FnMut(HeldSock, bool)) {
     );
 }
 
-/// Releases the reserved label space of all sockets.
+/// Releases, on all TCP and UDP sockets, the room that the module has reserved for labels in their
+/// packets.
 pub(crate) fn unreserve_all() {
     visit(
         &STREAMS,

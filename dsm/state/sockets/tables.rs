@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The tables of TCP, UDP and other sockets, keyed by kernel address. A hook holds a reference on
-//! its socket, so freed TCP and UDP entries are reused without an RCU grace period.
+//! The module's tables of TCP, UDP and other sockets, keyed by kernel address. Freed TCP and UDP
+//! entries are reused without an RCU grace period. That is safe because a hook holds a reference on
+//! the socket that it looks up, so that socket's entry cannot be freed meanwhile.
 
 use super::entry::{Tcp, Udp};
 use super::owner::Other;
