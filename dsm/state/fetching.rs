@@ -16,25 +16,27 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-/// XORed into the key epoch (rotation number) in the label of a packet that waits for its
-/// destination's key. No node accepts the result, because the two valid epochs are consecutive.
+/// Marks the placeholder label of a packet that is queued until its destination's key arrives. The
+/// value is XORed into the label's key number. No node accepts the result, because the two valid
+/// key numbers are consecutive.
 const PROVISIONAL: u8 = 0x80;
 
 /// The nodes that packets were sent to, but for which this node has no key yet.
 static WANTED: SnIdSet = SnIdSet::empty();
-/// The nodes to which outgoing packets are queued until the node's key and route are ready. After a
-/// timeout a node leaves this set but stays in `WANTED`, so that its missing key delays traffic
-/// only once.
+/// The nodes to which outgoing packets are being queued, until the node's key has arrived and the
+/// manager's test packets have reached it. After a timeout a node leaves this set but stays in
+/// `WANTED`, so that a missing key delays traffic only once.
 static AWAITED: SnIdSet = SnIdSet::empty();
 /// Whether a node's key has been found missing since the manager was last notified of missing keys.
 static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 
-/// Returns the key and key epoch for a provisional label, if a zone's packets to this node must be
-/// queued until the node's key and route are ready.
+/// Returns the key number and key for a placeholder label, if a zone's packets to `node` must be
+/// queued. They are queued until the node's key has arrived and the manager's test packets have
+/// reached the node.
 ///
-/// The management zone's packets never wait, because its probes test the route and so end the wait.
-/// The kernel's resets and ICMP errors never wait either: they also answer management connections,
-/// so the node that runs the server would fetch every other node's key.
+/// Packets from DSI's own programs are never queued, because they include these test packets. Nor
+/// are the kernel's resets and ICMP errors: they also answer connections to DSI's server, whose
+/// node would then fetch every other node's key.
 #[inline(always)]
 pub(crate) fn provisional<'a>(
     node: &Node,
@@ -60,8 +62,9 @@ fn provisional_if_awaited<'a>(
     Some((epoch ^ PROVISIONAL, key))
 }
 
-/// Returns the key that verifies a provisional label, which this node puts on a packet that waits
-/// for its destination's key. Returns `None` for any other label.
+/// Returns the key that verifies a placeholder label, or `None` if `label` is not one. The local
+/// node puts a placeholder label on an outgoing packet while the key for the packet's destination
+/// is missing.
 #[inline]
 pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&'a [u8; 16]> {
     if !transit::has_fetched() || label.snid != nodes::own() {
@@ -70,9 +73,10 @@ pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&
     nodes::by_id(label.snid, held)?.rx(label.epoch ^ PROVISIONAL)
 }
 
-/// Whether a packet to a node must be queued until the node's key and route are ready. If the key
-/// is missing, notes that the manager must fetch it. If `is_genuine` rejects the packet's label,
-/// returns false and notes nothing.
+/// Whether an outgoing packet must be queued, because the destination node's key is missing or the
+/// manager's test packets have not yet reached that node. Adds a missing key to those that the
+/// manager must fetch. Returns false and changes nothing if `is_genuine` reports that the packet's
+/// label is forged.
 pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool {
     let snid = node.snid();
     let is_new = transit::is_fetching()
@@ -83,8 +87,9 @@ pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool 
         return false;
     }
     if is_new {
-        // Add the node to `AWAITED` before `WANTED`. A node that is only in `WANTED` counts as
-        // timed out, so another CPU would not queue its packets to that node.
+        // Add the node to `AWAITED` before `WANTED`. If another CPU found it only in `WANTED`, that
+        // CPU would conclude that the wait for the node's key had timed out, and would not queue
+        // its packets.
         AWAITED.set(snid, true);
         WANTED.set(snid, true);
         HAS_NEWS.store(true, Ordering::Release);
@@ -92,9 +97,9 @@ pub(crate) fn must_wait(node: &Node, is_genuine: impl FnOnce() -> bool) -> bool 
     true
 }
 
-/// Starts queueing packets to a node whose first key is about to be installed, if keys are fetched
-/// on demand. The packets then wait until the manager has tested the route, even if the key arrives
-/// unrequested because the other node sent first. Call this before installing any key for a node.
+/// Starts queueing the packets to a node if the manager fetches keys on demand and this node's key
+/// is still missing. Call this before installing a key for a node, so that packets do not leave
+/// until the manager's test packets have reached that node.
 pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
     if transit::is_fetching()
         && snid != nodes::own()
@@ -104,20 +109,21 @@ pub(crate) fn before_key(snid: SnId, held: &Held<'_>) {
     }
 }
 
-/// Whether packets to a node are being queued until its key has arrived and the manager has tested
-/// the route to it.
+/// Whether outgoing packets to a node are being queued, because the key for labelling them is
+/// missing or the manager's test packets have not yet reached the node.
 pub(crate) fn is_awaited(snid: SnId) -> bool {
     AWAITED.contains(snid)
 }
 
-/// Stops queueing packets to a node once its key has arrived and the route to it is ready, or if a
-/// packet has waited too long.
+/// Stops queueing the packets to a node if its key has arrived and the manager's test packets have
+/// reached it or are not needed. Also stops if `is_overdue` says that a queued packet has waited
+/// too long.
 pub(crate) fn refresh(snid: SnId, is_overdue: bool, held: &Held<'_>) {
     let is_ready = |node: &Node| node.tx().is_some() && transport::is_settled(snid);
     if AWAITED.contains(snid) && (is_overdue || nodes::by_id(snid, held).is_none_or(is_ready)) {
         AWAITED.set(snid, false);
-        // Invalidate the provisional labels that sockets cached while they waited for the node's
-        // key.
+        // Make sockets compute their labels again. While they waited for the node's key, they may
+        // have cached a placeholder label that no node accepts.
         super::changed();
     }
 }

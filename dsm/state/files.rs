@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Holds the active policy's file rules, mapped onto PID 1's mounts (docs/internals/files.md).
+//! Holds the active policy's file rules, and a snapshot of PID 1's mounts that tells which files
+//! their paths refer to (docs/internals/files.md). A [`View`] combines the two.
 //!
-//! The module reads PID 1's mounts itself, so the rules hold without a manager. A [`View`] combines
-//! the rules with a snapshot of those mounts. A new mount marks the snapshot as stale before any
-//! process can reach the mount, and the next file check in a zone first rebuilds it. A replacement
-//! module rebuilds this state from the policy, and imports only the last trusted targets of
-//! symbolic links.
+//! The module reads the mounts itself, so the rules hold while the manager is stopped. A new mount
+//! marks the snapshot as stale before any process can reach the mount, and the next check of a
+//! zone's file access takes a new snapshot first.
+//!
+//! During an upgrade, the new module rebuilds this state from the policy. It receives from the old
+//! module only the targets of the symbolic links in the policy's paths.
 
 pub(crate) mod lookup;
 
@@ -29,11 +31,12 @@ use kernel::prelude::*;
 use kernel::sync::Arc;
 use lookup::{inspect, Targets};
 
-/// For how many nanoseconds a renamed directory counts as being at both its old and its new path.
-/// No hook reports when a rename has finished.
+/// For how many nanoseconds after a rename the file rules treat a directory that contains the root
+/// of a mount as being at both its old and its new path. A fixed time is used because no hook
+/// reports when a rename has finished.
 const MOVE_TIME: u64 = 60_000_000_000;
-/// The size limit, in bytes, for the list of recently renamed directories. A list that exceeds it
-/// is emptied before the next rename is added.
+/// The size limit, in bytes, for the list of recently renamed directories that contain the source
+/// of a bind mount. A list that exceeds the limit is emptied before the next rename is added.
 const MAX_MOVES: usize = 8192;
 
 /// The file rules of one policy.
@@ -57,8 +60,8 @@ pub(crate) struct View {
     changes: u64,
 }
 
-/// The file rules and the open mount table that are kept for rebuilding the [`View`] when PID 1's
-/// mounts change.
+/// What the module keeps to apply the file rules again when PID 1's mounts change: the rules, and
+/// an open handle on PID 1's mount table.
 struct Source {
     rules: Arc<Rules>,
     /// Keeps PID 1's mount table open, so that the kernel reports changes to it.
@@ -70,8 +73,9 @@ struct State {
     /// The resolved symbolic links in the policy's paths and in the paths of home directories.
     /// Changing this field also needs [`lock::LINKS`].
     links: KVVec<u8>,
-    /// The recently renamed directories that contain the root of a mount, and the time of the last
-    /// such rename.
+    /// The old and new paths of recently renamed directories that contain the root of a mount, such
+    /// as the source of a bind mount. The second value is the time of the last such rename, in
+    /// nanoseconds.
     moves: (KVVec<u8>, u64),
     /// Outdated snapshots of the file rules and mounts, which RCU readers may still use. The
     /// background worker frees them, so that no process has to wait for a grace period.
@@ -90,15 +94,16 @@ static STATE: Guarded<lock::FILES, State> = Guarded::new(
 static TARGETS: Guarded<lock::LINKS, Targets> = Guarded::new(&lock::LINKS, Targets::new());
 static VIEW: RcuCell<View> = RcuCell::empty();
 static MOUNT_CHANGES: AtomicU64 = AtomicU64::new(0);
-/// Counts the events after which a path in the policy may resolve through a different symbolic
-/// link.
+/// Counts the events, such as a new mount or symbolic link, that may change where a path in the
+/// policy leads.
 static LINK_CHANGES: AtomicU64 = AtomicU64::new(0);
 /// The value of the counter [`LINK_CHANGES`] just before the symbolic links in the policy's paths
 /// were last resolved.
 static LINKS_RESOLVED: AtomicU64 = AtomicU64::new(0);
 /// The value of the counter [`LINK_CHANGES`] just before the background worker last resolved the
-/// policy's symbolic links. A change to a link is counted before it takes effect, so only the
-/// worker, which runs after a delay, is sure to have seen the new link.
+/// symbolic links in the policy's paths. A change is counted before it takes effect, so a lookup
+/// made at once may still find the old link. The worker runs after a delay, and so finds the new
+/// one.
 static LINKS_SETTLED: AtomicU64 = AtomicU64::new(0);
 
 impl View {
@@ -123,9 +128,9 @@ impl View {
         )
     }
 
-    /// Whether the module may not know this symbolic link's current target, although a path in the
-    /// policy might pass through the link. That is the case while links are changing, and always
-    /// for a link on a network file system.
+    /// Whether the file rules may have been resolved without this symbolic link's current target.
+    /// This is true shortly after any link in the policy's paths may have changed, and always for a
+    /// link on a network file system.
     #[inline(always)]
     pub(crate) fn may_lack(&self, link: Dentry<'_>) -> bool {
         !self.rules.paths.is_empty()
@@ -276,7 +281,8 @@ fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
     Ok(layers)
 }
 
-/// Maps the file rules onto PID 1's current mounts. Takes no VFS lock.
+/// Reads PID 1's mounts and works out which files the rules' paths refer to. Returns the result and
+/// the open mount table. Takes no VFS lock.
 fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<View>, Table)> {
     let mut watch = task::with_init(|init| Table::open(init, true))?;
     let changes = MOUNT_CHANGES.load(Ordering::Acquire);
@@ -331,8 +337,8 @@ impl State {
     }
 }
 
-/// Maps the file rules onto PID 1's mounts again if the mounts have changed, so that the rules
-/// cover every mount that the caller has reached. The caller may hold VFS locks. Sleeps.
+/// Rereads PID 1's mounts if they have changed, so that the file rules also apply to files that are
+/// reached through a new mount. The caller may hold VFS locks. Sleeps.
 #[cold]
 pub(crate) fn renew(_inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
@@ -359,8 +365,9 @@ pub(crate) fn mounts_changed() {
     links_changed();
 }
 
-/// Records that a directory that contains the root of a mount is about to be renamed, and marks the
-/// module's snapshot of the mounts as stale. The caller may hold VFS locks. Sleeps.
+/// Records the old and new path of a directory that is about to be renamed and contains the root of
+/// a mount, such as the source of a bind mount. For a while, the file rules then treat the
+/// directory as being at both paths. The caller may hold VFS locks. Sleeps.
 pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     let mut state = STATE.lock();
     if state.moves.0.len() > MAX_MOVES {
@@ -372,9 +379,9 @@ pub(crate) fn moving(record: Record<'_>, _inside: &Sleeper) -> Result {
     Ok(())
 }
 
-/// Stores the target of a symbolic link that a process is following on a path that the policy
-/// lists, and resolves the policy's paths again. Does nothing if the link is already
-/// [known](lookup::is_seen). The caller must hold no VFS lock. Sleeps.
+/// Stores the target of a symbolic link in one of the policy's paths, and resolves these paths
+/// again with it. Call this when a process follows the link. Does nothing if the file rules
+/// [already reflect the target](lookup::is_seen). The caller must hold no VFS lock. Sleeps.
 pub(crate) fn learn(version: u64, target: &[u8], _inside: &Sleeper) {
     let mut targets = TARGETS.lock();
     if !lookup::is_seen(version) && targets.add(version, target).is_ok() {
@@ -382,8 +389,8 @@ pub(crate) fn learn(version: u64, target: &[u8], _inside: &Sleeper) {
     }
 }
 
-/// Schedules the policy's paths to be resolved again, because a symbolic link on one may have
-/// changed. Any context.
+/// Asks the background worker to resolve the paths in the policy's file rules again. Call this when
+/// a symbolic link in one of these paths may have changed. Any context.
 pub(crate) fn links_changed() {
     LINK_CHANGES.fetch_add(1, Ordering::Release);
     mounts::update_soon();
@@ -430,8 +437,9 @@ fn free_retired() {
     Retired::free_all(retired);
 }
 
-/// Exports the resolved symbolic links of the policy's paths for a module replacement. Call this
-/// before exporting the policy, because importing the policy uses the links.
+/// Writes the targets of the symbolic links in the policy's paths for the new module during an
+/// upgrade. Call this before writing the policy, because the new module needs the targets when it
+/// loads the policy.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LINKS, &[], &STATE.lock().links);
 }

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Remembers, for the duration of a system call, the path components in the targets of the symbolic
-//! links that a task has followed and that a zone has created.
+//! Remembers, for one system call, the file names in the targets of the zone-made symbolic links
+//! that the call has followed.
 //!
-//! A zone's link can point into the zone's own directories, and still lead outside them through a
-//! second link that root created there. A hook cannot see how a lookup reached the second link, but
-//! can check whether its name appeared in the first link's target. A replacement module does not
-//! import this state, because it matters for one call only.
+//! A zone could otherwise lead a process out of the zone's directories, by pointing its own link at
+//! a link that root created there. A hook cannot see how a lookup reached root's link, but it can
+//! check whether that link's name is among the remembered ones.
+//!
+//! The names matter for one call only, so they are not passed to the new module during an upgrade.
 
 use crate::engine::files::components;
 use crate::engine::instance::Name;
@@ -17,12 +18,13 @@ use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// For each task, a value that identifies its current system call, and a Bloom filter of the path
-/// components in the symbolic link targets followed during that call. Only the task itself uses its
-/// entry.
+/// Maps each task to two words. The first identifies a system call. The second is a Bloom filter of
+/// the file names in the targets of the zone-made symbolic links that the call has followed. Only
+/// the task itself uses its entry.
 static TASKS: PtrMap<[AtomicU64; 2], { 1 << 6 }> = PtrMap::new(Size::Others);
 
-/// Frees the table of followed links. Called at unload, after all hooks have stopped.
+/// Frees the table that records which zone-made symbolic links each task has followed. Called at
+/// unload, after all hooks have stopped.
 pub(crate) fn exit() {
     TASKS.destroy();
 }
@@ -49,8 +51,8 @@ fn names() -> u64 {
     }
 }
 
-/// Records the path components of `target`, because the running task is following a symbolic link
-/// that a zone created with this target. Sleeps.
+/// Remembers the file names in the path `target` for the rest of the current system call. Call this
+/// when the running task follows a zone-made symbolic link that points to `target`. Sleeps.
 pub(crate) fn add(target: &[u8]) -> Result {
     let entry = [
         call_signature(),
@@ -61,13 +63,13 @@ pub(crate) fn add(target: &[u8]) -> Result {
     })
 }
 
-/// Whether a file name may have appeared in the target of a symbolic link that a zone created and
-/// that the running task followed in its current system call. False positives are possible.
+/// Whether `name` is a component of the target of a zone-made symbolic link that the current system
+/// call has followed. False positives are possible.
 pub(crate) fn has(name: &[u8]) -> bool {
     names() & bits(name) == bits(name)
 }
 
-/// Removes the entry of a task that is being freed. Any context.
+/// Forgets which symbolic links a task has followed, because the task is being freed. Any context.
 #[inline]
 pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());

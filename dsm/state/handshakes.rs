@@ -13,7 +13,8 @@ use crate::sys::sync::seqcell::SeqCell;
 
 const LINES: usize = 1 << 9;
 
-/// For each CPU, the label of the last received segment that may complete a TCP handshake.
+/// For each CPU, the label of the last received TCP segment that may be the final ACK of a
+/// handshake. The label is kept here until the kernel has created the connection's socket.
 static ENDED: [Lane<SeqCell<9>>; LINES] = [const { Lane(SeqCell::new()) }; LINES];
 
 /// Identifies one TCP handshake.
@@ -51,9 +52,9 @@ impl Handshake {
         &ENDED[count::processor() % LINES].0
     }
 
-    /// Saves the verified label of a segment that may complete this TCP handshake, for the socket
-    /// that the kernel creates next. `generation` is the generation counter under which the segment
-    /// was allowed, or 0 if that verdict must not be cached.
+    /// Saves the verified label of what may be this TCP handshake's final ACK, for the socket that
+    /// the kernel creates next. `generation` is the [cache generation](super::generation) at which
+    /// the segment was allowed, or 0 if that decision must not be cached.
     #[inline(always)]
     pub(crate) fn set_label(&self, verified: &Verified, generation: u64) {
         let Label {
@@ -75,9 +76,9 @@ impl Handshake {
         );
     }
 
-    /// Returns the client's label and the generation counter that [`Self::set_label`] saved for
-    /// this TCP handshake. The port in the result is 0, because policy rules never match a client's
-    /// port.
+    /// Returns the client's label and the [cache generation](super::generation) that
+    /// [`Self::set_label`] saved for this TCP handshake. The client's port is returned as 0,
+    /// because no rule depends on it.
     #[inline(always)]
     pub(crate) fn label(&self) -> Option<(Verified, u64)> {
         let [word, mac, generation] = Self::line().behind(&self.key())?;

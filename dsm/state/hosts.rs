@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The addresses that host names have resolved to, for each zone. Only the manager adds and removes
-//! addresses, so they remain while it is stopped. A change invalidates no cached verdict: adding an
-//! address never causes a denial, and open flows may continue after their address is removed.
+//! Stores the addresses that each zone's DNS lookups have returned, for the rules that allow
+//! outside hosts by name. Only the manager adds and removes addresses, so none expires while the
+//! manager is stopped.
+//!
+//! Cached access decisions stay valid when the addresses change: adding an address never causes a
+//! denial, and open connections may continue after their address is removed.
 
 use super::records;
 use crate::engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
@@ -15,7 +18,8 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::sync::rcu::{self, Prepared, RcuMap, Writer};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// The key of the host table: an address, and the ScID of the zone that resolved it.
+/// The lookup key in [`KNOWN`]: an address that a DNS lookup has returned, and the ID of the zone
+/// that made the lookup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Key(Address, u32);
 
@@ -32,13 +36,13 @@ impl rcu::Key for Key {
 type Patterns = [HostId; MAX_PATTERNS];
 
 static KNOWN: RcuMap<Key, Patterns> = RcuMap::empty();
-/// The handle through which the RCU table of resolved addresses is changed; `None` until the first
-/// address is added.
+/// The write handle for [`KNOWN`], the RCU table of the addresses that zones' DNS lookups have
+/// returned; `None` until the table is first changed.
 static WRITER: Guarded<lock::HOSTS, Option<Writer<Key, Patterns>>> =
     Guarded::new(&lock::HOSTS, None);
 
-/// Returns the policy's host-name patterns that match a name which this zone has resolved to this
-/// address. Any context.
+/// Returns the IDs of the policy's host-name patterns, such as `*.example.com`, for which a DNS
+/// lookup by `zone` has returned `address`. Any context.
 #[inline(always)]
 pub(crate) fn patterns<'a>(
     zone: ScId,
@@ -76,7 +80,8 @@ pub(crate) fn set(bytes: &[u8]) -> Result<(), Refusal> {
     )
 }
 
-/// Applies changes to the host table in order. On an error, none of them is applied.
+/// Adds, replaces or removes entries in the table of the addresses that zones' DNS lookups have
+/// returned. An entry without host-name patterns removes its address. On an error, nothing changes.
 fn apply(entries: impl Iterator<Item = KnownHost>) -> Result<(), Refusal> {
     let mut writer = WRITER.lock();
     let writer = match &mut *writer {
@@ -128,7 +133,8 @@ pub(crate) fn list() -> Result<KVVec<u64>> {
     Ok(reply)
 }
 
-/// Exports the resolved addresses for a module replacement.
+/// Writes the addresses that zones' DNS lookups have returned, for the new module during an
+/// upgrade.
 pub(crate) fn export(sink: &mut Sink) -> Result {
     for_each(|words| {
         sink.put(kind::HOST, words, &[]);
@@ -141,7 +147,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     apply(core::iter::once(KnownHost::decode(record.first())))
 }
 
-/// Frees the host table at unload.
+/// Frees the table of the addresses that zones' DNS lookups have returned. Called at unload.
 pub(crate) fn clear() {
     *WRITER.lock() = None;
 }

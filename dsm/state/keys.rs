@@ -30,13 +30,13 @@ impl Keys {
         self.0.iter().flatten()
     }
 
-    /// Returns the key of this epoch, if it is present.
+    /// Returns the key whose number in the key rotation is `epoch`, if it is present.
     pub(crate) fn of(&self, epoch: u32) -> Option<&Key> {
         self.iter().find(|key| key.epoch == epoch)
     }
 
-    /// Returns the key of the `active` epoch, or else the newest key, so that a half-finished
-    /// rotation does not stop traffic.
+    /// Returns the key whose number in the key rotation is `active`. If that key is missing,
+    /// returns the newest one, so that a half-finished rotation does not stop traffic.
     pub(crate) fn best(&self, active: Option<u32>) -> Option<&Key> {
         active
             .and_then(|epoch| self.of(epoch))
@@ -79,8 +79,8 @@ impl Keys {
         }
     }
 
-    /// Stores a key. If both slots hold keys of other epochs, evicts the older key, or the newer
-    /// one if the older is `active`.
+    /// Stores a key, replacing any key with the same epoch (rotation number). If two other keys are
+    /// present, evicts the older one, or the newer one if the older has the epoch `active`.
     pub(crate) fn set(&mut self, key: Key, active: Option<u32>, attr: u16) -> Result<(), Refusal> {
         let place = self.place(key.epoch, active, attr)?;
         if let Some(to) = self.0.get_mut(place) {
@@ -111,7 +111,7 @@ pub(crate) struct Ring {
 }
 
 impl Ring {
-    /// Returns a key ring without secrets or an active epoch.
+    /// Returns a `Ring` that holds no secrets and has no key selected for outgoing labels.
     pub(crate) const fn none() -> Self {
         Self {
             secrets: Keys::none(),

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Tracks the processes in the default zone that PID 1 is starting, or has started in a sandbox.
+//! Tracks the processes in the default zone that systemd (PID 1) is starting, or has started in a
+//! sandbox. A sandbox here means `no_new_privs` or a user namespace.
 //!
-//! The creator of a sandbox can control the program inside it, so a sandboxed process may enter a
-//! zone only if the node's systemd built the sandbox. The parent's PID cannot prove that, because
+//! Whoever sets up a sandbox can control the program inside it, so a sandboxed process may enter a
+//! zone only if systemd set up its sandbox. Having PID 1 as the parent does not prove that, because
 //! PID 1 adopts orphans. Children of PID 1 are therefore recorded when they are created.
 
 use crate::sys::handover::{Entry, Record, Sink, Table};
@@ -13,18 +14,20 @@ use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::prelude::*;
 
-/// The stage of a process that PID 1 has started.
+/// Whether a process that systemd has started is still preparing a unit's command, or already runs
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Launch {
-    /// The process still runs systemd's own code, and prepares a unit's command or socket.
+    /// The process was forked by systemd and has not executed a unit's command. It is preparing
+    /// that command, or a unit's socket.
     Launcher,
-    /// The process runs a unit's command in the sandbox that systemd built, and has not changed
-    /// that sandbox.
+    /// The process runs a systemd unit's command in a sandbox that systemd set up, such as
+    /// `NoNewPrivileges=yes`, and has not changed that sandbox.
     Service,
 }
 
-/// The value stored for a child of PID 1 that still runs systemd's own code. Any other stored value
-/// identifies the [`task::sandbox`] that systemd built for the process.
+/// Marks a child of PID 1 that has not yet executed its systemd unit's command. Any other value in
+/// [`TASKS`] is the result of [`task::sandbox`] at the time when the command was executed.
 const LAUNCHER: u64 = u64::MAX;
 
 static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Others);
@@ -40,8 +43,9 @@ fn mark() -> Option<u64> {
     ptrmap::read(|held| Some(TASKS.get(task.key(), held)?.load(Ordering::Relaxed)))
 }
 
-/// Returns whether the running process is still in systemd's own code or already runs a unit's
-/// command; `None` if it is not tracked as started by PID 1, or has changed its sandbox since.
+/// Returns whether the running process is still preparing a systemd unit's command, or already runs
+/// it in a sandbox that systemd set up. Returns `None` in any other case, such as after the process
+/// has changed that sandbox.
 #[inline]
 pub(crate) fn current() -> Option<Launch> {
     match mark()? {
@@ -65,9 +69,10 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     }
 }
 
-/// Records that a child of PID 1 has executed a unit's command and stays in the default zone. The
-/// sandbox that systemd built for it remains trusted, because the command may be a script that then
-/// executes a program that enters a zone.
+/// Records that a child of PID 1 has executed its systemd unit's command and stays in the default
+/// zone. If systemd has sandboxed the process, remembers that sandbox, so that the process may
+/// still enter a zone later. For example, the command may be a script that executes a zone's
+/// program.
 pub(crate) fn leave(task: TaskRef<'_>) {
     if !task::is_sandboxed() {
         return forget(task);
@@ -85,7 +90,7 @@ pub(crate) fn forget(task: TaskRef<'_>) {
     TASKS.remove(task.key());
 }
 
-/// The table of the tasks that PID 1 has started, for export to a replacement module.
+/// The table of the tasks that PID 1 has started. It is passed to the new module during an upgrade.
 pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for AtomicU64 {

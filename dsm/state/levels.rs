@@ -64,8 +64,8 @@ pub(crate) fn set(level: u32, zones: &[u8]) -> Result {
     Ok(())
 }
 
-/// Exports the levels of flow recording for a module replacement: the node's default, and then the
-/// level of each zone that has its own.
+/// Writes the settings that select which network flows are reported, for the new module during an
+/// upgrade. The node's default comes first, followed by the zones that override it.
 pub(crate) fn export(sink: &mut Sink) {
     let words: [u64; MAX_ZONE_LEVELS + 1] =
         core::array::from_fn(|at| match ZONES.get(at.wrapping_sub(1)) {

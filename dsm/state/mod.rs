@@ -36,9 +36,9 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// starts at 1, so that a zeroed cache entry is never valid.
 static GENERATION: AtomicU64 = AtomicU64::new(1);
 
-/// Returns the cache generation, a counter that increases with each change of policy, mode, node
-/// map or keys. A cached verdict is valid only while the counter keeps its value. Read the counter
-/// before the state that a decision depends on.
+/// Returns the cache generation, a counter that increases whenever the policy, its mode, or a
+/// node's addresses or keys change. A cached access decision is valid only while the counter keeps
+/// its value. Read the counter before the state that a decision depends on.
 #[inline(always)]
 pub(crate) fn generation() -> u64 {
     GENERATION.load(Ordering::Acquire)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The IP networks in the node map. A lookup probes one hash table once for each prefix length in
-//! use.
+//! Records which IP networks, such as pod subnets, belong to which node. To find the network that
+//! contains an address, a lookup tries each prefix length in use, longest first.
 
 use super::snid_map::SnIdMap;
 use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
@@ -15,14 +15,16 @@ use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// How a network belongs to its node.
+/// Whether a node's IP network is known to the whole cluster, exists only inside the local node, or
+/// is only claimed by the node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Every node of the cluster knows that the network belongs to this node.
     Routed,
     /// The network exists only inside the local node, like a container bridge.
     Private,
-    /// A node reports the network as its own, but the server has not accepted it.
+    /// A node claims the network, but the server has not registered it for that node. Its addresses
+    /// do not count as the node's, and no rule for a host name allows them.
     Unlisted,
 }
 
@@ -47,8 +49,8 @@ fn key(kind: Kind, address: Address, bits: u8) -> Key {
     [high, low, (kind as u64) << 8 | u64::from(bits)]
 }
 
-/// Returns the node that owns the most specific network of this kind that contains an address. Any
-/// context.
+/// Finds the IP network of the given kind that contains `address` and has the longest prefix, and
+/// returns the node that it belongs to. Any context.
 pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId> {
     let address = Address::of(address);
     let [low, high] = lengths(kind, address)?
@@ -108,7 +110,8 @@ impl List {
     }
 }
 
-/// The write side of the network table, which netlink commands change.
+/// Each node's list of IP networks, and the write handle for [`OWNERS`], the table that maps a
+/// network to its node.
 pub(super) struct Networks {
     owners: Writer<Key, SnId>,
     lists: SnIdMap<List>,
@@ -122,8 +125,9 @@ impl Networks {
         })
     }
 
-    /// Replaces the IP networks that belong to a node. `SnId::NONE` selects the networks that exist
-    /// only inside the local node. Returns whether any node has lost a network.
+    /// Replaces the list of IP networks, such as pod subnets, whose addresses count as a node's.
+    /// With `SnId::NONE`, sets the networks that exist only inside the local node. Returns whether
+    /// a network was removed from this node or taken from another.
     pub(super) fn set(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
         let mut lost = false;
@@ -146,14 +150,15 @@ impl Networks {
         Ok(self.replace(snid, list) || lost)
     }
 
-    /// Exports each node's networks for a module replacement, in the format of the netlink command
-    /// `networks-set`. Each record also gives the byte offset of the networks that the server has
-    /// not accepted, which come last.
+    /// Writes each node's IP networks for the new module during an upgrade, in the format of the
+    /// netlink command `networks-set`. The [`Kind::Unlisted`] networks come last in a node's
+    /// record, which also gives their byte offset.
     pub(super) fn export(&self, sink: &mut Sink) -> Result {
         for (snid, list) in self.lists.iter() {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
             for &(kind, address, bits) in list.0.iter() {
-                // Skip a network that another node has since taken over.
+                // Skip a network that is still in this node's list, but now belongs to another
+                // node.
                 if self
                     .owners
                     .get(key(kind, address, bits))

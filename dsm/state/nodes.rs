@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The node map: which node an address belongs to, and the keys for packets to and from that node.
-//! Packet hooks only read the map, without locks or allocation. Netlink commands build whole new
+//! The table of node addresses and keys: it tells which node an address belongs to, and which keys
+//! authenticate the packets to and from that node.
+//!
+//! Packet hooks only read the table, without locks or allocation. Netlink commands build whole new
 //! entries, and publish nothing until every allocation for the change has succeeded.
 
 pub(crate) mod handover;
@@ -31,16 +33,17 @@ use kernel::{
     sync::Arc,
 };
 
-/// The node map with this node's identity and keys; `None` before the module is set up.
+/// The addresses and keys of all nodes, and the local node's identity; `None` before the module is
+/// set up.
 pub(crate) static MAP: Guarded<lock::NODES, Option<Map>> = Guarded::new(&lock::NODES, None);
 
-/// The most nodes that the node map can hold.
+/// The most nodes that the module can keep track of.
 pub(crate) const MOST_NODES: usize = SnId::MAX as usize;
 /// The most addresses that one node can have.
 pub(crate) const MOST_ADDRESSES: usize = genl::MOST_ADDRESSES;
 const _: () = assert!(MOST_ADDRESSES == crate::engine::network::ENTRY_ADDRESSES);
 
-/// 127.0.0.1, the address under which the node map looks up all of 127.0.0.0/8.
+/// 127.0.0.1. The table of node addresses uses this one entry for all of 127.0.0.0/8.
 const LOOPBACK: u32 = 0x7F00_0001;
 
 /// Maps IPv4 addresses, in host byte order, to nodes. Packet hooks read this table under RCU.
@@ -49,9 +52,10 @@ static BY_V4: RcuMap<u32, Arc<Node>> = RcuMap::empty();
 static BY_V6: RcuMap<[u64; 2], Arc<Node>> = RcuMap::empty();
 /// Maps SnIDs to nodes.
 static BY_ID: RcuMap<u32, Arc<Node>> = RcuMap::empty();
-/// This node's SnID, 0 before enrolment.
+/// The local node's ID, or 0 if the node has not joined a cluster.
 static OWN: AtomicU32 = AtomicU32::new(0);
-/// The nodes that the manager's labelled probes have reached.
+/// The nodes that labelled test packets from the manager have reached, which shows that the network
+/// does not drop labels on the way.
 pub(super) static VERIFIED: SnIdSet = SnIdSet::empty();
 
 struct PairKey {
@@ -63,8 +67,8 @@ struct PairKey {
 /// packets from it.
 pub(crate) struct Node {
     snid: SnId,
-    // Whether this entry's addresses are in the cluster-wide node map. False for addresses that
-    // only the local node knows, such as loopback.
+    // Whether the whole cluster knows this entry's addresses as the node's. This is false for
+    // addresses that only the local node knows, such as loopback.
     listed: bool,
     tx: Option<PairKey>,
     rx: [Option<PairKey>; 2],
@@ -120,8 +124,8 @@ fn exact<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     .map(|node| &**node)
 }
 
-/// Returns the node that owns an address. The local node owns its interface addresses, its private
-/// networks and loopback. Any context.
+/// Returns the node that an address belongs to. Loopback, and the addresses of local interfaces and
+/// of local networks such as a container bridge, belong to the local node. Any context.
 #[inline(always)]
 pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
     exact(address, held).or_else(|| by_network(address, held))
@@ -140,8 +144,8 @@ pub(crate) fn by_id<'a>(snid: SnId, held: &'a Held<'_>) -> Option<&'a Node> {
     BY_ID.get(snid.get(), held).map(|node| &**node)
 }
 
-/// Whether an address is in every node's map, so that all nodes label their packets to it. Any
-/// context.
+/// Whether the whole cluster knows an address as a node's, so that every node labels the packets
+/// that it sends there. This is false for loopback, for example. Any context.
 pub(crate) fn is_listed(address: IpAddr, held: &Held<'_>) -> bool {
     exact(address, held).is_some_and(|node| node.listed)
         || networks::owner(Kind::Routed, address, held).is_some()
@@ -153,7 +157,8 @@ pub(crate) fn is_unmapped(address: IpAddr, held: &Held<'_>) -> bool {
     !address.is_loopback() && get(address, held).is_none()
 }
 
-/// A node map entry that is allocated, but not yet published.
+/// An entry that maps an address or a node ID to a node. It is allocated in advance, so that
+/// inserting it into its lookup table cannot fail.
 enum Entry {
     V4(Prepared<u32, Arc<Node>>),
     V6(Prepared<[u64; 2], Arc<Node>>),
@@ -201,7 +206,7 @@ impl Table {
     }
 }
 
-/// Returns this node's SnID, or `SnId::NONE` before enrolment. Any context.
+/// Returns the local node's ID, or `SnId::NONE` if the node has not joined a cluster. Any context.
 #[inline]
 pub(crate) fn own() -> SnId {
     SnId::node(OWN.load(Ordering::Relaxed)).unwrap_or(SnId::NONE)
@@ -215,7 +220,7 @@ pub(crate) fn cluster() -> Result<[u8; 16], Refusal> {
         .ok_or(Refusal::NoCluster)
 }
 
-/// Pairs a zone's ScID with this node's SnID.
+/// Returns the [`Peer`] that stands for the zone `scid` on the local node.
 #[inline(always)]
 pub(crate) fn local(scid: ScId) -> Peer {
     Peer { scid, snid: own() }
@@ -228,7 +233,8 @@ struct Record {
     keys: Keys,
 }
 
-/// The arguments of the netlink command `node-set`.
+/// The arguments of the netlink command `node-set`, which adds a node or changes its addresses or
+/// keys.
 pub(crate) struct NodeSet {
     /// The node to add or change.
     pub(crate) snid: SnId,
@@ -238,8 +244,8 @@ pub(crate) struct NodeSet {
     pub(crate) key: Option<Key>,
 }
 
-/// The writable form of the node map, with this node's identity and keys. Netlink commands change
-/// the only instance, which [`MAP`] holds under a lock.
+/// The addresses and keys of all nodes, and the local node's identity. Its methods also update the
+/// RCU tables that packet hooks read. [`MAP`] holds the only instance under a lock.
 pub(crate) struct Map {
     table: Table,
     networks: Networks,
@@ -258,9 +264,9 @@ fn pair(epoch: u32, secret: &Secret, sender: SnId) -> PairKey {
     }
 }
 
-/// Builds the entry that packet hooks read for a node. The key for sending to another node comes
-/// from `keys`, and the keys for receiving are derived from the local node's secrets. Without
-/// `keys`, builds the entry for local addresses that are not in the cluster's map.
+/// Builds the [`Node`] that packet hooks use for the node `snid`. The key for sending to another
+/// node comes from `keys`, and the keys for receiving are derived from the local secrets in `ring`.
+/// `keys` is `None` for local addresses that other nodes do not know, such as loopback.
 fn build(own: SnId, ring: &Ring, snid: SnId, keys: Option<&Keys>) -> Node {
     let mut secrets = ring.secrets.iter();
     let mut rx = || secrets.next().map(|key| pair(key.epoch, &key.secret, snid));
@@ -320,7 +326,7 @@ fn is_unicast(address: IpAddr) -> bool {
 }
 
 impl Map {
-    /// Creates a node map that contains only the loopback addresses.
+    /// Creates the table of node addresses, with only the loopback addresses in it.
     pub(crate) fn new() -> Result<Self> {
         let mut map = Self {
             table: Table {
@@ -353,7 +359,7 @@ impl Map {
         self.cluster = Some(cluster);
     }
 
-    /// Returns the number of nodes in the map.
+    /// Returns the number of nodes that the manager has registered with the module.
     pub(crate) fn count(&self) -> usize {
         self.nodes.len()
     }
@@ -370,8 +376,8 @@ impl Map {
         self.ring.active.unwrap_or(0)
     }
 
-    /// Returns the node that the cluster's map assigns an address to; `None` also for an address
-    /// that is on a local interface but not in that map.
+    /// Returns the node for which the manager has registered an address, or `None` if it has not.
+    /// Being on a local interface does not count as being registered.
     fn owner(&self, address: IpAddr) -> Option<SnId> {
         let snid = self.table.get(address)?.snid;
         self.nodes
@@ -380,8 +386,9 @@ impl Map {
             .map(|_| snid)
     }
 
-    /// Allocates new lookup entries for every address in the node map, without publishing them. The
-    /// entries use `own` as the local SnID, and derive keys from `ring`.
+    /// Allocates new lookup entries for all nodes and local addresses, but does not yet insert them
+    /// into the tables that packet hooks read. `own` is the local node's ID, and `ring` holds the
+    /// secrets from which keys are derived.
     fn prepare_all(&self, own: SnId, ring: &Ring) -> Result<KVVec<Entry>, Refusal> {
         let mut all = KVVec::new();
         let mut mine = KVec::new();
@@ -410,8 +417,8 @@ impl Map {
         Ok(())
     }
 
-    /// Sets this node's SnID. Changing it clears all keys and the node map, because they were made
-    /// for the old SnID.
+    /// Sets the local node's ID. Changing the ID discards all keys and all registered nodes,
+    /// because they were set up for the old ID.
     pub(crate) fn set_snid(&mut self, snid: SnId) -> Result<(), Refusal> {
         if snid == self.snid {
             return Ok(());
@@ -505,8 +512,9 @@ impl Map {
         Ok(lost)
     }
 
-    /// Replaces the IP networks that belong to a node. `SnId::NONE` selects the networks that exist
-    /// only inside the local node. Returns whether any node has lost a network.
+    /// Replaces the list of IP networks, such as pod subnets, whose addresses count as a node's.
+    /// With `SnId::NONE`, sets the networks that exist only inside the local node. Returns whether
+    /// a network was removed from this node or taken from another.
     pub(crate) fn set_networks(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
         if !snid.is_none() && self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
@@ -514,9 +522,9 @@ impl Map {
         self.networks.set(snid, list)
     }
 
-    /// Returns the addresses to remove from the lookup tables when a node keeps only the addresses
-    /// in `stay`. A dropped address that is on a local interface is not returned: an entry that
-    /// maps it to the local node is added to `entries` instead.
+    /// Returns the addresses that the node `snid` gives up if it keeps only those in `stay`, so
+    /// that the caller can remove them from the lookup tables. An address that is on a local
+    /// interface is left out, and an entry that assigns it to the local node is added to `entries`.
     fn gone(
         &self,
         snid: SnId,
@@ -542,7 +550,7 @@ impl Map {
         Ok(gone)
     }
 
-    /// Removes a node and its keys from the map.
+    /// Forgets a node, with its addresses, IP networks and keys.
     pub(crate) fn delete_node(&mut self, snid: SnId) -> Result<(), Refusal> {
         if self.nodes.get(snid).is_none() {
             return Err(Refusal::UnknownNode { snid: snid.get() });
@@ -655,7 +663,8 @@ impl Drop for Map {
     }
 }
 
-/// Updates the node map when an IPv4 address is added to or removed from a local interface.
+/// Updates the table of node addresses when an IPv4 address is added to a local interface (`here`
+/// is true) or removed from it.
 pub(crate) fn on_local_address(address: Ipv4Addr, here: bool) {
     let address = IpAddr::V4(address);
     if !is_unicast(address) {
@@ -682,7 +691,8 @@ fn note_local(map: &mut Map, address: IpAddr) {
     }
 }
 
-/// Updates the node map with the full list of local IPv6 addresses, after any of them has changed.
+/// Updates the table of node addresses after a local IPv6 address has changed. `addresses` lists
+/// all IPv6 addresses of the local interfaces.
 pub(crate) fn on_local_addresses6(addresses: &[[u8; 16]]) {
     let mut map = MAP.lock();
     let Some(map) = map.as_mut() else {

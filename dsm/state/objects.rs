@@ -85,9 +85,9 @@ pub(crate) fn set_creator(id: u64, zone: ScId, user: u32) -> bool {
     is_set
 }
 
-/// Clears the recorded creator of the files and System V IPC objects that this user created in the
-/// default zone. Called after one of the user's running processes has been moved to another zone,
-/// so that this zone can claim the objects that the process still uses. Sleeps.
+/// Forgets that the default zone created this user's files and System V IPC objects. Call this
+/// after moving one of the user's running processes to another zone, which can then become the
+/// recorded creator of the objects that the process still uses. Sleeps.
 pub(crate) fn release_defaults(user: u32) {
     for bucket in 0..BUCKETS {
         OBJECTS.with_bucket(bucket, |_, object| {
@@ -107,8 +107,8 @@ pub(crate) fn release_defaults(user: u32) {
 /// slots hold `ScId::KERNEL`. Any context.
 pub(crate) fn given(inode: &Inode, held: &Held<'_>) -> [ScId; 4] {
     // Match the device number as well as the file's ID, because a FUSE server chooses its own inode
-    // numbers and could imitate another file. Device 0 always matches: entries imported from a
-    // module with export format version 3 have no device.
+    // numbers and could imitate another file. A stored device of 0 matches any: it comes from an
+    // upgrade from a module that does not pass on device numbers (export format 3).
     let object = OBJECTS
         .get(inode.id as usize, held)
         .filter(|it| [0, inode.device].contains(&it.device.load(Ordering::Relaxed)));
@@ -134,8 +134,9 @@ pub(crate) fn give(inode: &Inode, zone: ScId) {
     });
 }
 
-/// Forgets which files of an unmounted file system were mounted into containers, because the next
-/// file system may reuse its device and inode numbers. Sleeps.
+/// Removes the in-memory records of the files on `device` that were mounted into containers. Call
+/// this when the file system is unmounted, because another one may reuse its device and inode
+/// numbers. Sleeps.
 pub(crate) fn forget_device(device: u32) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
     let choose = |key: &ptrmap::Object<'_>, object: &Object| {
@@ -144,9 +145,9 @@ pub(crate) fn forget_device(device: u32) {
     OBJECTS.pick(0..BUCKETS, choose, |key| forget(key as u64));
 }
 
-/// Records that a zone under file confinement has made or moved a symbolic link, set-id program or
-/// device node. Also schedules writing the zone to the file's extended attribute
-/// `trusted.dsi.zone`. Any context.
+/// Records that a zone whose file access is confined has made or moved a symbolic link, set-id
+/// program or device node. The zone's ID is kept in memory, and written later to the file's
+/// extended attribute `trusted.dsi.zone`. Any context.
 pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) {
     if file.has_marks() {
         change(id, |object| object.maker.store(zone.0, Ordering::Relaxed));
@@ -154,9 +155,9 @@ pub(crate) fn set_maker(file: Dentry<'_>, id: u64, zone: ScId, held: &Held<'_>) 
     }
 }
 
-/// Removes a file's in-memory entry once the zone that made the file has been written to its
-/// extended attribute. Keeps an entry that also records a creator or a container mount. Any
-/// context.
+/// Removes the in-memory record of which zone made a file. Call this after the zone's ID has been
+/// written to the file's attribute `trusted.dsi.zone`. The record stays if it also says who created
+/// the file in a shared directory, or into which containers the file was mounted. Any context.
 pub(crate) fn marked(id: u64) {
     let is_unused = |object: &Object| {
         [&object.creator, &object.given[0]]
@@ -166,9 +167,9 @@ pub(crate) fn marked(id: u64) {
     OBJECTS.remove_if(id as usize, is_unused);
 }
 
-/// Returns the zone under file confinement that made a symbolic link, set-id program or device
-/// node. Returns `ScId::KERNEL` if no such zone did, and `None` if the file system cannot tell.
-/// Sleeps.
+/// Returns the zone that made a symbolic link, set-id program or device node. Only zones whose file
+/// access is confined are recorded; for any other creator, returns `ScId::KERNEL`. Returns `None`
+/// if the file system cannot provide the record. Sleeps.
 pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
     // Look for the zone in the in-memory table before reading the file's extended attribute. The
     // table entry is removed after the attribute is written, so the opposite order could miss both.
@@ -186,14 +187,15 @@ pub(crate) fn maker(file: Pinned<'_>, inside: &Sleeper) -> Option<ScId> {
         .map(ScId)
 }
 
-/// Removes the entry of a file or System V IPC object that no longer exists. Any context.
+/// Forgets the zones that are recorded for a file or System V IPC object, because it no longer
+/// exists. Any context.
 #[inline]
 pub(crate) fn forget(id: u64) {
     OBJECTS.remove(id as usize);
 }
 
-/// The table that associates files and System V IPC objects with zones, for export to a replacement
-/// module.
+/// The table that associates files and System V IPC objects with zones. It is passed to the new
+/// module during an upgrade.
 pub(crate) static TABLE: &dyn Table = &OBJECTS;
 
 impl Entry for Object {

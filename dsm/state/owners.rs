@@ -96,7 +96,8 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
         }
     }
 
-    /// Removes the entry of an object that is being freed. Any context.
+    /// Forgets which zone owns a file or credentials, because the object is being freed. Any
+    /// context.
     #[inline]
     pub(crate) fn forget(&self, object: usize) {
         self.zones.remove(object);
@@ -110,9 +111,11 @@ impl<const BUCKETS: usize> Owners<BUCKETS> {
     }
 }
 
-/// The owners of files' I/O signals, for export to a replacement module.
+/// The table that maps each file to the zone that requested its I/O signals (`F_SETOWN`). It is
+/// passed to the new module during an upgrade.
 pub(crate) static FILE_TABLE: &dyn Table = &FILES.zones;
-/// The owners of credentials, for export to a replacement module.
+/// The table that maps credentials to the zone that created them. It is passed to the new module
+/// during an upgrade.
 pub(crate) static CRED_TABLE: &dyn Table = &CREDS.zones;
 
 impl Entry for AtomicU32 {
@@ -126,8 +129,8 @@ impl Entry for AtomicU32 {
     }
 }
 
-/// Exports, for a module replacement, which files and credentials have an unknown owning zone
-/// because memory was short.
+/// Tells the new module during an upgrade for which files and credentials the owning zone could not
+/// be recorded for lack of memory.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(
         kind::LOST_OWNERS,

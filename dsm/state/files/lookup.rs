@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Looks up paths as PID 1 sees them, to resolve the symbolic links in the policy's paths. A lookup
-//! never waits for a file server or an automount.
+//! Looks up paths as PID 1 sees them, to resolve the symbolic links in the paths of the policy's
+//! file rules.
 //!
-//! The lookup therefore cannot read a symbolic link on a network file system. Instead, a process
-//! that follows such a link on one of the policy's paths reads the target, and passes it to this
-//! code.
+//! A lookup never waits for a file server or an automount, so it cannot read a symbolic link on a
+//! network file system. Instead, the hook that runs when a process follows such a link reads the
+//! target and stores it in [`Targets`].
 
 use crate::engine::files::{Component, PathBuf};
 use crate::engine::ScId;
@@ -20,20 +20,22 @@ use kernel::prelude::*;
 
 const SLOTS: usize = 64;
 
-/// The [inode versions](crate::sys::files::Inode::version) of the links that processes most
-/// recently followed on the policy's paths.
+/// Identifies the symbolic links in the policy's paths whose targets were recently reported by
+/// processes and are already reflected in the file rules. Each value is a link's
+/// [`version`](crate::sys::files::Inode::version).
 static SEEN: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 
-/// The targets of the symbolic links that processes most recently followed on the policy's paths,
-/// in the order of [`SEEN`]. A target that could not be read is empty.
+/// The targets of the symbolic links in the policy's paths that processes have most recently
+/// followed. They are kept because a path lookup by the module cannot read a link on a network file
+/// system. A target that could not be read is empty.
 pub(super) struct Targets {
     targets: [KVVec<u8>; SLOTS],
     versions: [u64; SLOTS],
     next: usize,
 }
 
-/// Whether the policy's paths have already been resolved with the target of the symbolic link that
-/// `version` identifies. Any context.
+/// Whether the active file rules already reflect the target that a process reported for a symbolic
+/// link. `version` is the link's [`version`](crate::sys::files::Inode::version). Any context.
 pub(crate) fn is_seen(version: u64) -> bool {
     SEEN.iter().any(|it| it.load(Ordering::Acquire) == version)
 }
@@ -47,7 +49,8 @@ impl Targets {
         }
     }
 
-    /// Stores a link's target, replacing the oldest entry.
+    /// Stores the target of the symbolic link that `version` identifies. If all slots are in use,
+    /// overwrites the oldest target.
     pub(super) fn add(&mut self, version: u64, target: &[u8]) -> Result {
         let mut copy = KVVec::new();
         copy.extend_from_slice(target, GFP_KERNEL)?;
@@ -62,15 +65,15 @@ impl Targets {
         Ok(())
     }
 
-    /// Makes [`is_seen`] return true for all stored symbolic links. Call this after publishing file
-    /// rules that were resolved with their targets.
+    /// Makes [`is_seen`] return true for every symbolic link whose target is stored here. Call this
+    /// only after activating file rules whose paths were resolved with these targets.
     pub(super) fn publish(&self) {
         SEEN.iter()
             .zip(&self.versions)
             .for_each(|(to, from)| to.store(*from, Ordering::Release));
     }
 
-    /// Frees the stored link targets.
+    /// Frees the stored targets of symbolic links.
     pub(super) fn clear(&mut self) {
         self.targets
             .iter_mut()
@@ -87,9 +90,10 @@ impl Targets {
     }
 }
 
-/// Looks up a path as PID 1, and reports whether it is a directory, a symbolic link or something
-/// else. If `targets` is `None`, only the kernel's dentry cache is used, because the caller may
-/// then hold VFS locks.
+/// Looks up a path as PID 1 sees it, and reports whether it is a directory, a symbolic link or
+/// something else. Copies a link's target into `buffer`, preferring a target that is stored in
+/// `targets`. A caller that may hold VFS locks must pass `None`, which limits the lookup to the
+/// kernel's dentry cache.
 pub(super) fn inspect(
     init: TaskRef<'_>,
     path: &PathBuf,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Exports and imports the node map for a module replacement. The export is ordered so that the new
-//! module can apply each record as if it were a netlink command.
+//! Passes the table of node addresses and keys from the old module to the new one during an
+//! upgrade. The records are ordered so that the new module can apply each one as if it were a
+//! netlink command.
 
 use super::{NodeSet, MAP};
 use crate::engine::SnId;
@@ -13,7 +14,8 @@ use crate::sys::secret::Secret;
 use core::net::{IpAddr, Ipv6Addr};
 use kernel::{alloc::KVec, prelude::*};
 
-/// Exports this node's identity and secrets, and all nodes with their keys and networks.
+/// Writes the local node's IDs and secrets, and every node's addresses, keys and IP networks, for
+/// the new module during an upgrade.
 pub(crate) fn export(sink: &mut Sink) -> Result {
     let map = MAP.lock();
     let map = map.as_ref().ok_or(EINVAL)?;
@@ -51,7 +53,8 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
     map.networks.export(sink)
 }
 
-/// Imports one record of the previous module's node map.
+/// Applies one record of node IDs, addresses, keys or IP networks that the old module has passed on
+/// during an upgrade.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     let mut map = MAP.lock();
     let map = map.as_mut().ok_or(Refusal::NoMemory)?;
