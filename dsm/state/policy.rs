@@ -17,14 +17,14 @@ use kernel::{alloc::KVVec, prelude::*};
 /// policy forbids unloading.
 static INSTALL: Guarded<lock::INSTALL, Option<Stay>> = Guarded::new(&lock::INSTALL, None);
 
-/// The SnID that a release file, the signed permission to unload the module, must name. It is the
-/// node's SnID at the time when unloading became forbidden, or else its first SnID afterwards, so
-/// that root cannot use another node's file by changing the SnID. 0 means none. Written under
+/// The node ID that a signed permission to unload the module must name; 0 means none. It is fixed
+/// when a policy starts to forbid unloading, or when the node first gets an ID after that. Root
+/// therefore cannot use another node's permission by changing this node's ID. Written under
 /// [`INSTALL`].
 static PINNED_SNID: AtomicU32 = AtomicU32::new(0);
-/// The value of [`PINNED_SNID`] if the module being replaced did not export the SnID that a signed
-/// permission to unload must name. While unloading is forbidden, no such permission is then
-/// accepted.
+/// The value of [`PINNED_SNID`] after an upgrade in which the old module did not say which node ID
+/// a signed permission to unload must name. With this value, every such permission is rejected
+/// while the policy forbids unloading.
 const UNPINNED: u32 = u32::MAX;
 
 /// The active policy's binary image, with its metadata and its epoch, which counts the policies
@@ -95,8 +95,8 @@ pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
 }
 
-/// Returns the ScID by which policy rules match a socket: the ScID that the policy assigns to the
-/// socket's local port, or else that of the owning zone.
+/// Returns the ID of the zone that rules treat a socket as belonging to. If the policy assigns the
+/// socket's local port to a zone, it is that zone; otherwise it is `owner`.
 #[inline(always)]
 pub(crate) fn socket_scid(
     policy: Option<&Policy<'_>>,
@@ -156,8 +156,7 @@ pub(crate) fn refresh_clock() -> bool {
     differs
 }
 
-/// Returns the policy epoch, which is the number of policies installed so far; 0 without a policy.
-/// Any context.
+/// Returns the number of policies installed so far; 0 without a policy. Any context.
 #[inline]
 pub(crate) fn epoch() -> u64 {
     EPOCH.load(Ordering::Acquire)
@@ -199,8 +198,8 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
         });
     }
     let in_force = version();
-    // The initial policy that is loaded during boot has version 0. That version is accepted only if
-    // no policy has been installed yet.
+    // Accept version 0, which marks the policy that is loaded during boot, only if no policy has
+    // been installed yet.
     let is_boot_policy = meta.version() == 0 && epoch() == 0;
     if meta.version() <= in_force && !is_boot_policy {
         return Err(Refusal::VersionNotRising {
@@ -220,9 +219,9 @@ pub(crate) fn install(image: KVVec<u8>, signature: &[u8]) -> Result<u64, Refusal
     activate(image, meta, epoch() + 1, &mut stay)
 }
 
-/// Stores the SnID that a signed permission to unload the module must name, unless one is already
-/// stored. This is needed because a policy that is loaded during boot can forbid unloading before
-/// the node has an SnID.
+/// Stores the node ID that a signed permission to unload the module must name, unless one is
+/// already stored. This is needed because a policy that is loaded during boot can forbid unloading
+/// before the node has an ID.
 pub(crate) fn pin_first_snid(snid: SnId) {
     let _install = INSTALL.lock();
     if PINNED_SNID.load(Ordering::Relaxed) == 0 {
@@ -230,8 +229,9 @@ pub(crate) fn pin_first_snid(snid: SnId) {
     }
 }
 
-/// Verifies a release file, in which the policy's signers permit unloading the module on this node.
-/// Unloading is then allowed until the next policy or module replacement. The policy stays active.
+/// Verifies a file in which the policy's signers permit unloading the module on this node, and then
+/// allows unloading until the next policy is installed or the module is upgraded. The policy stays
+/// active.
 pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let release = Release::parse(bytes).map_err(|error| Refusal::Release { error })?;
     let signers = signers::SIGNERS.lock();
@@ -239,8 +239,8 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     let mut stay = INSTALL.lock();
     let cluster = nodes::cluster()?;
     let snid = match PINNED_SNID.load(Ordering::Relaxed) {
-        // If unloading is not forbidden, the signed permission to unload may also name the node's
-        // current SnID, because it grants nothing that root could not do anyway.
+        // If the policy does not forbid unloading, accept a signed permission to unload that names
+        // the node's current ID. It grants nothing that root could not do anyway.
         pinned if stay.is_none() && pinned != release.snid.get() => nodes::own().get(),
         UNPINNED => return Err(Refusal::SnidUnpinned),
         pinned => pinned,
@@ -248,9 +248,9 @@ pub(crate) fn release(bytes: &[u8], signature: &[u8]) -> Result<(), Refusal> {
     if snid == 0 {
         return Err(Refusal::NoSnid);
     }
-    // Check the signed permission to unload against the minimum policy version as well as the
-    // active one. A policy that is loaded during boot has version 0, under which every outdated
-    // permission would be valid.
+    // Reject a signed permission to unload that was made for an outdated policy version. Compare it
+    // with the lowest accepted version too, because the active version is 0 while the policy that
+    // was loaded during boot is in use.
     release
         .check(&cluster, snid, version().max(params::min_version()))
         .map_err(|error| Refusal::Release { error })?;
@@ -269,13 +269,14 @@ fn validate(image: &[u8]) -> Result<PolicyMeta, Refusal> {
     Ok(image.meta())
 }
 
-/// Exports, for a module replacement, the active policy with its installation count, the node's
-/// operating phase, and the SnID that a signed permission to unload must name. Without a policy,
-/// the exported image is empty.
+/// Passes the active policy to the new module during an upgrade; the image is empty if there is no
+/// policy. Also passes the number of policies installed, the node's operating phase (such as
+/// installation), and the node ID that a signed permission to unload must name.
 pub(crate) fn export(sink: &mut Sink) {
     let mut image = KVVec::new();
-    // Copy the policy image out of RCU, because the importing module may sleep. Netlink commands
-    // are blocked during a replacement, so the length and the bytes are read from the same policy.
+    // Copy the policy image, because the new module may sleep while it reads it, which RCU forbids.
+    // Netlink commands are blocked during an upgrade, so the length and the bytes are read from the
+    // same policy.
     let len = IN_FORCE.with(|active| active.map_or(0, |active| active.image.len()));
     if image.resize(len, 0, GFP_KERNEL).is_err() {
         return sink.fail(ENOMEM);
@@ -297,15 +298,14 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Imports the policy, the node's operating phase, and the SnID that a signed permission to unload
-/// must name, from the module being replaced. That module has already verified the policy's
-/// signatures.
+/// Restores the policy and the related settings that the old module's [`export`] passes on during
+/// an upgrade. The policy's signatures are not checked, because the old module has verified them.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     let [phase, epoch] = record.first();
     PHASE.store(phase as u32, Ordering::Relaxed);
-    // An older module does not export the SnID that a signed permission to unload must name. Do not
-    // substitute the node's current SnID, which has already been imported, because root may have
-    // changed it.
+    // The third word is the node ID that a signed permission to unload must name. Older modules
+    // omit it. Do not use the node's current ID in its place, because root may have changed that
+    // ID.
     let pinned = match record.words.get(2) {
         Some(pinned) => *pinned as u32,
         None if nodes::own().is_none() => 0,
@@ -321,8 +321,8 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
     activate(image, meta, epoch, &mut INSTALL.lock()).map(drop)
 }
 
-/// Allows the module to be unloaded, because a replacement now enforces the policy or loading has
-/// failed.
+/// Allows this module to be unloaded. Called when the new module has taken over during an upgrade,
+/// or when loading has failed.
 pub(crate) fn allow_unloading() {
     *INSTALL.lock() = None;
 }
@@ -334,8 +334,8 @@ fn activate(
     epoch: u64,
     stay: &mut Option<Stay>,
 ) -> Result<u64, Refusal> {
-    // Do not register the netfilter hooks for encryption in the benchmark mode `hooks_only`,
-    // because nothing would unregister them at unload.
+    // With the benchmark parameter `hooks_only`, which makes all hooks do nothing, do not register
+    // the netfilter hooks for encryption, because nothing would unregister them at unload.
     if meta.encrypts() && !params::hooks_only() {
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
     }
@@ -345,15 +345,17 @@ fn activate(
         // being unloaded, which cannot be stopped.
         *stay = Stay::new();
     }
-    // INVARIANT: `meta` comes from validating this image, which can no longer change.
+    // INVARIANT: `meta` is the result of validating `image`, and `image` is never changed
+    // afterwards.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
-    // Activating the file rules is the last step that can fail.
+    // Activate the policy's file rules after every other step that can fail, so that they never
+    // have to be undone.
     files::activate(&Policy::from_validated(&next.image, &next.meta))
         .map_err(|_| Refusal::NoMemory)?;
     TIME.store(clock::now(), Ordering::Relaxed);
-    // Turn the matching of host names and the watching of DNS replies on or off before replacing
-    // the policy. The replacement waits for an RCU grace period, during which the new policy
-    // already applies.
+    // Apply the new policy's settings for matching host names and watching DNS replies before it is
+    // published. `IN_FORCE.replace` waits for an RCU grace period, during which hooks already use
+    // the new policy.
     HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);
     hosts::watch(meta.watches_dns());
     IN_FORCE.replace(Some(next));
@@ -375,7 +377,7 @@ fn activate(
     Ok(meta.version())
 }
 
-/// Rejects a cluster ID that differs from the active policy's.
+/// Fails if the active policy was written for a cluster other than the one with the ID `cluster`.
 pub(crate) fn check_cluster(cluster: &[u8; 16]) -> Result<(), Refusal> {
     let clash = with(|policy, _| policy.is_some_and(|policy| policy.meta().cluster() != cluster));
     if clash {

@@ -9,12 +9,12 @@ use crate::sys::sync::lock::{self, Guarded};
 use crate::sys::{cms, errors};
 use kernel::prelude::*;
 
-/// The public key that verifies signed programs, and its certificate, which is kept for export to a
-/// replacement module.
+/// The public key that verifies signed programs, and its certificate, which is kept to be passed to
+/// the new module during an upgrade.
 static SIGNER: Guarded<lock::PROGRAMS, Option<(cms::Signer, KVec<u8>)>> =
     Guarded::new(&lock::PROGRAMS, None);
 
-/// Sets the program signer's key from an X.509 certificate in DER.
+/// Sets the public key that verifies signed programs, from an X.509 certificate in DER.
 pub(crate) fn set(certificate: &[u8]) -> Result {
     let mut copy = KVec::new();
     copy.extend_from_slice(certificate, GFP_KERNEL)?;
@@ -22,7 +22,7 @@ pub(crate) fn set(certificate: &[u8]) -> Result {
     Ok(())
 }
 
-/// Verifies a detached CMS signature with the program signer's key. Sleeps.
+/// Verifies a detached CMS signature over `data` with the public key for signed programs. Sleeps.
 pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
     // Reject a signature that includes certificates. The kernel would otherwise accept a signature
     // from any certificate that the trusted key has issued.
@@ -37,12 +37,13 @@ pub(crate) fn verify(data: &[u8], signature: &[u8]) -> Result {
         .verify(data, signature)
 }
 
-/// Drops the program signer's key. Called at unload, after all hooks and commands have stopped.
+/// Drops the public key that verifies signed programs. Called at unload, after all hooks and
+/// netlink commands have stopped.
 pub(crate) fn clear() {
     *SIGNER.lock() = None;
 }
 
-/// Exports the program signer's certificate for a module replacement.
+/// Passes the certificate that verifies signed programs to the new module during an upgrade.
 pub(crate) fn export(sink: &mut Sink) {
     if let Some((_, certificate)) = SIGNER.lock().as_ref() {
         sink.put(kind::PROGRAM_SIGNER, &[], certificate);

@@ -35,14 +35,15 @@ struct Tables {
     rules: Counts<4096, 2>,
     ports: Counts<16384, 1>,
     processes: Counts<512, { process::WORDS }>,
-    // The numbers of flows and of other records that were lost because a table was full.
+    // Counts what could not be recorded because a table was full: first new flows, then everything
+    // else. The counters are spread over the CPUs to avoid contention.
     lost: [Lane<[AtomicU64; 2]>; LANES],
 }
 
 static TABLES: [Tables; 2] = [const { Tables::new() }; 2];
-/// Counts how often the manager's collection of records has swapped the two sets of record tables.
-/// The lowest bit selects the set that hooks add to. The count starts at 1, so that the zero handle
-/// [`Ticket::NONE`] is never valid.
+/// Counts how often the two sets in [`TABLES`] have been swapped, which happens when the manager
+/// collects their records. The lowest bit selects the set that hooks add to. The count starts at 1,
+/// so that [`Ticket::NONE`], which is 0, is never valid.
 static SWITCHES: AtomicU64 = AtomicU64::new(1);
 static SEED: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static PERIOD: AtomicU16 = AtomicU16::new(0);
@@ -50,7 +51,8 @@ static PERIOD: AtomicU16 = AtomicU16::new(0);
 /// first collects the records.
 static PERIOD_START: AtomicU64 = AtomicU64::new(0);
 
-/// Seeds the record tables' hash with random numbers. Called before any hook runs.
+/// Chooses the random seed for the hash tables that record flows, rules, ports and processes.
+/// Called before any hook runs.
 pub(crate) fn init() {
     for word in &SEED {
         word.store(prf::random(), Ordering::Relaxed);
@@ -64,7 +66,7 @@ pub(crate) fn period() -> u16 {
     PERIOD.load(Ordering::Relaxed)
 }
 
-/// Hashes a record's key with the module's random seed.
+/// Hashes a key, such as that of a flow to be recorded, with the random seed that [`init`] chose.
 #[inline(always)]
 pub(crate) fn hash<const N: usize>(key: &[u64; N]) -> u64 {
     counting::hash(
@@ -80,9 +82,9 @@ fn active<'a>(_held: &'a Held<'_>) -> (&'a Tables, u64) {
     (&TABLES[switches as usize % 2], switches)
 }
 
-/// A handle to the counter of a recorded flow, valid until the manager next collects the records.
-/// It encodes the value of [`SWITCHES`], which detects an expired handle, and the counter's table
-/// and slot.
+/// A handle to the counter of a recorded flow, valid until the manager next collects the recorded
+/// flows. It holds the counter's table and slot, and the value that [`SWITCHES`] had when it was
+/// made, so that an expired handle can be detected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ticket(pub(super) u64);
 
@@ -90,8 +92,8 @@ impl Ticket {
     /// The handle that refers to no counter. A caller that has it must record each flow with
     /// [`add_flow`].
     pub(crate) const NONE: Self = Self(0);
-    /// The handle for flows that are configured not to be recorded. It never expires, and counting
-    /// through it does nothing.
+    /// A placeholder for the handle to a flow's counter, used when the node is configured not to
+    /// record the flow. It never expires, and counting through it does nothing.
     pub(crate) const UNRECORDED: Self = Self(1);
 
     /// Returns the flow counter that this handle refers to; `None` if the manager has collected the
@@ -105,11 +107,13 @@ impl Ticket {
     }
 }
 
-/// The counter of an existing flow record.
+/// The counter of how many flows of one kind, such as from `web` to `db` on port 5432, have started
+/// since the manager last collected the counts.
 pub(crate) struct Counter<'a>(Option<&'a Flows>, u16);
 
 impl Counter<'_> {
-    /// Increments the record's counter if the flow is new.
+    /// Counts one more flow if `is_new` is `Some(true)`, which means that the packet starts a new
+    /// flow.
     #[inline(always)]
     pub(crate) fn add(self, is_new: Option<bool>) {
         if let (Some(flows), Some(true)) = (self.0, is_new) {
@@ -137,8 +141,8 @@ pub(crate) fn add_flow(key: &FlowKey, is_new: bool, held: &Held<'_>) -> Ticket {
         ..*key
     };
     let ticket = match key.verdict {
-        // If the table for allowed flows with a peer address is full, record the flow without the
-        // address, so that the number of flows between the two zones stays right.
+        // If the table that records allowed flows with their peer's address is full, record the
+        // flow without the address, so that it is still counted.
         Verdict::Allowed if key.address != plain.address => {
             add(ALLOWED_WITH_ADDRESS, key).or_else(|| add(ALLOWED, &plain))
         }
@@ -192,9 +196,9 @@ pub(crate) fn push(reply: &mut KVVec<u64>, kind: u32, [words, more]: [&[u64]; 2]
     Ok(reply.extend_from_slice(more, GFP_KERNEL)?)
 }
 
-/// Removes and returns all recorded flows, rules, ports and processes, for the manager. Starts a
-/// new one-minute recording period if the current one has ended. `now` is in seconds. Process
-/// context; sleeps.
+/// Removes and returns all recorded flows, rules, ports and processes, for the manager. About once
+/// a minute, it also causes the flows and processes that are still active to be recorded again.
+/// `now` is in seconds. Process context; sleeps.
 pub(crate) fn take(now: u64) -> KVVec<u64> {
     let _one = lock::RECORDS.lock();
     let start = PERIOD_START.load(Ordering::Relaxed);
@@ -213,8 +217,8 @@ pub(crate) fn take(now: u64) -> KVVec<u64> {
     }
     let full = SWITCHES.fetch_add(1, Ordering::AcqRel) as usize % 2;
     ptrmap::wait_for_readers();
-    // If the reply cannot grow for lack of memory, the remaining records stay in the tables until a
-    // later collection.
+    // Ignore a failure to allocate memory for the netlink reply. The records that did not fit stay
+    // in their tables, and the manager collects them later.
     let _ = TABLES.get(full).map(|tables| tables.drain(&mut reply));
     reply
 }
@@ -231,7 +235,7 @@ impl Tables {
     }
 
     fn lose(&self, is_flow: bool) {
-        // Cannot panic: the index is reduced modulo the number of lanes.
+        // Cannot panic: the index is reduced modulo `LANES`, the length of the array.
         let [flows, details] = &self.lost[count::processor() % LANES].0;
         if is_flow { flows } else { details }.fetch_add(1, Ordering::Relaxed);
     }
@@ -253,7 +257,8 @@ impl Tables {
             && self.lost() == [0; 2]
     }
 
-    /// Moves all records into a netlink reply. No hook may use these tables meanwhile.
+    /// Moves all recorded flows, rules, processes and ports from these tables into a netlink reply.
+    /// No hook may use these tables meanwhile.
     fn drain(&self, reply: &mut KVVec<u64>) -> Result {
         for table in &self.flows {
             table.drain(|key, count| push(reply, kind::FLOW, [key, &[count]]))?;

@@ -22,7 +22,8 @@ use kernel::{
 pub(super) static SIGNERS: Guarded<lock::SIGNERS, Option<Signers>> =
     Guarded::new(&lock::SIGNERS, None);
 
-/// The maximum size of the anchor certificate, in bytes.
+/// The maximum size, in bytes, of the trust anchor, which is the certificate of the first policy
+/// signer.
 const MOST_ANCHOR: usize = 64 << 10;
 
 /// Whether the trust anchor for policies is set, and how often the signers have changed, for
@@ -36,14 +37,15 @@ pub(crate) struct Signers {
     keys: KVec<cms::Signer>,
     needed: usize,
     version: u64,
-    /// The SHA-256 of one policy image that is accepted without the current signers' signatures, so
-    /// that the active policy stays valid when its signers are replaced.
+    /// The SHA-256 hash of one policy image that is accepted without the current signers'
+    /// signatures. It lets a policy that the previous signers signed stay valid after they are
+    /// replaced.
     keeps: Option<[u8; 32]>,
     /// The trust anchor's certificate as it was given, kept so that setting an identical
     /// certificate again is not an error.
     anchor: KVec<u8>,
-    /// The last accepted set of signers in encoded form, for export to a replacement module. Empty
-    /// while the trust anchor is the only signer.
+    /// The current set of policy signers in encoded form, kept to be passed to the new module
+    /// during an upgrade. Empty until the first signer has been replaced by such a set.
     set: KVVec<u8>,
 }
 
@@ -52,7 +54,8 @@ pub(crate) fn has_anchor() -> bool {
     ANCHORED.load(Ordering::Acquire)
 }
 
-/// Returns how many times the policy signers have changed since the anchor was set.
+/// Returns how many times the set of policy signers has changed; 0 while it is still the first
+/// signer alone.
 pub(crate) fn version() -> u64 {
     VERSION.load(Ordering::Acquire)
 }
@@ -140,7 +143,8 @@ fn keys_of(set: &SignerSet<'_>) -> Result<KVec<cms::Signer>, Refusal> {
     Ok(keys)
 }
 
-/// Exports the trust anchor's certificate and the current policy signers for a module replacement.
+/// Passes the first policy signer's certificate and the current set of signers to the new module
+/// during an upgrade.
 pub(crate) fn export(sink: &mut Sink) {
     if let Some(signers) = SIGNERS.lock().as_ref() {
         sink.put(kind::ANCHOR, &[], &signers.anchor);
@@ -150,7 +154,8 @@ pub(crate) fn export(sink: &mut Sink) {
     }
 }
 
-/// Imports a signer set that the previous module has verified.
+/// Installs the set of policy signers that the old module passes on during an upgrade. Its
+/// signatures are not checked, because the old module has verified them.
 pub(crate) fn import(set: &[u8]) -> Result<(), Refusal> {
     let next = parse(set)?;
     SIGNERS

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! A map from SnIDs to values, used only by netlink commands. It is an array with a pointer for
-//! each SnID up to the highest, so it takes at most 512 KiB.
+//! A map from node IDs to values, used only by netlink commands. It is an array with a pointer for
+//! each ID up to the highest, so it takes at most 512 KiB.
 
 use crate::engine::SnId;
 use kernel::{alloc::AllocError, prelude::*};
@@ -35,7 +35,8 @@ impl<T> SnIdMap<T> {
         self.slots.get_mut(index(snid))?.as_deref_mut()
     }
 
-    /// Adds or replaces a value. After an error, the map has the same values as before.
+    /// Adds or replaces the value for a node. If memory runs out, the map keeps the values that it
+    /// had.
     pub(super) fn insert(&mut self, snid: SnId, value: T) -> Result<(), AllocError> {
         while self.slots.len() <= index(snid) {
             self.slots.push(None, GFP_KERNEL)?;
@@ -61,12 +62,12 @@ impl<T> SnIdMap<T> {
         }
     }
 
-    /// Iterates over the entries in ascending order of SnID.
+    /// Iterates over the node IDs and their values, in ascending order of ID.
     pub(super) fn iter(&self) -> impl Iterator<Item = (SnId, &T)> {
         self.iter_from(SnId::NONE)
     }
 
-    /// Iterates over the entries from the SnID `first` on, in ascending order.
+    /// Iterates over the node IDs and their values in ascending order of ID, starting at `first`.
     pub(super) fn iter_from(&self, first: SnId) -> impl Iterator<Item = (SnId, &T)> {
         let slots = self.slots.iter().enumerate().skip(index(first));
         slots.filter_map(|(snid, slot)| {

@@ -5,7 +5,7 @@
 use crate::engine::SnId;
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// A bitmap with one bit for each SnID.
+/// A set of nodes, stored as a bitmap with one bit for each node ID.
 pub(crate) struct SnIdSet(pub(super) [AtomicU64; 1 << 10]);
 
 impl SnIdSet {
@@ -36,7 +36,7 @@ impl SnIdSet {
         };
     }
 
-    /// Iterates over the set's SnIDs in ascending order.
+    /// Iterates over the IDs of the nodes in the set, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = SnId> + '_ {
         let words = (0..)
             .zip(&self.0)

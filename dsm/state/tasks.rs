@@ -57,7 +57,8 @@ pub(crate) fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
     }
 }
 
-/// Returns the ScID of the running task, or the kernel's if no task is acting.
+/// Returns the ID of the running task's zone, or `ScId::KERNEL` in an interrupt, a softirq or a
+/// kernel thread.
 #[inline]
 pub(crate) fn current(held: &Held<'_>) -> ScId {
     match task::current() {
@@ -81,8 +82,8 @@ pub(crate) fn set(task: TaskRef<'_>, scid: ScId, context: Context) -> Result {
         return Ok(());
     }
     TASKS.insert(task.key(), context, || Task::new(scid, step(scid, scid)))?;
-    // Store the ScID again, because a concurrent exec of the task may have created the task's entry
-    // first, with another ScID.
+    // Store the zone's ID again, because a concurrent exec may have added the task to `TASKS`
+    // first, with another zone.
     store();
     Ok(())
 }
@@ -100,8 +101,8 @@ pub(crate) fn set_process(task: TaskRef<'_>, scid: ScId) -> Result {
     let set = task::for_each_thread(task, scid)
         .and_then(|()| task::for_each_thread(task, scid))
         .and_then(|()| {
-            // Wait for running ptrace checks that saw the process's old ScID, so that the repeated
-            // test for tracers sees any tracer that they allowed.
+            // Wait for running ptrace checks that still saw the process in its old zone, so that
+            // the test below finds any tracer that they allowed.
             ptrmap::wait_for_readers();
             if is_controlled_by_others() {
                 Err(EBUSY)
@@ -131,8 +132,8 @@ pub(crate) fn inherit(child: TaskRef<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a task, or an ancestor, entered its zone while the policy assigned containers to that
-/// zone.
+/// Whether a task counts as part of a container. It does if it entered its zone while the policy
+/// assigned containers to that zone, or if it was forked from such a task.
 pub(crate) fn is_container(task: TaskRef<'_>, held: &Held<'_>) -> bool {
     TASKS
         .get(task.key(), held)
@@ -190,7 +191,7 @@ pub(crate) fn commit(task: TaskRef<'_>) -> [ScId; 2] {
     })
 }
 
-/// The table of tasks, for export to a replacement module.
+/// The table that holds each task's zone, which is passed to the new module during an upgrade.
 pub(crate) static TABLE: &dyn Table = &TASKS;
 
 impl Entry for Task {

@@ -10,29 +10,31 @@ const LINES: usize = 1 << 9;
 
 static RESEALED: [SeqCell<17>; LINES] = [const { SeqCell::new() }; LINES];
 
-/// The key under which a datagram's label after NAT is cached: the label before NAT, the generation
-/// counter, the datagram's route through the node, and the ports and addresses before and after
-/// NAT.
+/// The key under which a datagram's label after NAT is cached. It holds the label before NAT, the
+/// addresses and ports before and after NAT, and flags such as whether the datagram is a reply. It
+/// also holds `state::generation()`, so that a change of policy or keys invalidates the cached
+/// label.
 pub(crate) struct Translation(pub(crate) [u64; 14]);
 
 impl Translation {
     #[inline(always)]
     fn line(&self) -> &'static SeqCell<17> {
-        // Hash only the label that the datagram had before NAT, because its MAC already differs
-        // between flows. The shift keeps the index within the table.
+        // Choose the cache slot by the label before NAT alone, because that label's MAC already
+        // differs between flows. The shift keeps the index within the table.
         let [a, b, c, ..] = self.0;
         &RESEALED[((a ^ b ^ c).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - LINES.ilog2()))
             as usize]
     }
 
-    /// Returns the label that the datagram must carry after NAT, if that label is cached.
+    /// Returns the cached label for a datagram whose addresses or ports NAT has changed, if there
+    /// is one.
     #[inline(always)]
     pub(crate) fn label(&self) -> Option<LabelWords> {
         self.line().behind(&self.0)
     }
 
-    /// Caches the label that a datagram must carry after NAT. The caller must have verified the
-    /// label that the datagram had before NAT.
+    /// Caches the new label for a datagram whose addresses or ports NAT has changed. The caller
+    /// must have verified the datagram's original label.
     pub(crate) fn note(&self, label: LabelWords) {
         self.line().set_both(self.0, label);
     }

@@ -19,9 +19,9 @@ static PROBING: AtomicBool = AtomicBool::new(false);
 /// Sets whether the manager sends probes to test that labelled packets reach the other nodes. The
 /// caller must then invalidate the cached labels.
 pub(crate) fn set_probing(probing: bool) {
-    // The calling command has already stored which nodes labels are known to reach. Release
-    // ordering publishes that set before this flag, so that packets to those nodes are never sent
-    // unlabelled in between.
+    // The caller has already stored the set of nodes that labelled packets are known to reach.
+    // Release ordering publishes that set before `PROBING`, so that packets to those nodes are
+    // never sent unlabelled in between.
     PROBING.store(probing, Ordering::Release);
 }
 
@@ -40,15 +40,15 @@ pub(crate) fn carries_labels(snid: SnId) -> bool {
         || policy::mode() == Mode::Enforcing
 }
 
-/// Whether the route to a node is ready for the packets that were queued to wait for the node's
-/// key. It is ready once a labelled probe has reached the node, or at once if neither probing nor
-/// encryption is on. Any context.
+/// Whether packets that were queued for a node may be sent as soon as the key for their labels has
+/// arrived. They may if a labelled test packet from the manager has reached the node, or if both
+/// those tests and encryption are off. Any context.
 pub(crate) fn is_settled(snid: SnId) -> bool {
     VERIFIED.contains(snid) || !PROBING.load(Ordering::Relaxed) && !transit::is_encrypting()
 }
 
-/// Exports, for a module replacement, the settings of the netlink command `transport-set` and the
-/// set of nodes that labelled probes have reached.
+/// Passes the settings for carrying labels, such as their IP option number, to the new module
+/// during an upgrade. Also passes the set of nodes that labelled packets are known to reach.
 pub(crate) fn export(sink: &mut Sink) {
     let settings = [
         packet::label_option().into(),
@@ -61,8 +61,9 @@ pub(crate) fn export(sink: &mut Sink) {
     }
 }
 
-/// Imports one record from the module being replaced: either the settings of `transport-set`, or a
-/// part of the set of nodes that labelled probes have reached.
+/// Restores one record that the old module passes on during an upgrade. It holds either the
+/// settings for carrying labels, such as their IP option number, or a part of the set of nodes that
+/// labelled packets are known to reach.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [first, second, fetching] = record.first();
     if record.kind == kind::TRANSPORT {

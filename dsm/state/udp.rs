@@ -31,8 +31,8 @@ const ANYWHERE: Address = Address(0, 0);
 /// stored peer match, the entry belongs to the right socket.
 struct Further {
     flow: Flow,
-    /// The kernel address of the UDP socket that this entry belongs to; 0 if the entry was imported
-    /// from an older module that did not export the address.
+    /// The kernel address of the UDP socket that this flow belongs to; 0 if the flow was taken over
+    /// during an upgrade from an older module that did not pass on the address.
     socket: usize,
 }
 
@@ -160,8 +160,8 @@ impl<'a> Pair<'a> {
         flow.state.apply(event, self.side, clock::now());
         if event.apply(self.side).is_none() {
             // After this event, the socket is neither the client nor the server of this peer. Clear
-            // the cached verdicts, so that the next datagram gets the full check, which assigns
-            // those roles.
+            // the cached verdicts, so that the next datagram is checked against the policy, which
+            // determines the socket's role again.
             flow.forget_verdicts();
         }
         Some(flow)
@@ -237,12 +237,12 @@ fn evict_near(key: usize, event: Event) -> bool {
 /// Removes the UDP flows that have expired or whose socket is gone. If the flow table is nearly
 /// full, also evicts idle flows early. Called once a second; sleeps.
 pub(crate) fn age(now: u32) {
-    /// The number of UDP flows in which the local socket is the client, estimated from the hash
-    /// buckets that the previous call scanned.
+    /// An estimate of the number of UDP flows in which the local socket is the client. Each call of
+    /// `age` extrapolates it from the part of the table that it scans, for the next call.
     static CLIENTS: AtomicU64 = AtomicU64::new(0);
     let aging = Aging::new(now, Size::Flows.estimate(), params::flows());
-    // Whether a local client's flow is evicted early depends on the number of client flows only, so
-    // that a flood of incoming requests does not shorten its lifetime.
+    // Evict a local client's flow early only if there are many such flows, so that a flood of
+    // incoming requests that fills the table does not shorten its lifetime.
     let of_clients = Aging::new(now, CLIENTS.load(Relaxed) * 2, params::flows());
     let fate = |key_of_flow, Further { flow, socket }: &Further| {
         let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
@@ -276,13 +276,14 @@ pub(crate) fn age(now: u32) {
     );
 }
 
-/// The SipHash key for looking up UDP flows that were imported from a replaced module with export
-/// format version 2. That format identifies each flow only by a keyed hash, so such flows stay in
-/// the table under that hash until they expire.
+/// The SipHash key for finding UDP flows that were taken over during an upgrade from a module that
+/// writes version 2 of the record format. That version identifies a flow only by a hash with this
+/// key, so such flows stay in the table under that hash until they expire.
 static INHERITED_KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static INHERITED_UNTIL: AtomicU32 = AtomicU32::new(0);
-/// The bit that is set in each valid UDP flow hash from a replaced module with export format
-/// version 2. It is clear if that module had discarded the flow.
+/// The bit that marks a UDP flow's hash as valid, when the old module passes on its flows in
+/// version 2 of the record format during an upgrade. It is clear if that module had discarded the
+/// flow.
 const INHERITED: u64 = 1 << 63;
 
 #[cold]
@@ -301,9 +302,9 @@ fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>)
         .side(clock::now())
 }
 
-/// The UDP flow table, for export to a replacement module. Entries keep their table keys, so both
-/// modules must use the same hash function `key`. Flows that do not fit are dropped, because remote
-/// traffic controls the table's size and must not make a replacement fail or stall.
+/// Passes the UDP flow table to the new module during an upgrade. Flows keep their table keys, so
+/// both modules must use the same hash function `key`. Flows that do not fit are dropped, because
+/// remote traffic controls the table's size and must not make an upgrade fail or stall.
 pub(crate) struct Passed;
 
 impl Table for Passed {
@@ -338,8 +339,8 @@ impl Table for Passed {
     }
 }
 
-/// Exports, for a module replacement, the secret seeds with which UDP flows are hashed, the limit
-/// on flows and the current number of flows.
+/// Passes the secret hash seeds of the UDP flow table, its size limit and its current number of
+/// flows to the new module during an upgrade.
 pub(crate) fn export(sink: &mut Sink) {
     let [a, b, low, high] =
         [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
@@ -359,8 +360,8 @@ pub(crate) fn export(sink: &mut Sink) {
     );
 }
 
-/// Imports one record from the module being replaced: either the hash seeds and size limit of the
-/// UDP flow table, or one UDP flow in export format version 2.
+/// Restores one record that the old module passes on during an upgrade. It holds either the hash
+/// seeds and size limit of the UDP flow table, or one UDP flow in version 2 of the record format.
 pub(crate) fn import(record: &Record<'_>) -> Result {
     let [low, high, left, a, b, limit, flows] = record.first();
     if record.kind == kind::REPLY {

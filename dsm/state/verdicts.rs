@@ -16,7 +16,8 @@ const SETS: usize = 1 << 12;
 /// with the same hash do not keep evicting each other.
 static LINES: [[Lane<SeqCell<5>>; 2]; SETS] = [const { [const { Lane(SeqCell::new()) }; 2] }; SETS];
 
-/// The direction of a packet relative to the socket that receives it.
+/// Whether a received packet is TCP or UDP, and whether it goes from a client to a server or from a
+/// server to its client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A TCP segment from a client to a server.
@@ -54,7 +55,7 @@ impl Service {
     }
 
     /// Returns the cache key for the policy's decisions on system calls that the zone `subject`
-    /// makes on sockets with the ScID `target`.
+    /// makes on sockets that count as the zone `target`'s.
     #[inline(always)]
     pub(crate) fn of_calls(generation: u64, subject: ScId, target: ScId) -> Self {
         Self([
@@ -96,7 +97,8 @@ impl Service {
         self.get().map_or(0, |[bits, _]| bits as u16)
     }
 
-    /// Caches one more socket permission as granted.
+    /// Adds `bit`, which stands for one socket operation such as connecting, to the operations that
+    /// are cached as allowed under this key.
     pub(crate) fn grant(self, bit: u16) {
         self.set([(self.permissions() | bit).into(), 0]);
     }
@@ -115,8 +117,9 @@ impl Service {
         self.set([permit.word, permit.ticket.0]);
     }
 
-    /// Attaches the handle of a flow counter to the decision that is cached under this key, so that
-    /// later flows can be counted without a lookup. Does nothing if no decision is cached.
+    /// Stores `ticket` with the decision that is cached under this key. It refers to the counter of
+    /// the flows that the decision allows, so that later flows can be counted without a lookup.
+    /// Does nothing if no decision is cached.
     #[inline(always)]
     pub(crate) fn set_ticket(self, ticket: Ticket) {
         if let Some(permit) = self.permit().filter(|permit| permit.ticket != ticket) {
@@ -161,7 +164,9 @@ impl Permit {
         }
     }
 
-    /// Returns the numeric code of the [`Reason`] for the cached decision.
+    /// Returns the number of the [`Reason`] why the packets would have been denied, as in
+    /// permissive mode, where denials are only logged. It is that of `Reason::None` if the policy
+    /// allows them.
     #[inline(always)]
     pub(crate) fn reason(self) -> u32 {
         (self.word as u8).into()

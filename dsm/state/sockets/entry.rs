@@ -32,21 +32,23 @@ pub(crate) enum Use {
 pub(crate) struct Socket {
     owner: AtomicU32,
     pub(super) borrowers: Borrowers,
-    /// Caches which operations the owning zone may perform on the socket: one bit for each allowed
-    /// [`Use`], and the generation counter and local port for which the bits are valid.
+    /// Caches which operations the owning zone may perform on the socket, with one bit for each
+    /// allowed [`Use`]. It also holds the local port and the value of `state::generation()` at the
+    /// time of the check, and is valid only while both stay the same.
     uses: AtomicU64,
     /// The zones that last sent and last received on the socket; `ScId::KERNEL` if none has.
     pub(super) users: [AtomicU32; 2],
-    /// The PID, local port and one-minute recording period with which the socket's user was last
-    /// recorded for the manager. It avoids recording the same process on every call.
+    /// Which process was last reported to the manager as using the socket: its PID, the local port
+    /// and the minute of the report. This avoids reporting the same process on every system call.
     pub(crate) recorded_user: AtomicU64,
-    /// The number of the last one-minute recording period in which the socket's connection was
-    /// recorded for the manager.
+    /// The minute in which the socket's connection was last recorded for the manager, as a value of
+    /// [`records::period`]. An active connection is recorded once a minute.
     recorded: AtomicU16,
-    /// If the socket belongs to a proxy, the port of the server behind it; otherwise 0.
+    /// If the socket belongs to a proxy, the port of the server that the proxy forwards to, which
+    /// rules then match instead of the socket's own port; otherwise 0.
     pub(super) proxied: AtomicU16,
-    /// One bit for each IP version for which the module has tried to reserve room for a label in
-    /// the socket's packets, whether or not that succeeded.
+    /// One bit each for IPv4 and IPv6. A bit is set once the module has tried to make the socket
+    /// leave room for a label in its packets' headers, even if that failed.
     pub(super) reserved: AtomicU8,
     /// Whether code that iterates over all sockets may take a reference on this one. False while
     /// the kernel is still cloning the socket, because its reference count is not valid yet.
@@ -56,14 +58,14 @@ pub(crate) struct Socket {
     pub(super) swept: AtomicU8,
 }
 
-/// The entry of a TCP or MPTCP socket.
+/// The state that the module keeps for a TCP or MPTCP socket.
 pub(crate) struct Tcp {
     pub(super) socket: Socket,
     /// The state of the socket's TCP connection.
     pub(crate) connection: Connection,
 }
 
-/// The entry of a UDP socket.
+/// The state that the module keeps for a UDP socket.
 pub(crate) struct Udp {
     pub(super) socket: Socket,
     /// A unique ID that no other socket has had. Unlike the socket's address it is never reused, so
@@ -76,7 +78,8 @@ pub(crate) struct Udp {
     /// Whether the socket may have entries in the shared UDP flow table, which stores every peer of
     /// a socket except the first.
     pub(in crate::state) has_further: AtomicBool,
-    /// The policy's host-name pattern that allowed traffic with the socket's first peer.
+    /// If a rule allowed traffic with the socket's first peer by host name, the ID of that name's
+    /// pattern in the policy, such as `*.example.com`.
     pub(super) host: AtomicU32,
     /// The state of the socket's traffic with its first peer, which for most clients is the only
     /// peer. Unlike entries in the shared UDP flow table, it is never evicted.
@@ -92,8 +95,8 @@ impl Tcp {
         }
     }
 
-    /// Resets the connection state and the cached permissions, because the socket is about to
-    /// connect or to listen.
+    /// Resets the socket's TCP connection state and its cached permissions to send, receive and
+    /// accept, because the socket is about to connect or to listen.
     #[inline(always)]
     pub(crate) fn begin(&self, role: Role) {
         self.connection.begin(role);
@@ -116,8 +119,9 @@ impl Udp {
         }
     }
 
-    /// Returns the policy's host-name pattern that allowed this socket's traffic with a peer. The
-    /// pattern is stored only for the socket's first peer; any other gets `HostId::NONE`.
+    /// Returns the ID of the host-name pattern, such as `*.example.com`, by which the policy
+    /// allowed this socket's traffic with `peer`. It is stored only for the first peer that the
+    /// socket talked to; for any other, the result is `HostId::NONE`.
     pub(crate) fn host(&self, peer: Endpoint) -> HostId {
         if self.first.state.is_with(peer) {
             HostId::new(self.host.load(Relaxed))
@@ -175,9 +179,9 @@ impl Socket {
         }
     }
 
-    /// Returns the initial state for a socket cloned from this listener. The clone inherits the
-    /// flags that say whether room for a label is reserved, because IPv6 copies the listener's
-    /// reserved option space to the clone.
+    /// Returns the initial state for a socket that the kernel clones from this listener for a new
+    /// connection. The clone counts as having room for a label in its packets if the listener does,
+    /// because IPv6 copies the listener's space for options to the clone.
     #[inline(always)]
     pub(super) fn for_clone(&self) -> Self {
         Self {
@@ -208,7 +212,8 @@ impl Socket {
         }
     }
 
-    /// Returns the ScID that created the socket, or to which it was later given.
+    /// Returns the ID of the zone that created the socket, or to which the socket was later
+    /// transferred.
     #[inline(always)]
     pub(crate) fn creator(&self) -> ScId {
         ScId(self.owner.load(Relaxed))
@@ -242,8 +247,8 @@ impl Socket {
     }
 
     /// Whether the zone `subject` owns the socket and has a cached permission for the operation
-    /// `what`. The cache counts only if it was filled with the same generation counter and local
-    /// port.
+    /// `what`. The permission counts only if it was cached with the same local `port` and the same
+    /// `generation`, a counter that increases whenever cached decisions are invalidated.
     #[inline(always)]
     pub(crate) fn may(&self, subject: ScId, what: Use, generation: u64, port: u16) -> bool {
         self.uses.load(Relaxed) & (!7 | what as u64) == use_stamp(generation, port) | what as u64
@@ -335,7 +340,7 @@ impl Socket {
         self.reserved.load(Relaxed) & bit == 0 && self.reserved.fetch_or(bit, Relaxed) & bit == 0
     }
 
-    /// Whether room for a label may have been reserved in the socket's packets.
+    /// Whether the module may have made the socket leave room for a label in its packets' headers.
     #[inline(always)]
     pub(crate) fn may_hold_room(&self) -> bool {
         self.reserved.load(Relaxed) != 0

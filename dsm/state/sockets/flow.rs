@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! The state and cached verdicts of a UDP flow, which is the traffic between one socket and one
-//! peer. Each cache key includes everything that its verdict depends on, including the generation
-//! counter. The exception is the peer's IPv6 address, so for IPv6 the caller must first check that
-//! the datagram's peer is the flow's.
+//! peer.
+//!
+//! Each cache key includes what its verdict depends on, such as `generation`, a counter that
+//! increases with each policy change. Only the peer's IPv6 address is left out, so for IPv6 the
+//! caller must first check that the datagram's peer is the flow's.
 
 use crate::engine::flow::udp::UdpFlow;
 use crate::engine::packet::{Ends, LabelWords, Tuple};
@@ -12,8 +14,9 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 /// The label value that means a datagram has no label.
 pub(crate) const NO_LABEL: LabelWords = [0; 3];
-/// A bit that is XORed into the generation counter in a cache key. It distinguishes IPv6 from IPv4
-/// datagrams, and sending to a multicast or broadcast group from sending to one peer.
+/// A bit that is flipped in the first word of a cache key for an IPv6 datagram, or for sending to a
+/// multicast or broadcast group. It keeps those keys distinct from the keys for IPv4 and for
+/// sending to one peer.
 const OTHER_KIND: u64 = 1 << 47;
 
 /// The state of the traffic between one UDP socket and one peer, with cached verdicts for sending
@@ -110,8 +113,8 @@ impl Flow {
         self.sent.load(Ordering::Relaxed) == call(generation, port, to_group)
     }
 
-    /// Caches that the zone that owns the socket may send to this UDP flow's peer from the local
-    /// port `port`.
+    /// Caches the verdict that the socket's owning zone may send to this UDP flow's peer from the
+    /// local port `port`.
     #[inline(always)]
     pub(crate) fn allow_send(&self, generation: u64, port: u16, to_group: bool) {
         self.sent
@@ -145,7 +148,8 @@ impl Flow {
     }
 
     /// Clears a UDP flow's cached verdicts for sending and receiving. They are overwritten with
-    /// entries for the value 0 of the generation counter, which starts at 1, so they never match.
+    /// keys that never match, because `state::generation()`, which is part of every key, is never
+    /// 0.
     pub(crate) fn forget_verdicts(&self) {
         self.allow_send(0, 0, false);
         self.inbound.set_both([0], []);
@@ -168,7 +172,8 @@ impl Flow {
 }
 
 impl Datagram {
-    /// Converts a packet's tuple to the form for its IP version.
+    /// Makes a [`Datagram`] from a packet's addresses and ports. `next` is the next-header number,
+    /// which is kept only for IPv6.
     #[inline(always)]
     pub(crate) fn of(ipv4: bool, tuple: Tuple, next: u8) -> Self {
         if ipv4 {

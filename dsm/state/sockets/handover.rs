@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Exports and imports the sockets' entries for a module replacement. The numeric values of
-//! `Borrowers` and `Family` are part of the record format.
+//! Passes each socket's state from the old module to the new module during an upgrade. The numeric
+//! values of `Borrowers` and `Family` are passed as they are, so both modules must agree on them.
 
 use super::entry::{Socket, Tcp, Udp};
 use super::flow::Flow;
@@ -14,29 +14,31 @@ use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::sockets as live;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-/// The TCP sockets, for export to a replacement module. TCP and UDP sockets are exported with the
-/// same record type.
+/// The table of TCP sockets, which is passed to the new module during an upgrade. TCP and UDP
+/// sockets are passed as records of the same type.
 pub(crate) static TCP_TABLE: &dyn Table = &STREAMS;
-/// The UDP sockets, for export to a replacement module.
+/// The table of UDP sockets, which is passed to the new module during an upgrade.
 pub(crate) static UDP_TABLE: &dyn Table = &DATAGRAMS;
-/// The sockets that are neither TCP nor UDP, for export to a replacement module.
+/// The table of sockets that are neither TCP nor UDP, which is passed to the new module during an
+/// upgrade.
 pub(crate) static OTHER_TABLE: &dyn Table = &OTHERS;
 
-/// Exports the highest ID given to a UDP socket, so that the replacement module does not reuse an
-/// ID that the UDP flow table still refers to.
+/// Passes the highest ID given to a UDP socket to the new module during an upgrade, so that it does
+/// not reuse an ID that the UDP flow table still refers to.
 pub(crate) fn export(sink: &mut Sink) {
     sink.put(kind::LAST_SOCKET, &[live::highest_id()], &[]);
 }
 
-/// Imports the previous module's highest socket ID. New IDs start above it.
+/// Receives the highest ID given to a UDP socket from the old module during an upgrade. New IDs
+/// start above it.
 pub(crate) fn import(record: &Record<'_>) {
     let [id] = record.first();
     live::skip_ids(id);
 }
 
 impl Socket {
-    /// Encodes the 64-bit words that TCP and UDP sockets have in common when they are exported to a
-    /// replacement module.
+    /// Encodes the state that TCP and UDP sockets have in common as 64-bit words, to be passed to
+    /// the new module during an upgrade.
     fn to_words(
         &self,
         object: u64,
@@ -112,8 +114,8 @@ impl Entry for Udp {
         );
     }
 
-    /// Imports a UDP socket from the module being replaced. In export format version 2, the record
-    /// lacks the last six words.
+    /// Restores a UDP socket's state from the record that the old module passes on during an
+    /// upgrade. A module that writes version 2 of the record format omits the last six words.
     fn import(record: &Record<'_>) -> Self {
         let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));

@@ -13,7 +13,8 @@ use kernel::prelude::*;
 /// below the limit, so that the warning is logged only once in between.
 static FULL: AtomicBool = AtomicBool::new(false);
 
-/// Fails if the socket limit is reached. The kernel and the management zone are exempt.
+/// Fails if the module already tracks its maximum number of sockets. Sockets of the kernel and of
+/// DSI's own programs, such as the manager, are exempt.
 #[inline(always)]
 pub(super) fn check(owner: impl FnOnce() -> ScId) -> Result {
     let count = Size::estimate_sockets();

@@ -29,13 +29,13 @@ pub(crate) fn count() -> u64 {
     Size::Sockets.exact()
 }
 
-/// Returns the entry of a TCP or MPTCP socket.
+/// Returns the state that the module keeps for a TCP or MPTCP socket, if there is any.
 #[inline(always)]
 pub(crate) fn tcp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Tcp> {
     STREAMS.get(sock.key(), held)
 }
 
-/// Returns the entry of a UDP socket.
+/// Returns the state that the module keeps for a UDP socket, if there is any.
 #[inline(always)]
 pub(crate) fn udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.get(sock.key(), held)
@@ -55,7 +55,7 @@ pub(crate) fn peek_udp<'a>(sock: SockRef<'_>, held: &'a Held<'_>) -> Option<&'a 
     DATAGRAMS.peek(sock.key(), held)
 }
 
-/// Returns the entry of the UDP socket that currently has this kernel address.
+/// Returns the module's state for the UDP socket that currently has the kernel address `key`.
 pub(super) fn udp_at<'a>(key: usize, held: &'a Held<'_>) -> Option<&'a Udp> {
     DATAGRAMS.get(key, held)
 }
@@ -85,7 +85,7 @@ pub(crate) fn may_accept(listener: SockRef<'_>) -> Result {
     limit::check(|| ptrmap::read(|held| owner_at(listener.key(), held)))
 }
 
-/// Creates the entry of a new TCP or UDP socket.
+/// Starts to track a new TCP or UDP socket that the zone `owner` owns.
 #[inline(never)]
 pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result {
     limit::check(|| owner)?;
@@ -97,7 +97,8 @@ pub(crate) fn insert(sock: SockRef<'_>, owner: ScId, context: Context) -> Result
     }
 }
 
-/// Creates the entry of a socket that is cloned from a listener. Softirq.
+/// Starts to track the socket that the kernel has cloned from a listener for a new connection. Runs
+/// in softirq context.
 pub(crate) fn clone(parent: SockRef<'_>, child: SockRef<'_>, held: &Held<'_>) -> Result {
     let socket = match tcp(parent, held) {
         Some(parent) => parent.for_clone(),

@@ -6,13 +6,14 @@
 use crate::engine::ScId;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicU8, Ordering};
 
-/// The zones other than the owner that have ever been allowed to send on a socket: one ScID,
-/// [`Self::NONE`] or [`Self::MANY`].
+/// Records which zones other than the owner have ever been allowed to send on a socket. It holds
+/// the zone's ID if there is exactly one, and otherwise [`Self::NONE`] or [`Self::MANY`].
 pub(super) struct Borrowers(pub(super) AtomicU32);
 
 impl Borrowers {
-    /// Means that only the owning zone has sent on the socket. The kernel's ScID can serve as this
-    /// value, because a kernel thread's packets count as the owner's.
+    /// The value that means that only the owning zone has sent on the socket. It reuses the
+    /// kernel's zone ID, which is free for this because a kernel thread's packets count as the
+    /// owner's.
     const NONE: u32 = ScId::KERNEL.0;
     const MANY: u32 = u32::MAX;
 
@@ -45,13 +46,15 @@ impl Borrowers {
         }
     }
 
-    /// Returns the zone to which an outgoing datagram is attributed. That is the socket's owner if
-    /// no other zone has sent on the socket, or if the kernel itself is sending, as in softirq.
-    /// Otherwise it is the running process's zone, provided that this zone is a known sender on the
-    /// socket; if several zones share the socket, `may` decides that.
+    /// Returns the zone that counts as the sender of an outgoing datagram. That is `owner` if no
+    /// other zone has sent on the socket, or if the kernel itself is sending, as in softirq.
+    /// Otherwise it is the running process's zone, if that zone owns the socket or was allowed to
+    /// send on it. If several other zones were allowed, they are not stored, so `may` is asked
+    /// whether this one may send.
     ///
-    /// Returns `None` for any other running zone, as when a packet that was queued to a user-space
-    /// filter continues in the filter's process.
+    /// Returns `None` if the running process is in any other zone. This happens when a user-space
+    /// packet filter releases a queued packet, because sending then continues in the filter's
+    /// process.
     #[inline(always)]
     pub(super) fn sending_zone(
         &self,
@@ -71,21 +74,23 @@ impl Borrowers {
     }
 }
 
-/// The entry of a socket that is neither TCP nor UDP.
+/// The state that the module keeps for a socket that is neither TCP nor UDP, such as an AF_UNIX
+/// socket.
 pub(crate) struct Other {
     /// The zone that owns the socket.
     pub(crate) owner: ScId,
     pub(super) borrowers: Borrowers,
-    /// Whether code that iterates over all sockets may take a reference on this one. False for a
-    /// socket that was recorded while the kernel was still building it, as for a clone, because its
-    /// reference count may not be valid. Raw and ICMP sockets are never cloned, so they are always
-    /// visited.
+    /// Whether code that iterates over all sockets may take a reference on this one. False if the
+    /// module started to track the socket while the kernel was still building it, as for a clone,
+    /// because its reference count may not be valid. Always true for raw and ICMP sockets, which
+    /// are never cloned.
     pub(super) is_live: bool,
     /// The number of the last iteration over all sockets that visited this one, so that no
     /// iteration visits it twice.
     pub(super) swept: AtomicU8,
-    /// Caches that the owning zone may send on this AF_UNIX connection. Holds the generation
-    /// counter at the time of the check, and is valid until that counter changes.
+    /// The value of `state::generation()` when the owning zone was last allowed to send on this
+    /// AF_UNIX connection. The check is skipped until that value changes, as it does with a new
+    /// policy.
     pub(crate) allowed: AtomicU64,
 }
 
@@ -105,8 +110,8 @@ impl Other {
         self.borrowers.note(self.owner, subject);
     }
 
-    /// Returns the zone to which a packet on this socket is attributed, given that the current
-    /// process is in the zone `running`; `None` if the sender is unknown.
+    /// Returns the zone that counts as the sender of a packet on this socket, given that the
+    /// current process is in the zone `running`. Returns `None` if the sender cannot be determined.
     pub(crate) fn sending_zone(&self, running: ScId) -> Option<ScId> {
         self.borrowers
             .sending_zone(self.owner, || running, |_| true)

@@ -25,8 +25,8 @@ pub(crate) fn list(mut f: impl FnMut(&Object<'_>, &Socket, Option<Peer>)) {
     DATAGRAMS.for_each(|object, udp| f(object, udp, None));
 }
 
-/// Calls `f` with a reference to each socket that `claim` accepts. `claim` must not accept a socket
-/// twice.
+/// Calls `f` with a reference to each socket in `table` for which `claim` returns true. `claim` may
+/// see a socket more than once, and must return true for it at most once.
 fn visit<E: Sync, const BUCKETS: usize, const CACHE: usize>(
     table: &PtrMap<E, BUCKETS, CACHE>,
     claim: impl Fn(&E) -> bool,
