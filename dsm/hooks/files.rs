@@ -5,7 +5,7 @@
 //! file or a directory.
 //!
 //! Process context. The caller may hold file locks, and a check sleeps only if PID 1's mounts have
-//! changed. Everything is allowed without a policy, and for `default` and the management zone.
+//! changed. Everything is allowed without a policy, and for `default` and DSI's own programs.
 
 mod check;
 pub(crate) mod deputies;
@@ -250,8 +250,8 @@ fn may_link(check: &Check<'_>, file: Dentry<'_>, name: Dentry<'_>) -> bool {
     let ends = check
         .locate(file, &mut first)
         .zip(check.locate(name, &mut second));
-    // Allow the link here if the path of either name is unknown. The write checks that `link` makes
-    // on both names deny that case where necessary.
+    // If the path of the old or the new name is unknown, do not deny the hard link here. The caller
+    // also checks write access to both names, and that check handles unknown paths.
     ends.is_none_or(|(from, to)| {
         check.private_only || check.tree().may_link(check.zone, &from, &to)
     })

@@ -60,7 +60,7 @@ impl<'a> AuditContext<'a> {
         }
     }
 
-    /// Describes the delivery of a packet from a source to a target.
+    /// Builds the audit log's description of a packet that `source` sends to `target`.
     fn of_packet(
         hook: &'static str,
         [source, target]: [Peer; 2],
@@ -85,7 +85,8 @@ impl<'a> AuditContext<'a> {
         }
     }
 
-    /// Describes a system call on a socket. `ends` holds the ScIDs of the process and the socket.
+    /// Builds the audit log's description of a system call on a socket. `ends` holds the ScIDs of
+    /// the calling process and of the socket.
     fn of_call(
         hook: &'static str,
         ends: [ScId; 2],
@@ -102,7 +103,8 @@ impl<'a> AuditContext<'a> {
     }
 }
 
-/// The object that an audit event names in addition to the two zones.
+/// What a denied operation was applied to, as shown in the audit log: a network flow, an AF_UNIX
+/// socket or a file.
 #[derive(Clone, Copy)]
 enum Object<'a> {
     None,
@@ -110,7 +112,7 @@ enum Object<'a> {
     Flow(&'a Flow),
     /// The name of an AF_UNIX socket.
     Path(&'a [u8]),
-    /// The path of a file. Its event gets the audit class `file`.
+    /// The path of a file. The denial is logged with the class `file`.
     File(&'a [u8]),
 }
 
@@ -212,8 +214,7 @@ fn suppress_repeats<const SLOTS: usize>(
 }
 
 /// Calls `ask` to get the active policy's decision, and records which rule decided. Without a
-/// policy everything is allowed, unless the node is enrolled in a cluster; then only the management
-/// zone is allowed.
+/// policy everything is allowed, except that an enrolled node allows only DSI's own programs.
 fn decide(
     policy: Option<&Policy<'_>>,
     subject: ScId,
@@ -234,8 +235,9 @@ fn record_rule_use(policy: &Policy<'_>, decision: Decision) -> Decision {
     decision
 }
 
-/// Returns a denial that comes from a built-in check rather than a rule. Permissive mode only logs
-/// it, and a node that has no policy and is not enrolled allows the operation.
+/// Returns the decision for an operation that has failed a built-in check, which no rule can
+/// override. The operation is denied, except in permissive mode, where it is only logged, and on a
+/// node that is not enrolled and has no policy.
 fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
     match policy {
         Some(policy) => policy.refuse(reason),
@@ -244,8 +246,9 @@ fn refuse(policy: Option<&Policy<'_>>, reason: Reason) -> Decision {
     }
 }
 
-/// Caches the result of [`allows_all`] in the lowest bit. The other bits hold the value of the
-/// generation counter (which a policy change increments) for which that result is valid.
+/// The cached result of [`allows_all`], in the lowest bit. The other bits hold a copy of the
+/// counter that invalidates cached decisions; the result is valid while the copy equals the
+/// counter.
 static ALLOWS_ALL: AtomicU64 = AtomicU64::new(0);
 
 /// Whether everything is allowed, because the node has no policy and is not enrolled. The answer is
@@ -264,8 +267,9 @@ fn allows_all(generation: u64) -> bool {
 #[cold]
 fn refresh_allows_all(generation: u64) -> bool {
     let open = policy::mode() == Mode::NoPolicy;
-    // Cache the answer only if the generation counter has not moved. Otherwise the answer may
-    // describe a newer policy state than `generation` does.
+    // Cache the answer only if cached decisions have not been invalidated since the caller read
+    // `generation`. Otherwise an answer for a newer policy could be stored under the old
+    // `generation`.
     if state::generation() == generation {
         ALLOWS_ALL.store(generation << 1 | u64::from(open), Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The steps that all file checks share: finding the acting zone, getting the file rules as
-//! resolved against PID 1's current mounts, and enforcing a decision.
+//! The steps that all file checks share: finding the zone to check, matching the file against the
+//! policy's paths as PID 1 sees them, and enforcing the decision.
 
 use super::object::{File, Use};
 use crate::audit::{self, ESCAPED_PATH};
@@ -20,13 +20,15 @@ use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// The context for checking one zone's access in a file operation.
+/// Checks one zone's access to files during one hook call. It holds the zone, the file rules in
+/// force, and the hook's name for the audit log.
 pub(super) struct Check<'a> {
     pub(super) view: &'a View,
     pub(super) held: &'a Held<'a>,
     pub(super) zone: ScId,
-    /// Whether the process acts with another zone's credentials, as when overlayfs accesses a
-    /// layer. The process's own zone is then checked only against other zones' private paths.
+    /// Whether to check only that the file is not private to another zone. This is set while the
+    /// process acts with another zone's credentials, as when overlayfs accesses a layer; the full
+    /// check then applies to that other zone.
     pub(super) private_only: bool,
     pub(super) hook: &'static str,
 }
@@ -87,8 +89,8 @@ fn check_acting_zones<E: From<Refused>>(
     })
 }
 
-/// Records for the manager's reports that a file rule was used, at most once per reporting
-/// interval.
+/// Records for the manager's reports that a file rule was used. Repeated uses are recorded only
+/// about once a minute.
 #[inline(always)]
 pub(super) fn record(view: &View, rule: u32) {
     static RECORDED: [AtomicU64; 256] = [const { AtomicU64::new(0) }; 256];
@@ -116,8 +118,8 @@ fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> 
 }
 
 impl<'a> Check<'a> {
-    /// Creates the context for checking the file accesses of a zone that acts with its own
-    /// credentials.
+    /// Creates a checker for the file accesses of `zone`, in the usual case that the process has
+    /// not taken on another zone's credentials.
     pub(super) fn of(zone: ScId, view: &'a View, hook: &'static str, held: &'a Held<'a>) -> Self {
         Self {
             view,
@@ -132,8 +134,9 @@ impl<'a> Check<'a> {
         &self.view.rules.tree
     }
 
-    /// Returns the zone's `files` setting in the policy: open, audit or confined. Returns open
-    /// while the process acts with another zone's credentials.
+    /// Returns the zone's `files` setting in the policy: `open` (unconfined), `audit` or
+    /// `confined`. Returns `open` while the process acts with another zone's credentials, as in
+    /// overlayfs, because that other zone is checked separately.
     pub(super) fn mode(&self) -> FileMode {
         match self.private_only {
             true => FileMode::Open,
@@ -141,8 +144,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns the zone's `files` setting in the policy, or `mode` if that setting is `open`
-    /// (unconfined).
+    /// Returns the zone's `files` setting in the policy. If that setting is `open` (unconfined),
+    /// returns the fallback `mode` instead.
     pub(super) fn mode_or(&self, mode: FileMode) -> FileMode {
         Some(self.mode())
             .filter(|own| *own != FileMode::Open)
@@ -167,8 +170,8 @@ impl<'a> Check<'a> {
         )
     }
 
-    /// Builds the query for the policy engine: may this zone read or write (`access`) at the
-    /// current time?
+    /// Builds the request that asks the policy engine whether this zone may read or write a file
+    /// now. The request includes the time, because rules can expire.
     pub(super) fn request(&self, access: Access) -> Request {
         Request {
             private_only: self.private_only,
@@ -262,11 +265,10 @@ impl<'a> Check<'a> {
         self.decide_by_path(request, path.as_bytes(), object)
     }
 
-    /// Checks an operation that creates a set-id program or a device node. A confined zone may
-    /// create one only under its private paths, as a backup does; the file is then tagged so that
-    /// it [cannot be used](super::planted) there. A container may also create set-id programs in
-    /// its own root overlay, as an image build does, because only root can reach that overlay from
-    /// outside.
+    /// Checks the creation of a set-id program or a device node. A confined zone may create one
+    /// only under its private paths, for example in a backup, where the file
+    /// [cannot be used](super::planted). A container may also create set-id programs in its own
+    /// root overlay, because only root can reach that overlay from outside.
     pub(super) fn allow_only_as_copy(&self, file: Dentry<'_>, permission: &'static str) -> Verdict {
         let root = file
             .root(self.held)
@@ -323,8 +325,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Logs and enforces the denial of an access to a file. If none of PID 1's mounts shows the
-    /// file, the event has `?` followed by the file's path within its file system.
+    /// Logs and enforces the denial of an access to a file. If the file is not reachable through
+    /// PID 1's mounts, the logged path is `?` followed by the file's path within its file system.
     #[cold]
     #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
     fn report_file(

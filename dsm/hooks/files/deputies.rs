@@ -27,8 +27,8 @@ pub(crate) fn demotes(server: SockRef<'_>, peer: Option<CredRef<'_>>) -> bool {
         let Some(view) = files::view(held).filter(|_| zone.is_none_or(is_checked)) else {
             return false;
         };
-        // If the zone that owns the credentials could not be recorded, apply the `files` setting
-        // that the policy gives to zones it does not name.
+        // If the client's zone is unknown, use `ScId::OUTSIDE` in its place, which gets the
+        // policy's default `files` setting.
         let check = Check::of(zone.unwrap_or(ScId::OUTSIDE), view, "", held);
         !check.tree().refuse(check.mode()).decision.permit
             && unix::demotes_root(server.unix_name().as_bytes(), || reads_shadow(&check))
@@ -74,9 +74,9 @@ pub(crate) fn main_process(
     let writers = tree.writers(&at);
     let is_plausible = match writers.only() {
         _ if writers.is_empty() => true,
-        // The PID file names an unconfined process. Accept that, unless the policy lists this very
-        // file for a single zone. Even then, accept a process whose unit belongs to that zone,
-        // because it may have started before the policy was loaded.
+        // The PID file names an unconfined process. Reject it only if the policy lists this exact
+        // file as writable by a single zone, and does not assign the process's unit to that zone. A
+        // process of such a unit can be unconfined because it started before the policy was loaded.
         zone if target.mode() == FileMode::Open && !target.zone.is_exempt() => {
             zone.is_none_or(|zone| {
                 !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone))

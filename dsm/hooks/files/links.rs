@@ -31,8 +31,9 @@ pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
         })
 }
 
-/// Returns the inode version of a symbolic link if the link lies along a path in the policy, and
-/// the module may not yet have resolved that path through it. Returns `None` otherwise.
+/// If a path in the policy passes through this symbolic link, and the module may not know the
+/// link's current target, returns a number that identifies this version of the link. The caller
+/// then has the policy's paths resolved again.
 #[inline(always)]
 fn unseen_version(link: Dentry<'_>, held: &Held<'_>) -> Option<u64> {
     // Ignore links that the module itself follows while it resolves the policy's paths. It already
@@ -64,9 +65,9 @@ fn is_listed(file: Dentry<'_>, held: &Held<'_>) -> bool {
     }) == Some(true)
 }
 
-/// Returns the context for checking the running process's file accesses, if the process must be
-/// protected from symbolic links that confined zones create. That is so if its own zone is
-/// unconfined and some other zone is confined.
+/// Returns a [`Check`] for the running process if it must be kept from following symbolic links
+/// that confined zones have created. This applies if the process's own zone is unconfined and some
+/// other zone is confined.
 #[inline(always)]
 fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     planted::running("inode_follow_link", held)
@@ -75,9 +76,9 @@ fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 
 #[inline(always)]
 fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
-    // Even a symbolic link that a confined zone created may be followed to `stat` or execute its
-    // target, as for a virtual environment's `python`. systemd may also follow it, because systemd
-    // guards against such links itself.
+    // Do not restrict following a confined zone's symbolic link if the call will only `stat` or
+    // execute the target, as with `python` in a virtual environment. Do not restrict systemd
+    // either, because it guards against untrusted links itself.
     planted::exposure(&follower(held)?, link)
         .filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
 }
@@ -98,9 +99,9 @@ pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
     else {
         return Ok(());
     };
-    // Treat a symbolic link as a confined zone's if its name appeared in the target of a zone's
-    // link that this system call has followed. The zone could otherwise escape its paths by
-    // pointing at one of root's links.
+    // A confined zone could reach files outside its paths by pointing its symbolic link at one of
+    // root's links. So if this system call has already followed a zone's link whose target contains
+    // this link's name, treat this link as the zone's too.
     let borrower = || {
         followed::has(dentry.name(&mut [0; 255]))
             .then(|| exposure.writers.only().unwrap_or(ScId::KERNEL))

@@ -16,7 +16,8 @@ use crate::sys::task;
 /// holds a file.
 pub(super) const MAX_DEPTH: usize = 4096;
 
-/// Which part of a file an operation uses.
+/// How an operation uses a file. For a device node, this determines whether the operation needs a
+/// rule.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
     /// The operation only writes data. Writing to a terminal or a harmless device such as
@@ -28,8 +29,8 @@ pub(super) enum Use {
     Attributes,
 }
 
-/// A stand-in for a file whose inode has not been examined. Each method returns the answer that
-/// grants nothing.
+/// Stands in for a file when the policy engine must decide by the path alone, without the inode. It
+/// reports no property that could grant access, such as having been created by the zone.
 pub(super) struct Unchecked(pub(super) Closure);
 
 impl Object for Unchecked {
@@ -90,8 +91,8 @@ impl<'a> File<'a> {
         }
     }
 
-    /// Whether the file belongs to a sandbox alone, because PID 1 has not mounted any part of its
-    /// file system.
+    /// Whether the file is on a file system that PID 1 has not mounted, such as a tmpfs that exists
+    /// only in a service's sandbox.
     fn is_sandboxed(&self) -> bool {
         self.at.is_some_and(|at| !at.is_mounted())
     }
@@ -125,18 +126,21 @@ impl Object for File<'_> {
         if self.inode.is_device() && self.usage != Use::Attributes {
             return !self.uses_closed_device();
         }
-        // The kernel's own file systems are governed by system permissions, not by file rules.
+        // File rules do not apply to kernel file systems such as sysfs. Access to those needs a
+        // system permission such as `sys_admin`, which is checked separately.
         machine::of_file_system(magic) != Part::None
             || (magic == machine::DEVPTS && self.is_own_terminal())
-            // A sandbox's own temporary file systems need no rule. Nor do its overlays, because
-            // each access is checked again on the underlying layer.
+            // Any zone may use a temporary file system that exists only in its sandbox. The same
+            // holds for an overlay there, because each access is checked again on the underlying
+            // layer.
             || (self.is_sandboxed() && (is_users || machine::is_scratch(magic)))
     }
 
     fn is_given_to(&self, zone: ScId) -> bool {
         let upward = core::iter::successors(Some(self.dentry), |dentry| dentry.parent(self.held));
-        // Look for a directory above the file that was granted to the zone as a container mount.
-        // Try the root directory first, because that grant covers most of a container's files.
+        // Check whether the file lies in a mount that the zone was given access to, such as a
+        // container's volume. Try the root of the file system first, because most of a container's
+        // files are in its root mount.
         let mut candidates = self
             .dentry
             .root(self.held)
@@ -159,9 +163,9 @@ impl Object for File<'_> {
             _ if self.inode.is_device() && self.usage != Use::Attributes => {
                 self.uses_closed_device()
             }
-            // Writing to a file on an ordinary file system needs no extra restriction here. A
-            // confined zone needs a grant for it anyway, and no path rule matches a file that PID 1
-            // cannot reach.
+            // Do not restrict a write on an ordinary file system any further. A confined zone is
+            // denied such a write by default, and no path in the policy can allow it for a file
+            // that PID 1 cannot reach.
             _ if !is_kernels && self.access == Access::Write => false,
             None => false,
             Some(_) if machine::is_scratch(magic) => false,
@@ -253,9 +257,10 @@ impl Object for Ipc<'_> {
     }
 }
 
-/// Records a zone as the creator of a shared file or IPC object that has no recorded creator, if
-/// the process's user owns the object. Returns whether it did. Root's objects are never claimed,
-/// because they belong to the system, which may still execute them.
+/// Lets a zone claim an IPC object, or a file in a shared directory such as `/tmp`, whose creator
+/// is unknown. If the process's user owns the object, records the zone as its creator and returns
+/// true. Root's files and objects cannot be claimed, because the system may still use or execute
+/// them.
 fn adopt(id: u64, user: u32, zone: ScId) -> bool {
     user != 0 && user == acting_user() && objects::set_creator(id, zone, user)
 }

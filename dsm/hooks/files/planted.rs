@@ -6,8 +6,8 @@
 //!
 //! A file counts as planted by a confined zone if it lies where such a zone can write, and has the
 //! extended attribute `trusted.dsi.zone` (its "mark") or is on a file system that cannot store that
-//! attribute. A zone's backup copy therefore works again once root restores it to its original
-//! place. Process context.
+//! attribute. A set-id program in a zone's backup therefore runs again once root restores it to a
+//! place where no confined zone can write. Process context.
 
 use super::check::Check;
 use super::object::MAX_DEPTH;
@@ -22,16 +22,18 @@ use crate::sys::sync::ptrmap::{self, Held};
 /// The confined zones that could have created a given file, judging by where the file is.
 #[derive(Clone, Copy)]
 pub(super) struct Exposure {
-    /// The confined zones whose rules let them write at the file's path. Empty for a file in a
-    /// shared directory such as `/tmp`, or in a container volume.
+    /// The confined zones whose rules let them write at the file's path. The set is empty for a
+    /// file in a container volume, or in a shared directory such as `/tmp`, because zones write
+    /// there without a rule.
     pub(super) writers: Writers,
-    /// The confined zone that created the file, if it is in a shared directory such as `/tmp`. For
-    /// a link in a container volume whose file system cannot record creators, the zone that owns
-    /// the volume.
+    /// The confined zone that created the file, if that is known without reading the file's
+    /// extended attribute. It is known for a file in a shared directory such as `/tmp`. For a
+    /// symbolic link in a container volume that cannot store the attribute, it is taken to be the
+    /// container's zone.
     creator: Option<ScId>,
 }
 
-/// Returns the context for checking the running process's file accesses; `None` if the policy
+/// Returns a [`Check`] for the file accesses of the running process, or `None` if the policy
 /// confines no zone's files.
 #[inline(always)]
 pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Check<'a>> {
@@ -43,9 +45,9 @@ pub(super) fn running<'a>(hook: &'static str, held: &'a Held<'a>) -> Option<Chec
 /// there are none. Does not sleep.
 #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
 pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> {
-    // If the file's path cannot be determined, for example because a zone has nested directories
-    // too deeply, treat the file as suspect. Its `trusted.dsi.zone` attribute then shows whether a
-    // zone created it.
+    // If the file's path cannot be determined, for example because its directories are nested too
+    // deeply, assume that any confined zone could have created the file. The caller then reads the
+    // creator from the file's `trusted.dsi.zone` attribute.
     let Some((writers, place)) = check
         .locate(file, &mut Room::new())
         .map(|at| check.tree().exposure(&at))
@@ -60,9 +62,9 @@ pub(super) fn exposure(check: &Check<'_>, file: Dentry<'_>) -> Option<Exposure> 
         // Ignore files in a container's root overlay, which is separate from the node's own files.
         Some(Area::Engine) if file.magic() == machine::OVERLAY => return None,
         Some(Area::Engine) if file.has_marks() => None,
-        // If a container volume cannot store the attribute that records a file's creator, attribute
-        // its links to the volume's zone. Confined zones cannot create set-id programs or device
-        // nodes in such a volume.
+        // This container volume cannot store the attribute that records a file's creator, so assume
+        // that the container's zone created every symbolic link in it. Only links matter, because
+        // confined zones cannot create set-id programs or device nodes in such a volume.
         Some(Area::Engine) if file.is_link() => Some(volume_owner(check, file, 0)?),
         Some(Area::Shared) => match objects::creator(file.inode(check.held)?.id, check.held) {
             Creator::Zone(zone) if check.tree().mode(zone) != FileMode::Open => Some(zone),
@@ -96,9 +98,9 @@ impl Exposure {
         }
     }
 
-    /// Denies the use of a link, set-id program or device node that a confined zone has created.
-    /// The denial is only logged if the zones that can write at the file's path have
-    /// `files="audit"`.
+    /// Denies the use of a symbolic link, set-id program or device node that a confined zone has
+    /// created. If the zones that could have created the file have `files="audit"`, the use is
+    /// logged but allowed.
     pub(super) fn refuse(
         self,
         check: &Check<'_>,

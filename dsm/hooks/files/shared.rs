@@ -19,12 +19,14 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::task::TaskRef;
 use kernel::prelude::*;
 
-/// The path whose file rules also govern access to System V IPC objects.
+/// System V IPC objects have no path, so the policy's file rules treat them as if they had this
+/// one.
 const IPC_PATH: &[u8] = b"/dev/shm";
 
-/// Returns the file-check context of the running process, if its zone must be recorded as the
-/// creator of new objects. Zones that the policy defines are always recorded, so that a later
-/// policy can confine them while they run. `default` is recorded only if some zone is confined.
+/// Returns a [`Check`] for the running process if its zone must be recorded as the creator of the
+/// files and IPC objects that it creates. A zone that the policy defines is recorded even while
+/// unconfined, because a later policy may confine it. `default` is recorded only if some zone is
+/// confined.
 fn creator<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
     let (zone, view) = (tasks::current(held).max(ScId::DEFAULT), files::view(held)?);
     (is_checked(zone) || view.rules.tree.confines()).then(|| Check::of(zone, view, "", held))
@@ -130,18 +132,18 @@ fn is_unknown(mount: &Mount<'_>) -> bool {
     })
 }
 
-/// When a running process is moved into `zone`, gives the zone access to the process's container or
-/// sandbox mounts. Also lets the zone claim the shared files and IPC objects that the process's
-/// user created in `default`. Sleeps.
+/// Lets a running process keep using its files when it is moved into `zone`. The zone gets access
+/// to the mounts of the process's container or sandbox. It may also take over the IPC objects, and
+/// the files in directories such as `/tmp`, that the process's user created in `default`. Sleeps.
 pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
     entering(task, zone, &ptrmap::read(|_| Sleeper::enter()))?;
     objects::release_defaults(task.user());
     Ok(())
 }
 
-/// Gives a zone access to a mount that is a container's root, comes from a container engine's
-/// storage, or is not visible to PID 1. Returns whether the mount belongs to the container or
-/// sandbox alone.
+/// Gives `zone` access to one of the task's mounts, if that mount is a container's root, comes from
+/// a container engine's storage, or is not visible to PID 1. Returns whether the mount is private
+/// to the task's container or sandbox, rather than shared with the host.
 #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
     let point = mount.point();

@@ -39,16 +39,17 @@ fn are_in(zone: ScId) -> bool {
     policy::with(|policy, _| policy.is_some_and(|policy| policy.is_container_zone(zone)))
 }
 
-/// Records in a task's state whether the policy assigns containers to the zone that the task has
-/// just entered. Any context.
+/// Records whether the zone that a task has just entered is one to which the policy assigns
+/// containers. [`manages`] uses the record to let the container runtime stop the task even after a
+/// policy change. Any context.
 pub(crate) fn entered(task: TaskRef<'_>, zone: ScId) {
     tasks::set_container(task, are_in(zone));
 }
 
-/// Whether the running process counts as the container runtime of the task `target`: the process is
-/// root in `default`, and the task's zone is, or was when the task entered it, one for containers.
-/// A runtime must be able to enter and stop a container even after a new policy has removed its
-/// zone. Any context.
+/// Whether the running process may act as the container runtime of the task `target`. The process
+/// must be root in `default`, and the policy must assign containers to the task's zone. It is
+/// enough that it did so when the task entered the zone, so that a runtime can still stop a
+/// container after a policy change. Any context.
 pub(super) fn manages((subject, zone): (ScId, ScId), target: TaskRef<'_>) -> bool {
     subject == ScId::DEFAULT
         && task::is_root()

@@ -12,11 +12,12 @@ use crate::sys::records::{self as sys, Identity};
 use crate::sys::sync::ptrmap::Held;
 use core::sync::atomic::Ordering;
 
-/// The processes whose details have already been recorded for the manager, so that each is recorded
-/// only once per reporting interval.
+/// The processes that have already been recorded for the manager's reports. The set keeps a process
+/// from being recorded more than about once a minute.
 static RECORDED: Seen<{ 1 << 11 }> = Seen::new();
 
-/// Returns the identity of the running process, and a hash of that identity and its zone.
+/// Returns the values that tell the running process from all others, such as its PID and start
+/// time, and a hash of those values and `zone`. Returns `None` if the kernel itself is acting.
 #[inline(always)]
 fn identify(zone: ScId) -> Option<(Identity, u64)> {
     let identity = sys::identity()?;
@@ -26,16 +27,15 @@ fn identify(zone: ScId) -> Option<(Identity, u64)> {
     ))
 }
 
-/// Whether the running process's details have been recorded for the manager in the current
-/// reporting interval.
+/// Whether the running process has been recorded for the manager's reports in the current recording
+/// period (about a minute).
 #[inline(always)]
 pub(in crate::hooks) fn is_recorded(zone: ScId) -> bool {
     identify(zone).is_some_and(|(_, hash)| RECORDED.get(hash, records::period()).0 == Age::Current)
 }
 
-/// Records the running process's details for the manager's reports, at most once per reporting
-/// interval. Must not be called from packet hooks, because reading the process's file paths may
-/// take locks.
+/// Records the running process's details for the manager's reports, about once a minute at most.
+/// Must not be called from packet hooks, because reading the process's file paths may take locks.
 pub(in crate::hooks) fn process(zone: ScId, held: &Held<'_>) {
     if let Some((identity, hash)) =
         identify(zone).filter(|(_, hash)| RECORDED.get(*hash, records::period()).0 != Age::Current)
@@ -56,9 +56,9 @@ fn describe(identity: Identity, scid: u64, held: &Held<'_>) -> bool {
     records::add_process(&words, held)
 }
 
-/// Records for the manager's reports that the running process uses a socket's port. Returns false
-/// outside process context, or if this use was already recorded in the current reporting interval.
-/// Any context.
+/// Records for the manager's traffic reports that the running process uses a socket's port. Returns
+/// false outside process context, or if this use was already recorded in the current recording
+/// period (about a minute). Any context.
 #[inline]
 pub(in crate::hooks) fn uses_port(
     socket: &Socket,
@@ -76,15 +76,16 @@ pub(in crate::hooks) fn uses_port(
     is_new
 }
 
-/// Whether the running process was the last one recorded as a user of this socket, within the
-/// current reporting interval.
+/// Whether the running process is the latest user of this socket that was recorded for the
+/// manager's reports, and that record is from the current recording period (about a minute).
 #[inline(always)]
 pub(in crate::hooks) fn is_user(socket: &Socket) -> bool {
     socket.recorded_user.load(Ordering::Relaxed) & !0xFFFF_0000 == user(sys::pid(), 0)
 }
 
-/// Notes the running process as the user of a socket that has no port yet. The process's details
-/// must already have been recorded for the manager by `process()`.
+/// Stores in the socket's state that the running process uses the socket, which has no port yet.
+/// The caller must ensure that [`process()`] has already recorded this process for the manager's
+/// reports.
 #[inline(always)]
 pub(in crate::hooks) fn set_user(socket: &Socket) {
     socket

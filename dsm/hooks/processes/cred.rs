@@ -44,7 +44,7 @@ pub(crate) fn prepared(new: CredRef<'_>, old: CredRef<'_>) -> Result {
     let Some(owner) = ptrmap::read(|held| maker(old, held)) else {
         return Ok(());
     };
-    // The allocation below may sleep.
+    // Keep the module from being unloaded while the allocation below sleeps.
     let _inside = ptrmap::read(|_| Sleeper::enter());
     CREDS.try_set(new.key(), owner, Context::Process)
 }

@@ -32,9 +32,9 @@ const HOOK: &str = "bprm_creds_from_file";
 const EXECUTOR: &[u8] = b"systemd-executor";
 
 /// Decides whether the process may execute a program, and stores the zone that the process will
-/// then enter. Without a policy the process keeps its zone. On an enrolled node without a policy, a
-/// binary whose extended attribute names another zone is denied, unless the caller or that zone is
-/// the management zone.
+/// then enter. Without a policy the process keeps its zone. An enrolled node without a policy also
+/// denies a binary that is assigned to another zone, unless the caller or the binary is one of
+/// DSI's own programs.
 pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     // This hook may sleep while it reads the program's extended attribute, or waits for the manager
     // to choose a container's zone.
@@ -110,9 +110,10 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
             Object::Path(program.path()),
         )?;
     }
-    // A zone change normally sets `AT_SECURE`, so that the loader ignores variables such as
-    // `LD_LIBRARY_PATH`. Keep them working if the policy selected the process whatever its program,
-    // or selected a command that systemd starts for a unit.
+    // An exec that changes zones normally sets `AT_SECURE`, so that the caller cannot inject code
+    // through variables such as `LD_LIBRARY_PATH`. That is unnecessary if the process would enter
+    // the zone with any program, or if systemd is starting a unit's command that a `<workload>`
+    // rule matches.
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
@@ -190,8 +191,9 @@ fn is_unsafe(
         // interpreter loads code named in its environment, so any user could otherwise run anything
         // in the zone.
         Some(Match::Program) if program.interpreter().is_some() && !task::is_root() => true,
-        // A sandbox does not make the zone change unsafe if systemd built it, rather than the
-        // calling process.
+        // If systemd is starting this service, systemd built any sandbox that the process is in.
+        // The process cannot have used that sandbox to tamper with the program, so the exec is
+        // safe.
         _ if launch.is_some() => false,
         _ => task::is_sandboxed() || chroots_without_sys_admin(parent) && task::is_chrooted(),
     }
@@ -212,8 +214,8 @@ fn chroots_without_sys_admin(zone: ScId) -> bool {
     })
 }
 
-/// Looks up the policy's rule for a process in the zone `parent` that executes a binary assigned to
-/// the zone `binary`. Reads the process's cgroup and user only if some rule depends on them.
+/// Decides by the policy's rules whether a process in the zone `parent` may execute a binary that
+/// is assigned to the zone `binary`, and which zone the process then enters.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 fn transition(policy: &Policy<'_>, parent: ScId, binary: ScId) -> Transition {
     let transition = if policy.meta().asks_whose() {
@@ -252,7 +254,8 @@ fn enforce_decision_on(
 /// attached since [`execute`]. An io_uring with a polling thread (SQPOLL) is closed, because its
 /// requests would run as its creator.
 pub(crate) fn executed(image: &Image<'_>) {
-    // Closing descriptors below may sleep.
+    // Keep the module from being unloaded while this hook sleeps, as it may when it closes file
+    // descriptors.
     let inside = ptrmap::read(|_| Sleeper::enter());
     let Some(task) = task::current() else {
         return;
@@ -262,8 +265,8 @@ pub(crate) fn executed(image: &Image<'_>) {
     let is_launcher = launch::current() == Some(Launch::Launcher);
     let is_command = is_launcher && (from != to || !is_executor(image));
     if is_command {
-        // A socket that survives the exec of a unit's command was passed to the service by systemd
-        // on purpose, so assign it to the zone that should own it.
+        // Update which zone owns each socket that stays open across this exec. systemd is starting
+        // a service, and leaves open only the sockets that it means to pass to that service.
         workload::pass_sockets(task, to);
     }
     if from == to {
@@ -295,7 +298,7 @@ pub(crate) fn executed(image: &Image<'_>) {
 /// Gives a new task the zone of the running process, which creates it, and tracks whether the task
 /// is part of a service that systemd is starting.
 pub(crate) fn cloned(child: TaskRef<'_>) -> Result {
-    // The allocations below may sleep.
+    // Keep the module from being unloaded while the allocations below sleep.
     let _inside = ptrmap::read(|_| Sleeper::enter());
     launch::inherit(child)?;
     tasks::inherit(child).inspect_err(|_| launch::forget(child))

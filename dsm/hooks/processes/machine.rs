@@ -6,8 +6,8 @@
 //! `security_perf_event_open()`.
 //!
 //! Any context; locks may be held, so nothing here sleeps. The kernel itself is not checked.
-//! Without a policy everything is allowed, except that an enrolled node allows only the default and
-//! management zones, which it needs to boot.
+//! Without a policy everything is allowed, except that an enrolled node allows only `default` and
+//! DSI's own programs, which the node needs to boot.
 
 use super::cred;
 use crate::engine::machine::Capability;

@@ -126,7 +126,8 @@ fn control(target: TaskRef<'_>, permission: ProcessPermission, hook: &'static st
         return Ok(());
     }
     let ends = ptrmap::read(|held| (tasks::current(held), scid(target, held)));
-    // A process usually changes itself, and no check is needed within one zone.
+    // Skip the check if both processes are in the same zone. This is the common case, because a
+    // process usually changes its own settings.
     if ends.0 == ends.1 {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Decides which programs may run in the management zone, and in zones that require signed or
-//! pinned programs (docs/integrations/programs.md).
+//! Decides which programs may run in the zone of DSI's own programs, and in zones that require
+//! signed or pinned programs (docs/integrations/programs.md).
 //!
 //! IMA measures a program, and the kernel's PKCS #7 code verifies the signature. Process context;
 //! sleeps.
@@ -22,8 +22,9 @@ use kernel::prelude::*;
 /// operators.
 const DIRECTORIES: [&str; 2] = ["/usr/lib/dsi/signatures", "/etc/dsi/signatures"];
 
-/// The prefixes of the text that a program signature covers. Zone programs and management programs
-/// have different prefixes, so that a program signed for a zone is never accepted as the manager.
+/// A program's signature covers one of these prefixes, followed by the program's digest. DSI's own
+/// programs use a separate prefix, so that a program signed for a zone is never accepted as the
+/// manager.
 const ZONE: &str = "dsi-program";
 const MANAGEMENT: &str = "dsi-management";
 
@@ -90,17 +91,17 @@ pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
     check(zone, || measure::of_image(image))
 }
 
-/// Whether a process of the management zone stays in that zone when it executes this file. If the
-/// module has a program signing key configured, the file must be signed as a management program.
+/// Whether a process may run in the zone of DSI's own programs after it executes this file. If a
+/// program signing key is configured, the file must be signed as one of those programs.
 pub(super) fn keeps_management(image: &Image<'_>) -> bool {
     params::program_signer().is_none()
         || measure::of_image(image).is_ok_and(|digest| is_signed(MANAGEMENT, &digest))
 }
 
-/// Decides whether a running process may be moved into a zone that restricts its programs. With
-/// `adopt`, the process keeps running its current program, so that program is verified now;
-/// otherwise its next exec is verified. If a program signing key is configured, entering the
-/// management zone always needs a signed program.
+/// Decides whether a running process may be moved into `zone`, which may require signed or pinned
+/// programs. With `adopt`, the process's current program is verified now; otherwise only its next
+/// exec is verified. If a program signing key is configured, entering the zone of DSI's own
+/// programs always needs a signed program.
 pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(), Refusal> {
     if zone == ScId::MANAGEMENT && params::program_signer().is_some() {
         let digest = measure::of_task(task).map_err(|error| Refusal::Unmeasured {
@@ -121,8 +122,8 @@ pub(crate) fn may_move(task: TaskRef<'_>, zone: ScId, adopt: bool) -> Result<(),
 }
 
 /// Whether the running process, which is already known to be privileged, may change the module's
-/// policy, keys and configuration. If a program signing key is configured, only the management zone
-/// may.
+/// policy, keys and configuration. If a program signing key is configured, only a process in the
+/// zone of DSI's own programs may.
 pub(crate) fn may_manage() -> bool {
     params::program_signer().is_none() || ptrmap::read(tasks::current) == ScId::MANAGEMENT
 }

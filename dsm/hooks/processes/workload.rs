@@ -16,20 +16,20 @@ use crate::sys::sync::ptrmap;
 use crate::sys::task::{self, Program, TaskRef, NAME_MAX};
 use kernel::prelude::*;
 
-/// The attributes by which a workload selector matched a process.
+/// How the policy's rule for a workload matched a process: by where and as whom the process runs,
+/// by the program that it executes, or by both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
-    /// The process was selected by its container, unit, cgroup or user. It enters the zone
-    /// whichever program it executes, so a caller gains nothing by tampering with the program.
+    /// The rule matched the process's container, unit, cgroup or user, and names no program. The
+    /// process enters the rule's zone whichever program it executes.
     Process,
-    /// The process was selected both by its unit, cgroup or user and by the program that it
+    /// The rule matched both the process's unit, cgroup or user and the program that the process
     /// executes.
     ProcessAndProgram,
-    /// The process was selected only by the program that it executes, whatever its unit, cgroup or
-    /// user.
+    /// The rule names only a program, and the process is executing that program.
     Program,
-    /// The program has the file name that a `<workload>` rule lists, but the rule's path cannot be
-    /// resolved, so it is unknown whether the two are the same file.
+    /// The program has the same file name as the rule's program, but the rule's path cannot be
+    /// resolved. The two may be different files, so the exec is denied as unsafe.
     Unresolved,
 }
 
@@ -116,8 +116,9 @@ pub(crate) fn holds_mptcp(task: TaskRef<'_>) -> bool {
     any
 }
 
-/// Gives each of a process's sockets, except connections, to the zone that `zone_of` returns for
-/// the socket and its current owner.
+/// Changes which zones own a process's sockets. `zone_of` receives a socket and its current owner,
+/// and returns the new owner, or `None` for no change. Some sockets, such as connections, always
+/// keep their owner.
 fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScId>) -> Result {
     let (mut any, mut result) = (false, Ok(()));
     revoke::for_each_socket(task, Holders::Any, |sock| {
@@ -136,9 +137,10 @@ fn reassign(task: TaskRef<'_>, zone_of: impl Fn(SockRef<'_>, ScId) -> Option<ScI
     result
 }
 
-/// Moves a running process's sockets from the default zone to the process's new zone. A nonzero
-/// `port` means that the process is a proxy for a server on that port: rules then treat the
-/// process's server sockets as if they were bound to `port`.
+/// After a running process has been moved to `zone`, makes `zone` the owner of the process's
+/// sockets that `default` owns, except connections. If the process is a proxy, `port` is the port
+/// of the server behind it, and rules treat the proxy's server sockets as bound to that port.
+/// Otherwise `port` is 0.
 pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result {
     let adopted = reassign(task, |_, owner| (owner == ScId::DEFAULT).then_some(zone));
     if port != 0 {
@@ -159,22 +161,22 @@ pub(crate) fn adopt_sockets(task: TaskRef<'_>, zone: ScId, port: u16) -> Result 
 /// chose.
 pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     let passed = match zone != ScId::DEFAULT && are_selected() {
-        // Give the service's zone only the sockets that `default` owns or that systemd created. The
-        // unit's file descriptor store may also hold other zones' sockets, which must keep their
-        // owners.
+        // Make the service's zone the owner of a passed socket only if `default` owns the socket or
+        // systemd created it. systemd may also pass other zones' sockets from the unit's file
+        // descriptor store, and those must keep their owners.
         true => reassign(task, |sock, owner| {
             (owner == ScId::DEFAULT || unit_socket_zone(sock).is_some()).then_some(zone)
         }),
         false => reassign(task, |sock, _| {
             let unit = unit_socket_zone(sock)?;
             Some(match sock.is_mediated().then(|| labelled_service(sock)) {
-                // The policy assigns the socket's port to a zone that the service was expected to
-                // enter, but the service runs in a different zone. Give the socket back to
-                // `default`.
+                // This socket was given to the zone that the policy assigns to its port, on the
+                // assumption that its service would run in that zone. The service runs in another
+                // zone, so give the socket back to `default`.
                 Some(Some(expected)) if expected == unit && expected != zone => ScId::DEFAULT,
-                // Give the socket to the service's zone if that zone may not receive on sockets of
-                // `default`. The service, which entered the zone through its executable's extended
-                // attribute, could otherwise not use the socket that systemd passed to it.
+                // systemd is passing a socket of `default` to a service whose zone may not receive
+                // on such sockets. Make the service's zone the owner, so that the service can use
+                // the socket.
                 Some(None)
                     if unit == ScId::DEFAULT
                         && port_label(sock).is_none()
@@ -194,15 +196,16 @@ pub(super) fn pass_sockets(task: TaskRef<'_>, zone: ScId) {
     }
 }
 
-/// Returns the ScID that the policy assigns to a TCP or UDP socket's local port, if it assigns one.
+/// Returns the zone that the policy assigns to a TCP or UDP socket's local port, if any. Rules then
+/// match the socket by that zone instead of by its owner.
 fn port_label(sock: SockRef<'_>) -> Option<ScId> {
     let protocol = if sock.is_stream() { TCP } else { UDP };
     policy::with(|policy, _| Some(policy?.socket_label(protocol, sock.port())?.0))
 }
 
-/// Returns the zone that the policy assigns to a socket's port, if the port's server is expected to
-/// run in that zone. That is assumed if a process of `default` may enter the zone at exec, and may
-/// not receive on the port without doing so.
+/// Predicts the zone in which a socket's service will run, from the zone that the policy assigns to
+/// the socket's port. Returns that zone if a process of `default` may enter it at exec, and must
+/// enter it to receive on the port.
 fn labelled_service(sock: SockRef<'_>) -> Option<ScId> {
     let is_entered = |zone| {
         policy::with(|policy, _| {

@@ -3,7 +3,7 @@
 //! Checks system calls on TCP and UDP sockets. Corresponds to `security_socket_*()`.
 //!
 //! Process context; may sleep; no lock is held. Without a policy every call is allowed, except that
-//! an enrolled node allows only the management zone's.
+//! an enrolled node allows only the calls of DSI's own programs.
 
 use super::{lifecycle, room};
 use crate::engine::flow::tcp::Role;
@@ -24,8 +24,9 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::{hosts, transit};
 use core::sync::atomic::{fence, Ordering};
 
-/// Decides whether the zone `subject` has a permission on a socket with the ScID `target`, and logs
-/// a denial. A grant that needs no logging is cached for all sockets with that ScID.
+/// Decides whether the zone `subject` has a permission on a socket of the zone `target`, and logs a
+/// denial. If the operation is allowed and need not be logged, the result is cached for all sockets
+/// of `target`.
 #[inline(never)]
 pub(super) fn check_permission(
     generation: u64,
@@ -48,8 +49,8 @@ pub(super) fn check_permission(
     )
 }
 
-/// Whether the global cache of decisions shows that the zone `subject` has this permission on
-/// sockets with the ScID `target`.
+/// Whether the node's cache of decisions shows that the zone `subject` has this permission on
+/// sockets of the zone `target`. `false` means that the policy must be consulted.
 #[inline(always)]
 pub(super) fn is_granted(
     generation: u64,
@@ -80,7 +81,8 @@ enum Grant {
     /// The call needs no check: there is no policy, or the socket is the kernel's, as when a
     /// process reads a file on NFS.
     Unchecked,
-    /// This one call is allowed, and the result must not be cached.
+    /// The call is allowed as an exception, as when systemd uses a zone's socket. The result must
+    /// not be cached, because the exception may not apply to the next call.
     Once,
 }
 
@@ -111,9 +113,9 @@ impl Call<'_> {
         }
     }
 
-    /// Checks the calling zone's permission on the socket. The policy may assign the socket an ScID
-    /// by its local `port`. `is_known` means that the permission is already cached in the socket's
-    /// state.
+    /// Checks whether the calling zone has a permission on the socket. If the policy assigns a zone
+    /// to the local `port`, the socket counts as that zone's instead of its owner's. The caller
+    /// sets `is_known` if the permission is already cached in the socket's state.
     #[inline(always)]
     fn check(
         &self,
@@ -165,9 +167,9 @@ impl Call<'_> {
                 .map(|()| Grant::Once);
         }
         if self.subject != ScId::DEFAULT && sock.is_kernels() {
-            // Allow the use of a kernel socket, such as an NFS mount's. If the socket was created
-            // before the module was loaded, it has no recorded owner and would be mistaken for the
-            // default zone's.
+            // Allow any zone to use a kernel socket, such as an NFS mount's. Ask the socket itself
+            // whether it is the kernel's, because the module has recorded no owner for sockets that
+            // were created before it was loaded.
             return Ok(Grant::Unchecked);
         }
         // systemd may use a socket that it holds for a zone's service, for example to accept a
@@ -294,9 +296,9 @@ impl Call<'_> {
         })
     }
 
-    /// Caches the calling zone's permission for the operation `what` in the socket's state. Returns
-    /// true if the module has aborted the TCP connection as no longer allowed, so that nothing more
-    /// may be read.
+    /// Caches in the socket's state that the calling zone may send, receive or accept (`what`), if
+    /// `grant` permits caching. Returns true if the module has aborted the socket's TCP connection,
+    /// in which case nothing more may be read from it.
     #[inline(always)]
     fn allow(&self, what: Use, grant: Grant) -> bool {
         // Do not record the calling zone as a user of a kernel socket, such as an NFS mount's. A
@@ -400,8 +402,8 @@ fn with_call<R>(
     mut adopts: bool,
     f: impl Fn(&Call<'_>) -> R,
 ) -> R {
-    // The loop runs at most twice. The second pass follows the attempt to create a socket's missing
-    // state.
+    // If the socket has no state and `adopts` is set, create the state outside the RCU section and
+    // try once more.
     loop {
         // Read the cache generation counter before anything that the decision depends on, so that a
         // concurrent policy change invalidates whatever this call caches.

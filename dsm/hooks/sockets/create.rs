@@ -44,9 +44,9 @@ pub(crate) fn create(family: i32, kind: i32, protocol: i32, kern: bool) -> Verdi
     }
 }
 
-/// Returns the running process's zone and the current cache generation, if that zone needs a
-/// permission to use sockets whose traffic cannot be labelled. Returns `None` if no check is
-/// needed.
+/// Returns the running process's zone, if that zone needs a permission to use sockets whose traffic
+/// cannot be labelled, such as raw sockets. Also returns the current value of the counter that
+/// invalidates cached decisions.
 fn restricted() -> Option<(ScId, u64)> {
     let (generation, subject) = (state::generation(), ptrmap::read(tasks::current));
     (subject.0 > ScId::DEFAULT.0 && !allows_all(generation)).then_some((subject, generation))
@@ -93,11 +93,11 @@ pub(crate) fn sends_other(sock: SockRef<'_>) {
     });
 }
 
-/// Decides whether the process may read the packet data quoted in the ICMP errors on a socket's
-/// error queue. The sender of an error can choose that data, so reading it needs the permission
-/// `create_unmediated`. `Ok(false)` means that the error is returned without the data. If the call
-/// reads several errors (`more`), the data cannot be removed, so a call without the permission is
-/// denied.
+/// Decides whether the process may read the packet data that is quoted in the ICMP errors on a
+/// socket's error queue. An error's sender can put any data there, so this needs
+/// `create_unmediated`, the permission for raw sockets. `Ok(false)` means that the error must be
+/// returned without the data. That is not possible if the call reads several errors (`more`), so
+/// such a call is denied instead.
 pub(crate) fn may_read_quotes(more: bool) -> Result<bool, Refused> {
     match restricted() {
         None => Ok(true),

@@ -42,7 +42,8 @@ pub(crate) fn may_accept(sock: SockRef<'_>, task: TaskRef<'_>, port: u16, held: 
     })
 }
 
-/// Whether cached permissions let a task connect its own closed, unbound socket to a node.
+/// Whether cached permissions let a task connect a socket to an address of a cluster node. The
+/// socket must be unconnected and unbound, and the task's zone must have created it.
 #[inline(always)]
 pub(crate) fn may_connect(
     sock: SockRef<'_>,
@@ -135,9 +136,9 @@ fn may_send_further(
     true
 }
 
-/// Whether cached permissions let a zone send a datagram to an address on a cluster node, when no
-/// verdict is cached for that destination yet. If so, starts tracking the exchange with the
-/// destination and caches the verdict.
+/// The fast path for sending a datagram to a cluster node when the socket has no cached verdict for
+/// that destination. Returns whether the zone's cached permissions allow the send. If so, records
+/// the destination in the socket's state and caches the verdict there.
 #[inline(never)]
 fn may_send_first(
     udp: &Udp,
@@ -148,8 +149,8 @@ fn may_send_first(
     held: &Held<'_>,
 ) -> bool {
     let generation = state::generation();
-    // Without a policy no permissions are cached, so the function returns false and does not track
-    // the destination.
+    // Continue only if the zone's permission to send is cached. Nothing is cached on a node without
+    // a policy, so such a node never tracks destinations here.
     let permissions = Service::of_calls(generation, subject, subject).permissions();
     if permissions & SocketPermission::Send.bit() == 0
         || !contexts::is_user(udp)
@@ -169,8 +170,9 @@ fn may_send_first(
             return false;
         }
         udp.allow(subject, Use::Send, generation, port);
-        // Cache the permission to receive as well. The full check of a receive call would also
-        // record which process uses the port, but sending this datagram already records that.
+        // Also cache the permission to receive, so that reading the reply skips the full check.
+        // That check would record for the manager which process uses the port, but sending this
+        // datagram already does so.
         if permissions & SocketPermission::Receive.bit() != 0 {
             udp.allow(subject, Use::Receive, generation, port);
         }

@@ -15,8 +15,8 @@ use crate::sys::sync::ptrmap::{self, Context};
 use core::net::IpAddr;
 use kernel::prelude::*;
 
-/// Records the owner of a new socket: the running zone, or the kernel if `kern` is set.
-/// `is_mediated` means TCP or UDP. Sleeps.
+/// Records which zone owns a new socket: the running process's zone, or the kernel if `kern` is
+/// set. `is_mediated` is true for a TCP or UDP socket. Sleeps.
 pub(crate) fn created(sock: SockRef<'_>, is_mediated: bool, kern: bool) -> Result {
     let (_inside, owner) = ptrmap::read(|held| {
         (
@@ -39,8 +39,8 @@ pub(crate) fn created(sock: SockRef<'_>, is_mediated: bool, kern: bool) -> Resul
 #[cold]
 pub(super) fn adopt(sock: SockRef<'_>) {
     let _inside = ptrmap::read(|_| Sleeper::enter());
-    // If memory is short, the socket gets no state. A socket without state is also treated as the
-    // default zone's.
+    // Ignore an allocation failure. A socket for which the module has no state is treated as owned
+    // by `default`, which is the owner that would be recorded here.
     if !sock.is_lost() && sockets::insert(sock, ScId::DEFAULT, Context::Process).is_ok() {
         counters::add(Event::Adopted);
     }
@@ -115,9 +115,9 @@ pub(crate) fn accepted(
     });
 }
 
-/// Makes the zone that owns the MPTCP socket `whole` the owner of its kernel-created subflow
-/// `part`. The subflow is treated as a client until it is seen to listen. `reserve` reserves header
-/// space for labels. Sleeps.
+/// Sets up `part`, a subflow that the kernel has created for the MPTCP socket `whole`. The subflow
+/// gets the same owning zone as `whole`, and counts as a client unless it later listens. `reserve`
+/// is called if the subflow's packets need header space for labels. Sleeps.
 pub(crate) fn adopt_part(
     whole: SockRef<'_>,
     part: SockRef<'_>,
@@ -131,8 +131,8 @@ pub(crate) fn adopt_part(
     });
     let owner = owner.ok_or(ENOMEM)?;
     if !is_known {
-        // Create the subflow's missing state. The module registers its hooks one at a time, so the
-        // socket creation hook may not have been active when the subflow was created.
+        // Create the module's state for this MPTCP subflow. The state can be missing if the subflow
+        // was created while the module was loading, before the socket creation hook was registered.
         let _inside = ptrmap::read(|_| Sleeper::enter());
         sockets::insert(part, owner, Context::Process)?;
     }

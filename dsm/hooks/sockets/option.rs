@@ -65,8 +65,8 @@ pub(crate) fn set_bare(level: i32, name: i32) -> Verdict {
     }
 }
 
-/// Whether the process runs in a zone that the policy defines, rather than in `default`, the
-/// management zone or the kernel.
+/// Whether the process runs in a zone that the policy defines. This is false for `default`, for
+/// DSI's own programs and for the kernel.
 fn is_of_zone() -> bool {
     ptrmap::read(tasks::current).0 > ScId::DEFAULT.0
 }

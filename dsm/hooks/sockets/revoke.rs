@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Revocation: aborts the TCP connections and discards the queued datagrams that are no longer
-//! allowed. Revocation runs when a rule expires, and as part of each command that may forbid
-//! traffic. The packet hooks already deny new packets; revocation also wakes blocked readers, and
-//! removes data that arrived earlier but is still unread.
+//! allowed. Revocation runs when a rule expires, and after each change that may forbid traffic,
+//! such as loading a policy. The packet hooks already deny new packets; revocation also wakes
+//! blocked readers, and removes data that arrived earlier but is still unread.
 //!
 //! Process context; no lock is held; sleeps. Permissive mode aborts no connection.
 
@@ -32,8 +32,8 @@ pub(crate) fn revoke_forbidden() {
     let mut sweep = Sweep::begin();
     let mut withdrawn: u64 = 0;
     let mut any_ended = false;
-    // Let only one command scan the sockets at a time. A connection that is already flagged as
-    // aborted has then been fully handled by an earlier scan.
+    // Allow only one scan of the sockets at a time. This scan can then skip a connection that is
+    // flagged as aborted, because the scan that flagged it has finished.
     let one = lock::SWEEP.lock();
     // Wait for an RCU grace period, so that packet hooks still using the old policy have queued
     // their packets and recorded each connection's peer before the sockets are scanned.
@@ -59,8 +59,9 @@ pub(crate) fn revoke_forbidden() {
     }
 }
 
-/// Runs once a second. Aborts the connections and discards the datagrams that an expired rule
-/// allowed, and drops the state that UDP sockets keep for idle peers.
+/// Runs once a second. If a time-limited rule has just expired, aborts the connections and discards
+/// the queued datagrams that are no longer allowed. Also frees the state that UDP sockets keep for
+/// idle peers.
 pub(crate) fn each_second() {
     if policy::with(|policy, _| policy.is_none()) {
         return;
@@ -71,8 +72,9 @@ pub(crate) fn each_second() {
     let now = clock::tick();
     udp::age(now);
     if now % 60 == 0 {
-        // Invalidate all cached decisions once a minute. Each active UDP exchange then goes through
-        // the full check once, which updates its time of last use and keeps it from expiring.
+        // Invalidate all cached decisions once a minute, so that active UDP flows do not expire as
+        // idle. A flow's time of last use is updated by the full check, which a cached decision
+        // skips.
         state::changed();
         workload::assign_unit_sockets();
     }
@@ -126,7 +128,9 @@ fn abort_if_forbidden(sweep: &mut Sweep, sock: HeldSock, user: Option<ScId>) -> 
 /// their number.
 fn finish(sweep: Sweep, any_ended: bool) {
     if any_ended {
-        // Wait until every receive call that raced with an abort has cleared its cached permission.
+        // Wait for an RCU grace period. A concurrent receive call may have cached its permission on
+        // a connection that was just aborted, and clears that permission before the grace period
+        // ends.
         ptrmap::wait_for_readers();
     }
     let ended = sweep.end();
@@ -167,10 +171,11 @@ fn may_continue(
         (Some(peer), _) if sender::check_peer_address(state, at.remote, peer, held).is_none() => {
             peer
         }
-        // The peer's node has been removed from the cluster, or has changed its address.
+        // Deny the connection, because the peer's node has been removed from the cluster or has
+        // changed its address.
         (Some(_), _) => return refuse(policy, Reason::UnknownNode).permit,
-        // If the connection's local address is not one of the node's registered addresses, as
-        // behind NAT, the peer sends no labels and counts as `outside`.
+        // Treat the peer as `outside` if the connection's local address is not in the table of node
+        // addresses, as behind NAT. The peer sends no labels to such an address.
         (None, Some(_)) if nodes::is_unmapped(at.local, held) => Peer::OUTSIDE,
         // Keep a connection whose peer node has sent no label yet. The receive hook will check the
         // peer's next packet.
@@ -204,8 +209,9 @@ fn may_continue(
     };
     let (decision, pattern) = host.decide(policy, held, &|policy| ask(Some(policy)));
     if pattern != HostId::NONE {
-        // Save the host-name pattern that allows the connection, for later checks. The connection
-        // may have none saved yet, if an address rule allowed it until now.
+        // Remember which of the policy's host-name patterns allows this connection, so that later
+        // checks can use it. None may be remembered yet, if a rule for the peer's address allowed
+        // the connection until now.
         tcp.connection.set_host(state, pattern);
     }
     decision.permit

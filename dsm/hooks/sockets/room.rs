@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Reserves header space for a label in a socket's packets when they may be too large to have a
-//! label inserted later, and releases the space when it must not or need not be kept. Process
-//! context; sleeps.
+//! Reserves space for a label in the headers of a socket's packets. A full-sized packet would
+//! otherwise exceed the MTU when the label is added. Also releases the space, for example when a
+//! TCP connection stops labelling its segments after the handshake. Process context; sleeps.
 
 use crate::state::sockets::{self, Socket};
 use crate::state::{self, nodes, policy};
@@ -11,7 +11,7 @@ use crate::sys::sync::ptrmap::{self, Held};
 use core::net::IpAddr;
 
 /// Whether packets to this address get labels: the address belongs to a cluster node, and the local
-/// node has an SnID.
+/// node has been given its node ID.
 pub(super) fn is_labelling(address: IpAddr, held: &Held<'_>) -> bool {
     !nodes::own().is_none() && nodes::get(address, held).is_some()
 }

@@ -5,8 +5,8 @@
 //! `security_file_receive()`, and `security_sock_rcv_skb()` for netlink.
 //!
 //! Runs in the sender's process context, partly under spinlocks, so nothing here sleeps. Without a
-//! policy everything is allowed, except that an enrolled node allows only the management zone and
-//! traffic within a zone.
+//! policy everything is allowed, except that an enrolled node allows only traffic within a zone and
+//! the traffic of DSI's own programs.
 
 use super::identity;
 use crate::engine::{Decision, ProcessPermission, ScId};
@@ -172,8 +172,9 @@ pub(crate) fn check_send_on_connection(
         if theirs != ours {
             check_either_direction([(own, ours), (peer, theirs)], hook)?;
         }
-        // Cache the permission until the cached decisions are next invalidated, as by a policy
-        // change. A connected socket's peer and the owners of both ends never change.
+        // Cache the permission to send on this socket. Only an event that invalidates all cached
+        // decisions, such as a policy change, can withdraw it, because a connection's two ends and
+        // their owners never change.
         ptrmap::read(|held| {
             sockets::other(own.key(), held)
                 .map(|own| own.allowed.store(generation, Ordering::Relaxed))
@@ -197,8 +198,8 @@ fn check_either_direction([own, peer]: [(SockRef<'_>, ScId); 2], hook: &'static 
         return Ok(());
     }
     let back = check(peer, own);
-    // Choose which end the audit log shows as the server. If connecting in either direction gets
-    // the same decision, prefer the end that is bound to a name.
+    // The module does not know which end of the connection is the server, but the audit log must
+    // name one. If both directions get the same decision, choose the end that is bound to a name.
     let is_server = forth.name.as_bytes().is_empty() && !back.name.as_bytes().is_empty();
     let (first, second) = if is_server {
         (back, forth)
@@ -241,8 +242,9 @@ pub(crate) fn message(to: SockRef<'_>) -> Verdict {
     check_owner(owner, ProcessPermission::UnixSend, "socket_sock_rcv_skb")
 }
 
-/// Decides whether the process may receive a socket from another process, or take one from it. PID
-/// 1 may hold the sockets of socket units, and any socket if the policy has workloads.
+/// Decides whether the process may receive a socket from another process, or take one from it.
+/// systemd (PID 1) holds sockets for its services, so it may always receive the TCP or UDP socket
+/// on which a socket unit listens. If the policy has `<workload>` rules, it may receive any socket.
 pub(crate) fn receive_socket(sock: SockRef<'_>) -> Verdict {
     if task::is_init() && (workload::assign_unit_socket(sock) || workload::are_selected()) {
         return Ok(());
