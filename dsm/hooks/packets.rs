@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checks and labels of packets that arrive, leave or pass through the node.
+//! Checks and labels the packets that arrive at, leave or pass through this node.
 //!
 //! docs/internals/packet-path.md follows a SYN and a datagram through these modules.
 

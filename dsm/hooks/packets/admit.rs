@@ -28,7 +28,8 @@ use crate::sys::sync::ptrmap::Held;
 /// The hook name in the audit events of incoming packets.
 pub(super) const HOOK: &str = "socket_sock_rcv_skb";
 
-/// Parses the headers and the label of a packet. `None` unless the label is its only IP option.
+/// Parses the headers and the label of a packet. Returns `None` if the packet has no label, or has
+/// other IP options too.
 #[inline(always)]
 fn parse_labelled<const IPV4: bool>(bytes: &[u8], protocol: u8) -> Option<(Headers<'_>, Seal)> {
     let (ip, transport) = bytes.split_at_checked(if IPV4 { 40 } else { 64 })?;

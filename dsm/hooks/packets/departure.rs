@@ -52,9 +52,9 @@ pub(super) struct Leaving<'a, 'hook> {
 }
 
 impl Leaving<'_, '_> {
-    /// Returns the source port that policy rules match, if it differs from the port in the packet's
-    /// header. The two differ if IPVS has rewritten the header, or if the socket is a proxy for
-    /// another port. Returns 0 if they are equal.
+    /// Returns the sender's real port, which policy rules match, or 0 if the packet's header
+    /// already shows it. The real port is the one before the IPVS load balancer rewrote the header
+    /// or, for a proxy's socket, the port of the server behind the proxy.
     #[inline(always)]
     fn hidden_port(&self, sock: SockRef<'_>, socket: Option<&Socket>) -> u16 {
         let shown = self.packet.source().1;
@@ -114,14 +114,15 @@ pub(super) fn check_outgoing(
         (Some(tcp), _, TCP) => check_segment(tcp, leaving, port, generation, held),
         (_, Some(udp), UDP) => check_datagram(udp, packet, port, generation, held),
         (_, None, UDP) if is_udp => label_untracked_datagram(packet, (owner, port), held),
-        // Label any other packet, such as a tunnel's outer packet, with the zone that owns the
-        // sending socket. For a tunnel, that is the socket that sent the inner packet.
+        // Label all remaining packets with the zone that owns `sock`. An example is a tunnel's UDP
+        // packet that wraps a TCP segment, where `sock` is the segment's socket.
         _ => label_stateless(packet, (owner, port), held),
     }
 }
 
-/// Chooses the label for a socket whose packets are normally unlabelled, such as the manager's.
-/// Only a probe gets a label: the manager sends probes to test whether labels reach another node.
+/// Decides whether a packet from a normally unlabelled socket, such as the manager's, gets a label.
+/// It gets one only if it is a probe, which the manager sends to test whether the network delivers
+/// labels to another node.
 #[inline(always)]
 fn label_if_probe(leaving: &Leaving<'_, '_>, owner: ScId, held: &Held<'_>) -> Departure {
     if owner == ScId::MANAGEMENT && leaving.out.mark() == network::MARK_PROBE {
@@ -214,9 +215,9 @@ fn choose_labelling(
     is_listener_syn_ack: bool,
 ) -> (State, Labelling) {
     let (packet, out) = (leaving.packet, leaving.out);
-    // After a retransmission timeout, label the segment again. If the label would make the segment
-    // too large for one packet, do so only after every second timeout, because the network may drop
-    // IP fragments.
+    // After a retransmission timeout, label segments again, because the receiver may have lost its
+    // record of the connection. If the label would force IP fragmentation, add it only after every
+    // second timeout, because the network may drop fragments.
     let needs_label_again =
         || out.timeouts() != 0 && (out.timeouts() % 2 == 0 || out.fits_with_label());
     let peer_start = || {
@@ -256,8 +257,8 @@ fn check_outside_segment(
     if !is_due {
         return Departure::Bare;
     }
-    // Start with the host-name pattern that last allowed this connection. Sending a SYN clears the
-    // stored pattern, so a reused socket does not inherit one from its previous connection.
+    // Try first the host-name pattern, such as `*.example.com`, that last allowed this connection.
+    // It cannot come from the socket's previous connection, because sending a SYN clears it.
     let mut pattern = tcp.connection.host();
     let departure = check_egress(tcp, None, packet, (scid, &mut pattern), held);
     if pattern != HostId::NONE {
@@ -276,8 +277,8 @@ fn check_datagram(
     generation: u64,
     held: &Held<'_>,
 ) -> Departure {
-    // After destination NAT, the socket has no per-peer entry for the packet's new destination. For
-    // IPv4, cache the label in the entry of the socket's first peer instead.
+    // Find the socket's cache entry for this destination. If there is none, as after destination
+    // NAT, an IPv4 datagram uses `udp.first`, the entry that every UDP socket has.
     let cache = udp::find(udp, packet.destination(), held)
         .or(packet.is_ipv4().then_some(&udp.first))
         .filter(|_| !udp.is_lent());
@@ -323,9 +324,9 @@ fn check_datagram(
     }
 }
 
-/// Returns the zone that sends a datagram: the socket's owner, or another zone that may use the
-/// socket. Returns `Break` with a final verdict if the sender is the management zone, whose
-/// datagrams leave unlabelled, or if the datagram is dropped because its sender is unknown.
+/// Returns `Continue` with the zone that sends a datagram: the socket's owner, or another zone that
+/// shares the socket. Returns `Break` with a final verdict in two cases: a datagram from one of
+/// DSI's own programs leaves unlabelled, and one from an unknown sender is dropped.
 #[inline(always)]
 fn sending_zone(
     udp: &Udp,
@@ -352,7 +353,7 @@ fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>)
     !matches!(departure, Departure::Refuse)
 }
 
-/// Whether a zone may still send through a UDP socket that another zone owns.
+/// Whether the policy lets the zone `scid` send through a UDP socket that another zone owns.
 #[cold]
 fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
@@ -369,12 +370,12 @@ fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Hel
 }
 
 /// Checks a datagram or a TCP segment to a host outside the cluster against the policy, and adds it
-/// to the flow statistics.
-///
-/// Checking only the system call would miss some packets. With NAT, only the packet shows the real
-/// destination. The kernel may check only the first datagram of a `sendmmsg` call, and a corked
-/// datagram can leave after its call has returned. For TCP, `pattern` holds the host-name pattern
+/// to the flow statistics. For TCP, `pattern` holds the host-name pattern, such as `*.example.com`,
 /// that last allowed the connection, and is updated.
+///
+/// System calls are checked too, but that alone would miss some packets. For example, the kernel
+/// may check only the first datagram of a `sendmmsg` call, and a corked datagram can leave after
+/// its call has returned.
 #[inline(never)]
 fn check_egress(
     socket: &Socket,
@@ -424,9 +425,9 @@ fn check_egress(
     Departure::Refuse
 }
 
-/// Evaluates the policy for traffic to a host outside the cluster. If a rule for a host name allows
-/// the traffic, sets `pattern` to the matching name pattern. For UDP, also stores that pattern in
-/// the socket; for TCP, the caller must store it.
+/// Evaluates the policy for traffic to a host outside the cluster. If a host-name pattern such as
+/// `*.example.com` allows the traffic, sets `pattern` to it. The pattern is needed again after the
+/// DNS record expires, so it is saved in a UDP socket. For TCP, the caller must save it.
 #[inline(always)]
 fn evaluate_egress(
     udp: Option<&Udp>,
@@ -447,9 +448,9 @@ fn evaluate_egress(
 /// Whether the LOCAL_OUT hook must enforce and log the decision on a packet to a host outside the
 /// cluster. Normally the hook of the `connect` or `sendmsg` system call has already done both.
 ///
-/// On a node with NAT, LOCAL_OUT takes over for SYNs and unicast datagrams, because the system call
-/// does not know the final destination. On every node, LOCAL_OUT also drops denied datagrams,
-/// because some datagrams leave without a check of their own in a system call.
+/// There are two exceptions. On a node with NAT, the system call does not know the final
+/// destination, so LOCAL_OUT handles SYNs and unicast datagrams. On every node, LOCAL_OUT drops
+/// denied datagrams, because the kernel may check only the first datagram of a `sendmmsg` call.
 #[inline(always)]
 fn is_enforced_here(
     decision: Decision,
@@ -475,13 +476,13 @@ pub(super) fn has_forbidden_headers(packet: &Packet<'_>) -> bool {
     has_forbidden_headers
 }
 
-/// Whether a socket's packets leave without labels. This is true for sockets of the zones that are
-/// exempt from the policy, such as the management zone, and for the kernel's own UDP sockets.
+/// Whether a socket's packets leave without labels. This is true for sockets to which the policy
+/// does not apply, such as those of DSI's own programs, and for the kernel's UDP sockets.
 #[inline(always)]
 pub(super) fn is_unlabelled(sock: SockRef<'_>, socket: Option<&Socket>, protocol: u8) -> bool {
-    // The kernel's UDP sockets mostly belong to tunnels, whose inner packets already carry labels.
-    // Such a socket may predate the module and have no module state, so then read the socket's own
-    // kernel flag.
+    // The kernel's UDP sockets need no labels: most belong to tunnels, whose inner packets are
+    // already labelled. The module has no state for a socket that was created before it was loaded,
+    // so in that case check the flag with which Linux marks its own sockets.
     sockets::owner_of(socket).is_exempt()
         || protocol == UDP && socket.map_or_else(|| sock.is_kernels(), Socket::is_kernel)
 }

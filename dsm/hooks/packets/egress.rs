@@ -14,10 +14,11 @@ use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
 
-/// The kind of traffic that a zone sends to an outside host. It selects the permission to check.
+/// The kind of traffic that a zone sends to an outside host, such as a TCP connection or a
+/// multicast datagram. The policy has a separate check for each kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::hooks) enum FlowKind {
-    /// A TCP connection.
+    /// The zone opens or uses a TCP connection.
     Connection,
     /// A datagram that is not a reply.
     Datagram,
@@ -28,7 +29,9 @@ pub(in crate::hooks) enum FlowKind {
 }
 
 impl FlowKind {
-    /// Classifies a socket's traffic. `side` is the socket's side of the UDP flow, if there is one.
+    /// Determines the kind of an outgoing packet. `to_group` means that its destination is a
+    /// multicast or broadcast address. `side` says whether a UDP socket is the client or the server
+    /// of the flow, if that is known.
     #[inline(always)]
     pub(in crate::hooks) fn of(protocol: u8, to_group: bool, side: Option<Side>) -> Self {
         match side {
@@ -39,7 +42,8 @@ impl FlowKind {
         }
     }
 
-    /// Evaluates the policy for this kind of traffic from `source` to an outside host.
+    /// Decides whether `source` may send to the outside host `remote`, using the policy's check for
+    /// `self`: connection, datagram, reply or multicast.
     #[inline(always)]
     fn evaluate(self, policy: &Policy<'_>, source: Peer, remote: &Remote) -> Decision {
         match self {
@@ -51,8 +55,9 @@ impl FlowKind {
     }
 }
 
-/// Evaluates the policy for a zone's flow to an outside host. `pattern` holds the host-name pattern
-/// that allowed the flow before, and is set to the one that allows it now.
+/// Evaluates the policy for a zone's flow to an outside host. `pattern` holds the host-name
+/// pattern, such as `*.example.com`, that last allowed the flow, if any. It is set to the pattern
+/// that allows the flow now.
 pub(super) fn evaluate(
     source: Peer,
     kind: FlowKind,
@@ -60,7 +65,8 @@ pub(super) fn evaluate(
     pattern: &mut HostId,
     held: &Held<'_>,
 ) -> Decision {
-    // The management zone must reach its servers and DNS, which may be outside the cluster.
+    // Always allow DSI's own programs. They must reach the DSI servers and DNS, which may be
+    // outside the cluster.
     if source.scid == ScId::MANAGEMENT {
         return Decision::PERMIT;
     }

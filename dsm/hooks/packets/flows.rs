@@ -25,10 +25,10 @@ use core::net::IpAddr;
 /// again.
 static ATTEMPTS: Seen<{ 1 << 13 }> = Seen::new();
 
-/// Whether a packet without connection state, such as a SYN, counts as a new flow in the
-/// statistics. Returns `Some(false)` if the flow was seen in the previous one-minute period, and
-/// `None` if it was already seen in the current one. `detail` distinguishes flows with the same
-/// addresses and ports.
+/// Decides how the flow statistics count a packet that belongs to no connection yet, such as a SYN.
+/// Returns `Some(true)` for a new flow, `Some(false)` for one that continues from the previous
+/// minute, and `None` for one already reported in this minute. `detail`, such as a sequence number,
+/// distinguishes flows with the same addresses and ports.
 #[inline(always)]
 pub(super) fn is_new_attempt(
     [source, target]: [ScId; 2],
@@ -66,8 +66,9 @@ pub(super) fn is_new_datagram_flow(
     )
 }
 
-/// Whether a TCP socket is the client of its connection. `ports` has the local port in its upper
-/// half. If the connection is older than the module, the end with the higher port is the client.
+/// Whether a TCP socket is the client of its connection. If `role` is unknown, as for a connection
+/// opened before the module was loaded, guesses that the end with the higher port is the client.
+/// `ports` has the local port in its upper 16 bits and the remote port in its lower 16.
 #[inline(always)]
 pub(super) fn is_client(role: Role, ports: u32) -> bool {
     role == Role::Active || role == Role::Unknown && ports >> 16 > ports & 0xFFFF
@@ -109,14 +110,17 @@ pub(super) struct Packets<'a> {
     pub(super) source: Peer,
     pub(super) target: Peer,
     pub(super) flow: &'a Flow,
-    /// The address of the end that is not on this node.
+    /// The address that the flow statistics show for the other end, such as that of an outside
+    /// host.
     pub(super) remote: IpAddr,
     pub(super) reply: bool,
     pub(super) multicast: bool,
 }
 
 impl<'a> Packets<'a> {
-    /// Describes packets that are checked before they reach a socket, or that have no label.
+    /// Describes a flow whose receiving socket is unknown, as for a forwarded packet, or whose
+    /// protocol has no labels, such as SCTP. If `decision` shows that the sender's identity is
+    /// unproven, the sender is recorded as `outside`.
     pub(super) fn in_transit(
         [source, target]: [Peer; 2],
         decision: Decision,

@@ -23,7 +23,8 @@ pub(in crate::hooks) struct Host {
 }
 
 impl Host {
-    /// Calls `ask` with the policy as it applies to each host-name pattern that matches this host.
+    /// Tries each of the policy's host-name patterns, such as `*.example.com`, that matches this
+    /// host. For each, calls `ask` with a view of the policy in which that pattern's rules apply.
     /// Returns the first result that is not `None`, with its pattern.
     #[inline(always)]
     pub(super) fn find<R>(
@@ -40,17 +41,19 @@ impl Host {
                 let found = hosts::patterns(self.zone, self.address, held)
                     .filter(|it| *it != self.remembered)
                     .find_map(under);
-                // Do not let a host name allow an address that a node reports as its own, even if
-                // the server has refused to register that address for the node.
+                // Rules for host names apply only to outside hosts. Ignore the match if a node
+                // claims the address as its own, even though the server has not accepted that
+                // claim.
                 found.filter(|_| {
                     networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none()
                 })
             })
     }
 
-    /// Evaluates the policy through `ask` for each host-name pattern that matches this host.
-    /// Returns the first decision that allows the traffic, with its pattern. If there is none,
-    /// returns the decision for the address without any host name.
+    /// Decides whether traffic with this host is allowed. Calls `ask` once for each of the policy's
+    /// host-name patterns, such as `*.example.com`, that matches the host. Returns the first
+    /// decision that allows the traffic, with its pattern, or else the decision for the address
+    /// alone.
     #[inline(never)]
     pub(in crate::hooks) fn decide(
         self,

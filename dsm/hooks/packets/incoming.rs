@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Decides whether a TCP or UDP socket may receive a packet. The `security_sock_rcv_skb()` hook
-//! calls this code for the packets that no cached verdict allows.
+//! calls this code for the packets that no cached verdict allows. Until a policy is loaded, a node
+//! that has joined a cluster delivers packets only to DSI's own programs, and any other node
+//! delivers all packets.
 //!
-//! Softirq, under the IP layer's RCU read lock; must not sleep; the socket may be unlocked. Without
-//! a policy every packet is delivered, except that an enrolled node delivers only to the management
-//! zone.
+//! Softirq, under the IP layer's RCU read lock; must not sleep; the socket may be unlocked.
 
 use super::admit::{record_labelled_segment, HOOK};
 use super::flows::{self, Packets};
@@ -70,7 +70,7 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// Whether an incoming packet may update the module's TCP connection state or per-peer UDP state.
+/// How an incoming packet affects the module's record of its TCP connection or UDP flow.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Admission {
     /// The packet is accepted, and updates the receiving socket's state for its connection or peer.
@@ -162,8 +162,8 @@ pub(crate) fn check_incoming(
         dport: ruling.own_port,
         ..packet.flow()
     };
-    // Leave local management traffic and packets from a zone's own tun device out of the flow
-    // statistics, because they never leave this node.
+    // Do not count a packet that `apply_local_exemptions` allowed, such as one from the manager. It
+    // never leaves this node, so it does not belong in the flow statistics.
     if !is_exempted {
         let ticket = record_flow(&arrival, &sender, (decision, &ruled), udp_flow);
         cache_ticket(&ruling, ticket, decision, admission);
@@ -230,9 +230,9 @@ fn evaluate_policy(
     };
     let reason = match sender.peer {
         _ if arrival.socket.is_none() && arrival.sock.is_lost() => Reason::NoMemory,
-        // Do not let a segment with the kernel's label complete a TCP handshake. That label's MAC
-        // covers no sequence numbers, so an attacker could replay it after a captured SYN and get a
-        // connection.
+        // Do not let a segment whose label names the kernel as its sender complete a TCP handshake.
+        // The MAC of such a label covers no sequence numbers, so an attacker could replay it after
+        // a captured SYN and get a connection.
         _ if is_kernel_reply && incoming.establishes() => Reason::NotBound,
         Peer::OUTSIDE if ruling.decision.permit && sender.fault.is_none() && has_peer() => {
             Reason::NotBound
@@ -245,12 +245,12 @@ fn evaluate_policy(
     }
 }
 
-/// Overrides the policy's denial of an unlabelled packet that comes from this node's management
-/// zone, or from the receiving zone's own tun device.
+/// Overrides the policy's denial of an unlabelled packet that comes from one of DSI's own programs
+/// on this node, or from the receiving zone's own tun device.
 ///
-/// The management zone, in which the manager runs, sends without labels so that no key or policy
-/// can cut it off. A local management packet is therefore recognized by its sending socket. It may
-/// reach any local socket, except a TCP client whose zone may not connect to the default zone.
+/// DSI's programs send without labels, so that no key or policy can cut them off. Their packets are
+/// therefore recognized by the sending socket. They may reach any local socket, except a TCP client
+/// whose zone may not connect to the zone `default`.
 #[inline(always)]
 fn apply_local_exemptions(
     arrival: &Arrival<'_>,
@@ -292,9 +292,9 @@ fn apply_local_exemptions(
     }
 }
 
-/// Returns the generation (the version number of the policy, keys and node addresses) under which a
-/// packet's verdict may be cached. Returns 0, which disables caching, if the packet must arrive
-/// through the WireGuard tunnel, because the fast paths do not check that.
+/// Returns the value with which to tag a packet's cached verdict: the generation, a counter that
+/// changes with the policy, keys and node addresses. Returns 0, which disables caching, if the
+/// packet must arrive through the WireGuard tunnel, because a cache hit would skip that check.
 #[inline(always)]
 fn cache_generation(arrival: &Arrival<'_>, sender: &Sender, owner: ScId) -> u64 {
     match arrival.policy {
@@ -346,9 +346,9 @@ fn update_tcp_state(
         if !is_outside {
             connection.receive_bare(state);
         }
-        // Cache that the connection may receive unlabelled segments. If the peer is a node, do so
-        // only while the policy requires labels on just the TCP handshake. Under any other policy,
-        // that node must soon label every segment.
+        // Cache the verdict, so that the connection's later unlabelled segments skip this check. If
+        // the peer is a node, do so only if the policy requires labels on just the TCP handshake,
+        // because otherwise the peer's later segments must be labelled.
         if generation != 0 && packet.options().is_empty() && (is_outside || policy::handshake()) {
             connection.allow_bare(
                 state,
@@ -377,8 +377,8 @@ fn count_accepted(sender: &Sender) {
     }
 }
 
-/// Notes in a UDP socket's per-peer state that the policy denied a datagram from that peer. Ignores
-/// a datagram that an attacker could have forged with a node's address.
+/// Records that a datagram was denied, so that the receiving socket no longer counts as the server
+/// of that sender. Does nothing if the datagram could be forged in a node's name.
 #[inline(always)]
 fn note_rejected_datagram<'a>(
     arrival: &Arrival<'a>,
@@ -390,8 +390,8 @@ fn note_rejected_datagram<'a>(
     let Some(pair) = pair.filter(|_| !packet.to_group()) else {
         return;
     };
-    // Do not treat an unlabelled packet from a node's address as coming from an outside peer,
-    // because an attacker can spoof such packets.
+    // An unlabelled packet counts as an outside host's only if its source is not a node's address.
+    // Otherwise an attacker could spoof that address to reset the state of a node's flow.
     let is_outside = sender.peer == Peer::OUTSIDE
         && sender.fault.is_none()
         && nodes::get(packet.saddr(), held).is_none();
@@ -484,9 +484,9 @@ fn record_flow(
     )
 }
 
-/// Stores a handle to a flow statistics counter (`ticket`) next to the cached verdict for the
-/// packet's service. Later flows to that service are then counted without a lookup. Does nothing if
-/// the packet was rejected, or if its final decision differs from the policy's.
+/// Saves `ticket`, a handle to the flow's statistics counter, in the verdict cache. Later flows
+/// that use the cached verdict can then be counted without looking the counter up. Does nothing if
+/// the packet was rejected, or if `decision` overrides the result of the policy's rules.
 #[inline(always)]
 fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, admission: Admission) {
     if let Some((service, ticket)) = ruling.service.zip(ticket) {
@@ -496,8 +496,9 @@ fn cache_ticket(ruling: &Ruling, ticket: Option<Ticket>, decision: Decision, adm
     }
 }
 
-/// Enforces the decision on a packet for a socket with ScID `scid`. If the policy asks to reject
-/// denied packets, also sends an error to the sender.
+/// Enforces the decision on an incoming packet. `scid` is the receiving zone. If the packet is
+/// denied and the policy says to reject rather than silently drop, also sends an error to the
+/// sender.
 pub(super) fn enforce_on_packet(
     decision: Decision,
     sender: &Sender,
@@ -531,9 +532,9 @@ pub(super) fn enforce_on_packet(
     verdict
 }
 
-/// Returns the sender and the receiving zone of an allowed packet from port 53, if the packet can
-/// be a DNS reply to this socket. The manager gets this description, and decides which resolvers it
-/// trusts.
+/// Returns the sender and the receiving zone of an allowed packet from port 53, or `None` if the
+/// packet is not a usable DNS reply. The manager learns the addresses of host names from such
+/// replies, and uses the sender to decide whether to trust one.
 pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Option<Reply> {
     let Receiver {
         socket,
@@ -551,8 +552,8 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
     ) && !packet.to_group();
     let is_proven =
         sender.fault.is_none() && sender.unmapped.is_none() && !sender.peer.scid.is_exempt();
-    // Reject a reply whose source port is 53 only because of NAT, unless it comes from Docker's
-    // resolver. The real port could be one that an unprivileged user has bound.
+    // Do not trust a DNS reply whose source port is 53 only because of NAT, unless it comes from
+    // Docker's resolver. An unprivileged user could have bound the real port.
     let is_server = sender.port == 0 || resolver::is_answer(sender.peer.scid, packet);
     let is_own = sender.peer.scid == zone && zone != ScId::DEFAULT;
     (is_answer && is_proven && is_server && !is_own && !zone.is_exempt()).then(|| {

@@ -96,8 +96,9 @@ fn is_cached_arrival(flow: Option<&Flow>, datagram: Datagram, label: LabelWords)
     is_known
 }
 
-/// Accepts a labelled IPv4 datagram that does not match the verdict cached for the socket's first
-/// peer. Tries the verdict cached for the datagram's own sender, and then the one for the service.
+/// Looks for a cached verdict that allows a labelled IPv4 datagram, after the entry stored in the
+/// socket itself (`udp.first`) did not match. Tries the verdict for the datagram's source address
+/// and port, and then the one for all traffic from its zone to the receiving service.
 #[inline(never)]
 fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &Held<'_>) -> Known {
     let (ends, label) = Ends::of_labelled_datagram(headers);
@@ -108,8 +109,9 @@ fn check_further_flow4(udp: &Udp, headers: &[u8; 48], route: Route<'_>, held: &H
     }
 }
 
-/// Accepts an IPv6 datagram, or an unlabelled IPv4 one, by the verdict cached for its sender. For a
-/// labelled IPv6 datagram, also tries the verdict cached for the service.
+/// Accepts an IPv6 datagram, or an unlabelled IPv4 one, if a verdict cached for its source address
+/// and port allows it. For a labelled IPv6 datagram, also tries the verdict cached for all traffic
+/// from its zone to the receiving service. Returns `Known::Not` if neither allows it.
 #[inline(never)]
 fn check_other_datagram(udp: &Udp, headers: &[u8], route: Route<'_>, held: &Held<'_>) -> Known {
     if let Some(headers) = Tuple::labelled_datagram6(headers) {
@@ -165,8 +167,9 @@ pub(crate) fn label_datagram4(sock: SockRef<'_>, buffer: &mut [u8], held: &Held<
         let flow = udp::candidate(udp, ends.tuple().destination(true), held);
         match flow.and_then(|flow| flow.label(state::generation(), Datagram::V4(ends))) {
             Some(label) => insert::<true>(buffer, label),
-            // Compute the label. After destination NAT, the socket has no per-peer entry for the
-            // new destination, so cache the label in the entry of the socket's first peer.
+            // No label is cached, so compute one. If the socket has no cache entry for this
+            // destination, as after destination NAT, store the label in `udp.first`, the entry that
+            // every UDP socket has.
             None => new_label::<true>(udp, buffer, Some(flow.unwrap_or(&udp.first)), held),
         }
     }

@@ -57,16 +57,17 @@ fn without_key<T>() -> Option<T> {
     None
 }
 
-/// Whether a socket's packets can be labelled without the full check. This excludes sockets of the
-/// kernel and of the management zone, and sockets that are a proxy for another port.
+/// Whether the fast paths can label a socket's packets. They cannot for the sockets of the kernel
+/// and of DSI's own programs, or for a proxy's socket, whose label must carry the port of the
+/// server behind it.
 #[inline(always)]
 fn is_ordinary(socket: &Socket) -> bool {
     !socket.creator().is_exempt() && socket.ruled_port(0) == 0
 }
 
-/// Computes the label of a datagram that a socket's owner sends to a node. Returns `None` if there
-/// is no key for that node, if the socket belongs to the kernel or the management zone, or if the
-/// socket is a proxy for another port.
+/// Computes the label of a datagram to a node, naming the socket's owner as the sender. Returns
+/// `None` if the caller must use the slow path, for example because there is no key for that node,
+/// or because the socket belongs to the kernel, to one of DSI's own programs or to a proxy.
 #[inline(always)]
 pub(super) fn of_owners_datagram(
     udp: &Udp,

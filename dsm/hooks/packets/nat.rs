@@ -33,9 +33,9 @@ pub(crate) fn reseal(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>
         && transit.before().daddr != packet.daddr()
         && nodes::get(packet.daddr(), held).is_some()
     {
-        // Do not recompute the MAC if NAT in a user namespace has redirected the packet to a node.
-        // The namespace's owner could otherwise send another zone's labelled packets anywhere. The
-        // old MAC no longer matches, so the receiver denies the packet.
+        // Keep the old label if NAT rules in a user namespace have redirected the packet to a node.
+        // Its MAC no longer matches, so the receiver denies the packet. With a new MAC, the
+        // namespace's owner could send another zone's labelled packets anywhere.
         return Fate::Keep;
     }
     let translation = translation(packet, transit);
@@ -159,8 +159,8 @@ fn evaluate(
             return Fate::Drop;
         }
         label.snid = own;
-        // Do not cache the label of a packet that this node relays between two other nodes, because
-        // `may_relay` may have to log every such packet.
+        // This node relays the packet between two other nodes. Do not cache the new label, because
+        // a cache hit would skip `may_relay`, which may have to log every packet.
         cache = None;
     }
     let port = match found.port {
@@ -204,9 +204,9 @@ fn key_of<'a>(
     }
     let own = nodes::own();
     match nodes::get(flow.daddr, held) {
-        // For a packet to another node, use this node's sending key, but only if the packet
-        // originates on this node. The destination node also has that key, and could otherwise
-        // forge this node's packets.
+        // Verify a packet to another node with the key that this node uses to send to it. The other
+        // node has the same key and could forge labels with it, so accept the label only if the
+        // packet originates on this node.
         Some(node) if node.snid() != own => {
             let (epoch, key) = node.tx()?;
             (label.snid == own && label.epoch == epoch && transit.is_from_inside()).then_some(key)
@@ -219,8 +219,8 @@ fn key_of<'a>(
     }
 }
 
-/// Checks a packet to a node's address that NAT has redirected to an outside host. Rules match the
-/// address that the program used.
+/// Checks a packet that a program sent to a node's address, but that NAT has redirected to an
+/// outside host. It is checked as traffic to `outside`, with the destination as it was before NAT.
 #[cold]
 fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
     if label.scid.is_exempt() || allows_all(state::generation()) {
@@ -229,16 +229,17 @@ fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
     let (source, kind) = (label.sender(), FlowKind::of(flow.protocol, false, None));
     let decision = egress::evaluate(source, kind, flow, &mut HostId::default(), held);
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
-        // The sending hook saw a node as the destination, so it has not recorded the flow.
+        // Add the flow to the statistics here. The LOCAL_OUT hook adds only flows to outside hosts,
+        // and this packet was still addressed to a node when that hook ran.
         flows::record_attempt(&egress::flow_record(source, kind, flow), decision, held);
     }
     egress::record_and_enforce(decision, source, kind, flow, HOOK, held)
         .map_or(Fate::Drop, |()| Fate::Remove)
 }
 
-/// Whether this node may relay a packet between two other nodes. The relay must put its own SnID
-/// into the label, so the receiver cannot apply rules that name the original sender's node.
-/// Relaying is therefore forbidden if any network rule names a node.
+/// Whether this node may relay a packet between two other nodes, as a load balancer does. The new
+/// label must name this node as the sender, so the receiver cannot tell on which node the packet
+/// originated. Relaying is therefore forbidden if any network rule names a node.
 #[cold]
 fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     let policy = policy::get(held);

@@ -16,14 +16,14 @@ use crate::sys::sync::ptrmap::Held;
 
 /// The origin of an outgoing packet, which determines its checks and its label.
 enum Origin<'a> {
-    /// The packet has no origin that needs a label or a check.
+    /// The packet passes unchecked and unchanged. An example is a datagram without a socket.
     Nobody,
     /// The kernel sends the packet, such as a reset or an acknowledgement in TIME_WAIT.
     Kernel,
     /// A process sends the packet through a raw IPv4 or ICMP socket.
     Raw(SockRef<'a>),
-    /// A raw IPv6 socket or a socket of another protocol sends the packet. It gets no label, but a
-    /// rule may name its protocol.
+    /// The packet comes from a socket whose traffic is never labelled, such as a raw IPv6 socket or
+    /// an SCTP socket. It is checked only against the rules for IP protocols.
     Other(SockRef<'a>),
     /// A TCP or UDP socket sends the packet.
     Socket(SockRef<'a>),
@@ -39,8 +39,8 @@ pub(crate) fn label_outgoing<'a>(
     let ipv4 = skb.is_ipv4();
     let packet = match skb.packet() {
         Ok(packet) => packet,
-        // Malformed IPv6 extension headers can come only from a raw socket. Drop the packet if the
-        // socket's zone is limited to the IP protocols that policy rules name.
+        // Only a raw socket can send malformed IPv6 extension headers. They hide the packet's
+        // protocol, so drop the packet if the socket's zone may use only certain IP protocols.
         Err(Unreadable::Malformed) if !ipv4 => {
             let sock = out.sock().filter(|_| out.sender() == Sender::Other);
             return Verdict::of(sock.is_none_or(|sock| protocols::may_send_anything(sock, held)));
@@ -105,28 +105,28 @@ fn find_origin<'a>(
         Sender::Raw if ipv4 => out.sock().map_or(Origin::Nobody, Origin::Raw),
         Sender::Other => out.sock().map_or(Origin::Nobody, Origin::Other),
         _ if !is_labelled(packet) => Origin::Nobody,
-        // Give the kernel's label to a reset or ACK that answers an unexpected segment, although
-        // IPv4 attributes that answer to the receiving socket (see ip_send_unicast_reply). The
-        // answer belongs to no connection, so its MAC covers no initial sequence numbers. If it
-        // carried the zone's label, an attacker could provoke it and replay the label on another
-        // connection.
+        // Label a reset or ACK that answers an unexpected segment as sent by the kernel, although
+        // Linux attributes it to a socket (see `ip_send_unicast_reply`). It belongs to no
+        // connection, so its MAC covers no sequence numbers. If it named the socket's zone, an
+        // attacker could provoke it and replay its label on another connection.
         Sender::Listener | Sender::Connecting if ipv4 && protocol == TCP && !packet.is_syn() => {
             Origin::Kernel
         }
         Sender::Listener | Sender::Connecting | Sender::Connected | Sender::Request => {
             or_kernel(out.sock())
         }
-        // Attribute a non-TCP packet to its UDP or MPTCP socket; a tunnel can wrap any socket's
-        // packet in a datagram. Exclude packets whose header says TCP, which tc can cause by
-        // rewriting it, because later code would read TCP state from a socket that has none.
+        // A packet of a UDP or MPTCP socket belongs to that socket, unless its header says TCP, as
+        // it can after a tc action has rewritten it. Exclude that case, because later code would
+        // read TCP state from a socket that has none.
         Sender::Udp | Sender::Mptcp if protocol != TCP => or_kernel(out.sock()),
         Sender::TimeWait => Origin::Kernel,
         Sender::Control if protocol != UDP => Origin::Kernel,
-        // Leave a packet without a socket unchanged if it is not TCP, or if it already has a label.
-        // Such a label was added in another network namespace.
+        // Leave a packet without a socket unchanged unless it is an unlabelled TCP segment. If it
+        // has a label, it was already labelled when it left another network namespace.
         Sender::None if protocol != TCP || *reserved => Origin::Nobody,
         Sender::None if !ipv4 && packet.is_syn() => Origin::Nobody,
-        // During a SYN flood, the kernel sends SYN-ACKs without a socket, so look up the listener.
+        // A SYN-ACK with a SYN cookie has no socket. Look up the listener, so that the label names
+        // the listener's zone.
         Sender::None if packet.is_syn_ack() => or_kernel(out.find_listener(packet.tuple())),
         Sender::None => Origin::Kernel,
         Sender::Raw | Sender::Udp | Sender::Mptcp | Sender::Control => Origin::Nobody,

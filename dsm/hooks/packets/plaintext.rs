@@ -27,9 +27,8 @@ pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bo
         && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
 }
 
-/// Whether a socket's unlabelled datagrams may leave unencrypted although the policy requires
-/// encryption. This is true for the management zone's sockets and for the kernel's, such as
-/// WireGuard's own. Such datagrams skip [`check_transit`].
+/// Whether a socket's datagrams may leave unencrypted although the policy requires encryption. This
+/// is true for the sockets of DSI's own programs and of the kernel, such as WireGuard's.
 #[inline(always)]
 pub(crate) fn is_exempt_datagram(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     super::departure::is_unlabelled(sock, sockets::get(sock, held), UDP)
@@ -62,8 +61,8 @@ pub(crate) fn check_transit(
     let zone = match (label, sock) {
         (Some(label), _) => Some(label.scid),
         _ if !matches!(packet.protocol(), TCP | UDP) => return Fate::Keep,
-        // The zone of a forwarded packet without a label is unknown. It may be a container's TCP
-        // segment, which has no label after the handshake.
+        // A forwarded packet without a label may still be a zone's, such as a container's TCP
+        // segment after the handshake. Its zone is unknown, so require encryption.
         _ if transit.is_forwarded() => None,
         (None, Some(sock)) => match sockets::get(sock, held) {
             socket if super::departure::is_unlabelled(sock, socket, packet.protocol()) => {
@@ -74,16 +73,17 @@ pub(crate) fn check_transit(
         (None, None) => return Fate::Keep,
     };
     match zone {
-        // Deny a labelled packet that entered unencrypted, whatever its zone. The label is not
-        // verified yet, and the receiving container's zone is unknown here.
+        // Deny a packet with a zone's label that arrived unencrypted, even if that zone needs no
+        // encryption. The label is not verified yet, and the receiving zone, which may need
+        // encryption, is unknown here.
         _ if enters && label.is_some_and(|label| label.scid != ScId::KERNEL || label.stream) => {}
-        // Allow an unencrypted incoming packet that carries the kernel's label. The receiving
-        // socket accepts that label only on a reset, an empty ACK or an ICMP reply.
+        // Allow an unencrypted incoming packet whose label names the kernel as its sender. This is
+        // safe, because such a label is accepted only on a reset, an empty ACK or an ICMP reply.
         Some(ScId::KERNEL) if enters && !leaves => return Fate::Keep,
         Some(ScId::MANAGEMENT) => return Fate::Keep,
-        // Let a reset or ACK that the kernel generates leave unencrypted, but remove its label. It
-        // has no payload, and may belong to one of the manager's connections, which need no
-        // encryption.
+        // A reset or ACK that the kernel generates has no payload, and may belong to one of the
+        // manager's connections, which need no encryption. Let it leave unencrypted, without its
+        // label.
         Some(ScId::KERNEL) if packet.protocol() == TCP && !enters => return Fate::Remove,
         Some(zone) if zone != ScId::KERNEL && !policy.must_encrypt(zone) => return Fate::Keep,
         _ => {}

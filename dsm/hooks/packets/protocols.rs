@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checks the IP protocols that rules can name, such as VRRP and SCTP. Their packets have no
-//! labels, so the remote end is known only by its address. A zone needs no rule for these protocols
-//! if it has `create_unmediated`, the permission to open sockets whose traffic cannot be labelled.
+//! Enforces the rules for IP protocols such as VRRP and SCTP, which a policy allows with the
+//! `protocols` attribute. These packets have no labels, so the remote end is known only by its
+//! address. A zone with the `create_unmediated` permission may use all protocols without a rule.
 //!
 //! The functions may run in any context, and cache no verdicts.
 
@@ -23,7 +23,8 @@ use crate::sys::sync::ptrmap::Held;
 /// A socket or device whose traffic cannot be labelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A raw IP socket of a protocol that rules can name, or an SCTP socket.
+    /// An SCTP socket, or a raw IP socket for a protocol such as VRRP that a rule can allow with
+    /// its `protocols` attribute. The value is the IP protocol number.
     Protocol(u8),
     /// A send-only packet socket for ARP or IPv6, with which a VRRP router announces that it has
     /// taken over an address.
@@ -31,7 +32,8 @@ pub(crate) enum Kind {
     /// A tun or tap device that a user creates in their own network namespace, as for a rootless
     /// container. Its packets reach only the process that holds it, whose sockets are checked.
     UsersTun,
-    /// Any other socket or device whose traffic cannot be labelled.
+    /// A socket or device that fits none of the other kinds. No rule for an IP protocol can allow
+    /// it.
     Other,
 }
 
@@ -56,13 +58,14 @@ impl Kind {
         }
     }
 
-    /// Classifies an open socket.
+    /// Determines the [`Kind`] of an existing socket from its family, type and protocol.
     pub(crate) fn of_socket(sock: SockRef<'_>) -> Self {
         let [family, kind, protocol] = sock.arguments();
         Self::of(family, kind, protocol)
     }
 
-    /// Returns the IP protocol number for a denial's event; 0 if no rule can name the protocol.
+    /// Returns the IP protocol number to report when this kind of socket is denied, such as 132 for
+    /// SCTP. Returns 0 for every kind other than `Protocol`.
     pub(in crate::hooks) fn protocol(self) -> u8 {
         match self {
             Self::Protocol(number) => number,
@@ -71,9 +74,11 @@ impl Kind {
     }
 }
 
-/// Whether the rules let a zone use this kind of socket without the general permission for
-/// unlabelled sockets, `create_unmediated`. A packet socket for VRRP announcements needs a VRRP
-/// rule and the `net_admin` permission, with which a zone can already forge frames in other ways.
+/// Whether the rules let a zone use a socket or device whose traffic cannot be labelled. For
+/// example, a rule with `protocols="sctp"` allows SCTP sockets.
+///
+/// A packet socket for VRRP announcements can forge frames, so besides a VRRP rule it needs the
+/// `net_admin` permission, with which a zone can forge them anyway.
 pub(in crate::hooks) fn rules_allow_socket(
     policy: Option<&Policy<'_>>,
     zone: ScId,
@@ -93,13 +98,14 @@ pub(in crate::hooks) fn rules_allow_socket(
     })
 }
 
-/// Whether an explicit rule allows the operation. A policy's `default="allow"` is not enough to
-/// allow an IP protocol such as SCTP.
+/// Whether `decision` allows the operation because of an explicit rule, rather than because of the
+/// policy's `default="allow"`. IP protocols such as SCTP need an explicit rule.
 fn is_by_rule(decision: Decision) -> bool {
     !decision.is_refusal() && decision.rule != 0
 }
 
-/// A zone's socket for an IP protocol that rules can name.
+/// A zone's socket for an IP protocol, such as VRRP or SCTP, that a rule can allow with its
+/// `protocols` attribute.
 struct Endpoint<'a> {
     policy: Option<Policy<'a>>,
     zone: ScId,
@@ -119,7 +125,8 @@ impl<'a> Endpoint<'a> {
         let Kind::Protocol(protocol) = Kind::of_socket(sock) else {
             return None;
         };
-        // If a cloned socket's owner was lost for lack of memory, use a ScID that no rule matches.
+        // If the module ran out of memory and could not record the socket's zone, use `OUTSIDE` as
+        // a marker, for which `fault` denies every packet.
         let zone = sockets::owner(sock, held).unwrap_or(ScId::OUTSIDE);
         (zone.0 > ScId::DEFAULT.0 && !allows_all(state::generation())).then(|| Self {
             policy: policy::get(held),
@@ -128,8 +135,8 @@ impl<'a> Endpoint<'a> {
         })
     }
 
-    /// Whether the socket's zone needs a rule for the socket's IP protocol, because it lacks the
-    /// general permission for unlabelled sockets, `create_unmediated`.
+    /// Whether the socket's zone may use only the IP protocols that a rule allows for it. This is
+    /// true unless the zone has the `create_unmediated` permission, which allows all protocols.
     fn is_restricted(&self) -> bool {
         let (zone, any) = (self.zone, SocketPermission::CreateUnmediated);
         self.zone == ScId::OUTSIDE
@@ -138,9 +145,9 @@ impl<'a> Endpoint<'a> {
                 .is_none_or(|policy| policy.socket(zone, nodes::own(), zone, any).is_refusal())
     }
 
-    /// Evaluates the rules for the socket's IP protocol on a packet. Returns `None` if no rule
-    /// allows the packet but the zone needs none, because it has the `create_unmediated`
-    /// permission.
+    /// Evaluates a packet against the rules for its socket's IP protocol, such as SCTP. Returns
+    /// `None` if no rule allows the packet, but the socket's zone may use any protocol without a
+    /// rule (the `create_unmediated` permission).
     fn evaluate(&self, packet: &Packet<'_>, leaves: bool, held: &Held<'_>) -> Option<Evaluation> {
         let address = if leaves {
             packet.daddr()
@@ -189,8 +196,8 @@ impl<'a> Endpoint<'a> {
         })
     }
 
-    /// Returns the reason for which a packet is denied whatever the rules say. A process may write
-    /// its own IP header, so the header is checked.
+    /// Returns a reason to deny the packet whatever the rules say, or `None`. For example, a
+    /// process that writes its own IP header may not name a protocol other than its socket's.
     fn fault(&self, packet: &Packet<'_>, leaves: bool) -> Option<Reason> {
         let has_extensions = !packet.is_ipv4() && !packet.options().is_empty();
         match packet {
@@ -249,8 +256,8 @@ pub(super) fn check_outgoing(
     Some(verdict.map_or(Departure::Refuse, |()| Departure::Bare))
 }
 
-/// Whether a socket may send a packet whose headers cannot be parsed. Returns false if the socket's
-/// zone is limited to the IP protocols that policy rules name.
+/// Whether a socket may send a packet whose protocol is unknown because its headers cannot be
+/// parsed. Returns false if the socket's zone may use only certain IP protocols.
 #[cold]
 pub(super) fn may_send_anything(sock: SockRef<'_>, held: &Held<'_>) -> bool {
     Endpoint::of(sock, held).is_none_or(|endpoint| !endpoint.is_restricted())

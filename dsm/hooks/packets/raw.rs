@@ -20,14 +20,15 @@ use crate::sys::packet::{Incoming, Packet};
 use crate::sys::sync::ptrmap::Held;
 
 /// Whether a raw socket of the zone `owner` receives every packet unchecked. This is true for the
-/// kernel and the management zone, and for the default zone, which could use a packet socket
-/// instead.
+/// kernel, for DSI's own programs, and for the zone `default`. That zone could capture the same
+/// packets with an `AF_PACKET` socket anyway.
 fn sees_all(owner: Option<ScId>) -> bool {
     owner.is_some_and(|owner| owner.0 <= ScId::DEFAULT.0)
 }
 
-/// Decides whether a raw or ICMP socket may receive a packet. If the decision does not depend on
-/// the packet's label, hides the label from the socket.
+/// Decides whether a raw or ICMP socket may receive a packet. If the socket is exempt from checks,
+/// or the rules for an IP protocol such as VRRP decide, also removes the label from the socket's
+/// copy of the packet.
 #[inline(never)]
 pub(crate) fn check_incoming(
     sock: SockRef<'_>,
@@ -83,8 +84,8 @@ pub(crate) fn check_incoming(
     incoming::enforce_on_packet(decision, &sender, scid, (packet, flow), &incoming, held)
 }
 
-/// Evaluates the policy for a packet to a raw socket. `owner` is `None` if the socket's owner was
-/// lost for lack of memory.
+/// Evaluates the policy for a packet to a raw socket. `owner` is the socket's zone, or `None` if
+/// the module ran out of memory and could not record it.
 fn evaluate_policy(
     policy: Option<&Policy<'_>>,
     packet: &Packet<'_>,
@@ -140,9 +141,9 @@ pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Hel
 #[inline(never)]
 pub(super) fn check_outgoing(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> Departure {
     let (generation, running) = (state::generation(), tasks::current(held));
-    // Treat a raw socket without module state as the default zone's. State can be missing for lack
-    // of memory only on a socket that the kernel clones from a listener, and raw sockets are never
-    // cloned.
+    // If the module has no record of this raw socket, its owner is the zone `default`. The record
+    // cannot be missing for lack of memory: that happens only to a socket that the kernel creates
+    // for a listener's new connection.
     let (owner, speaker) = match sockets::other(sock.key(), held) {
         Some(other) => (other.owner, other.sending_zone(running)),
         None => (

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Makes Docker's embedded DNS resolver count as port 53.
+//! Recognizes the traffic of Docker's DNS resolver, so that rules for port 53 apply to it. Any
+//! context.
 //!
 //! The resolver listens on a random port of 127.0.0.11 in each container's network namespace, and
-//! NAT redirects port 53 there. Rules normally name a server's own port, which cannot be known in
-//! advance here. Any context.
+//! NAT redirects port 53 there. Rules normally match the port on which a server really listens, but
+//! a policy cannot name a random port.
 
 use crate::engine::{host::DNS_PORT, packet::Headers, ScId};
 use crate::sys::net::SockRef;
@@ -19,8 +20,9 @@ pub(super) fn is_involved(packet: &Headers<'_>) -> bool {
     packet.daddr() == ADDRESS || packet.saddr() == ADDRESS
 }
 
-/// Whether a packet is a query to Docker's resolver. The socket must be bound to the resolver's
-/// address, because a server that listens on all addresses receives such packets too.
+/// Whether a packet is a query to Docker's DNS resolver. The packet must be sent to the resolver's
+/// address, and `sock` must be bound to that address. Without the second condition, any server that
+/// listens on all addresses would pass for the resolver.
 #[inline(always)]
 pub(super) fn is_query(sock: SockRef<'_>, owner: ScId, packet: &Packet<'_>) -> bool {
     packet.daddr() == ADDRESS && owner == ScId::DEFAULT && sock.is_bound_in_namespace(ADDRESS)

@@ -19,9 +19,10 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 
-/// Returns the key under which the verdict on a zone's packets to a socket is cached. Returns
-/// `None` if the verdict must not be cached, because it may differ between clients of one service.
-/// `port` is the sender's port before NAT, or 0 if the header shows that port.
+/// Returns the key under which the verdict on a packet is cached. Packets from one zone and node
+/// share a key if they have the same `kind`, receiving zone and server port. Returns `None` if the
+/// verdict must not be cached, because it could differ between such packets. `port` is the sender's
+/// port before NAT, or 0 if the header shows that port.
 #[inline(always)]
 pub(super) fn service_key(
     generation: u64,
@@ -50,14 +51,16 @@ pub(super) fn service_key(
     Some(Service::of_packets(generation, kind, source, owner, port))
 }
 
-/// The role of a TCP or UDP socket towards the sender of an incoming packet.
+/// Whether the socket that receives a packet is the client or the server in its exchange with the
+/// packet's sender.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SocketRole {
     /// The socket is one end of a TCP connection, or a listener.
     Stream(Role),
     /// The UDP socket sent to this peer first, so the datagram is a reply.
     Client,
-    /// The UDP socket has sent to a multicast or broadcast group that may include this peer.
+    /// The UDP socket has sent to a multicast or broadcast address, so the datagram may be a reply
+    /// from one of the recipients.
     GroupsClient,
     /// The UDP socket did not send to this peer first, so the datagram is a request.
     Server,
@@ -88,8 +91,9 @@ pub(super) struct Ruling {
 }
 
 impl Arrival<'_> {
-    /// Returns the receiving socket's ScID, which the policy can assign by port, and the ScID of
-    /// the socket's owner. The rules must allow the packet for both.
+    /// Returns the two zones to which the rules must allow the packet: the one that the policy
+    /// assigns to the socket's port, and the socket's owner. If the policy assigns none to the
+    /// port, both are the owner.
     pub(super) fn targets(&self) -> [ScId; 2] {
         let owner = sockets::owner_of(self.socket);
         [
@@ -112,8 +116,8 @@ impl Arrival<'_> {
         ) && !self.packet.to_group()
     }
 
-    /// Whether the datagram answers one that the socket sent, and the policy distinguishes replies
-    /// from requests.
+    /// Whether to evaluate this datagram as a reply. It must answer one that the socket sent, and
+    /// some rule of the policy must treat replies differently from requests.
     pub(super) fn is_reply(&self) -> bool {
         self.is_answer()
             && self
@@ -121,9 +125,10 @@ impl Arrival<'_> {
                 .is_some_and(|policy| policy.meta().has_requests())
     }
 
-    /// Evaluates the rules for an incoming packet. Traffic with Docker's embedded DNS resolver is
-    /// checked as port 53 first. If no rule matches, it is checked with the port on which the
-    /// resolver really listens.
+    /// Evaluates the rules for an incoming packet.
+    ///
+    /// Docker's DNS resolver listens on a random port, to which NAT redirects port 53. Its traffic
+    /// is checked as port 53 first, and with the real port if no rule matches.
     pub(super) fn evaluate(&self, sender: &Sender) -> Ruling {
         let (packet, own_port) = (self.packet, self.own_port());
         let ruling = |decision| Ruling {
@@ -307,8 +312,9 @@ impl Arrival<'_> {
         decision.audit &=
             !(is_servers && decision.permit && decision.reason == Reason::NoPermission);
         let is_for_all = match self.socket_role {
-            // Cache the verdict on a UDP reply if no rule names a port. Also cache a reply that
-            // permissive mode accepts without logging, unless a rule names a client port.
+            // The verdict on a UDP reply can be cached for all client ports if no rule names a
+            // port. A reply that permissive mode accepts without logging can be cached too, unless
+            // a rule names a client port.
             SocketRole::Client => {
                 !meta.has_port_rules()
                     || !meta.names_client_ports() && decision.is_refusal() && !decision.audit
@@ -320,9 +326,9 @@ impl Arrival<'_> {
     }
 }
 
-/// Decides whether a sender may reach a socket. The policy must allow the sender's zone to run on
-/// the sender's node. The callback `ask` must also allow the traffic for both the socket's ScID and
-/// its owner's ScID.
+/// Decides whether `source` may reach a socket. The policy must allow the sender's zone to run on
+/// the sender's node. The callback `ask` must also allow the traffic to two zones: `scid`, which
+/// the policy can assign to the socket's port, and `owner`, which owns the socket.
 pub(in crate::hooks) fn check_reach(
     policy: Option<&Policy<'_>>,
     source: Peer,
@@ -363,18 +369,18 @@ pub(super) fn decide_datagram(
     if packet.to_group() && source == Peer::OUTSIDE {
         policy.network_multicast(source, target, remote)
     } else if packet.is_raw() && packet.is_icmp_reply() {
-        // Check every ICMP reply as the answer to a request, because ICMP has no ports by which to
-        // track requests. The kernel gives a ping socket only the replies that carry its own
-        // identifier.
+        // Assume that an ICMP reply answers a request from this socket, because the module does not
+        // track ICMP requests. For a ping socket, the kernel ensures this by matching the
+        // identifier in the reply.
         policy.network_reply(source, target, remote)
     } else {
         policy.network_datagram(source, target, remote)
     }
 }
 
-/// Evaluates the policy for the TCP connection on which a segment from `source` arrives. `role`
-/// says whether the receiving socket is the client or the server. The client's zone needs the
-/// `connect` permission.
+/// Decides whether the policy allows the TCP connection on which a segment from `source` to
+/// `target` arrives, that is, whether the client's zone may connect to the server's. `role` says
+/// which of the two `target` is.
 pub(in crate::hooks) fn decide_connection(
     policy: &Policy<'_>,
     role: Role,
@@ -385,16 +391,16 @@ pub(in crate::hooks) fn decide_connection(
     let forth = || policy.network_connect(source, target, remote);
     let back = || policy.network_connect(target, source, &remote.back(source, target));
     match role {
-        // If the sender is the kernel or the management zone, treat the sender as the client,
-        // whichever end opened the connection. Otherwise its segments would always pass as a
-        // server's replies, because every zone may connect to the kernel and the management zone.
+        // If the sender is the kernel or one of DSI's own programs, treat it as the client,
+        // whichever end opened the connection. Every zone may connect to those two, so their
+        // segments would otherwise always pass as a server's replies.
         _ if source.scid.is_exempt() => forth(),
         Role::Passive => forth(),
         Role::Active => back(),
         Role::Unknown => match forth().or(back) {
-            // It is unknown which end opened the connection, so a rule for either direction allows
-            // it. If the connection would pass only because a zone is permissive, a deny rule for
-            // either direction still applies.
+            // It is unknown which end opened the connection, so it passes if a rule allows either
+            // direction. If none does, both directions are checked, so that one zone's permissive
+            // mode cannot hide a denial that is enforced in the other direction.
             tolerated if tolerated.is_refusal() => tolerated.and(back),
             decision => decision,
         },

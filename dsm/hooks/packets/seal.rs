@@ -31,9 +31,9 @@ pub(super) fn words(seal: &Seal, headers: &Headers<'_>) -> LabelWords {
 /// Returns the key that verifies a label of node `snid` on a packet from the address `source`, and
 /// the denial reason to report if the MAC is wrong.
 ///
-/// A node's key is valid only for packets from that node's addresses. If NAT on this node changes
-/// the source, for example to a service address, this node recomputes the MAC with the key for its
-/// own local traffic. No other node has that key.
+/// If `source` is one of that node's addresses, the result is that node's key. Otherwise the label
+/// can be valid only if NAT on this node changed the source and recomputed the MAC. The result is
+/// then the key for this node's local traffic, which no other node has.
 #[inline(always)]
 pub(super) fn receive_key<'a>(
     (snid, epoch): (SnId, u8),

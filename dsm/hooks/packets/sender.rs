@@ -13,7 +13,8 @@ use crate::sys::prf::KernelPrf;
 use crate::sys::sync::ptrmap::Held;
 use core::net::IpAddr;
 
-/// A TCP socket's connection, with a snapshot of its state from the start of the check.
+/// The module's record of a TCP connection, and a copy of the connection's state that was taken
+/// before the current packet was checked.
 pub(super) type Stream<'a> = (&'a Connection, State);
 
 /// The sender of an incoming packet, as far as it can be verified.
@@ -26,9 +27,9 @@ pub(super) struct Sender {
     pub(super) fault: Option<Reason>,
     /// The packet's label, if its MAC is valid.
     pub(super) label: Option<Verified>,
-    /// The sender that the label names, if the label cannot be verified because the packet's source
-    /// or destination is not a registered node address. The packet then counts as `outside`, but
-    /// deny rules for the named sender still apply.
+    /// The sender that the label claims, if the label cannot be verified because the packet's
+    /// source or destination is missing from the table of node addresses. The packet then counts as
+    /// coming from `outside`, but deny rules for the claimed sender still apply.
     pub(super) unmapped: Option<Peer>,
     /// The sender's real port, if NAT or a proxy makes the packet show a different source port.
     /// Otherwise 0.

@@ -18,7 +18,8 @@ const EPHEMERAL: u16 = 32768;
 
 /// Records a dropped TCP or UDP packet for this node as a flow to a closed or filtered port.
 pub(crate) fn count(packet: &Packet<'_>, is_filtered: bool, held: &Held<'_>) {
-    // Ignore acknowledgements and resets: they belong to a connection that has ended.
+    // Count only TCP and UDP packets. Skip acknowledgements and resets, because they do not try to
+    // open a connection.
     if !matches!(packet.protocol(), TCP | UDP)
         || !packet.has_transport()
         || packet.is_ack_or_reset()

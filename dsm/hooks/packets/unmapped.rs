@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Handles packets between nodes that use an address which is missing from the node map, the table
-//! of all nodes' addresses. Such packets count as `outside`, but must not bypass a rule that denies
-//! their sending zone. Any context; RCU is held.
+//! Handles packets between nodes whose source or destination is missing from the table of node
+//! addresses. Such packets count as coming from `outside`, but must not bypass a rule that denies
+//! their real sending zone. Any context; RCU is held.
 
 use super::egress::enforce_in_transit;
 use crate::audit;
@@ -40,9 +40,8 @@ fn log_unmapped(address: IpAddr, peer: IpAddr) {
     }
 }
 
-/// Whether a labelled packet's source or destination is not a registered node address, so that its
-/// label cannot be verified. A multicast or broadcast destination does not count, because such
-/// packets are never labelled.
+/// Whether a packet's source or destination is missing from the table of node addresses. If so,
+/// this node cannot verify the packet's label. A multicast or broadcast destination is ignored.
 pub(super) fn has_unmapped_end(packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let unmapped = |own, peer| {
         let unmapped = nodes::is_unmapped(own, held);
@@ -67,9 +66,9 @@ pub(super) fn with_reason(decision: Decision) -> Decision {
     }
 }
 
-/// Finds the local zone that sent an unlabelled packet, as happens when the destination is not a
-/// registered node address. Returns an error if the packet may come from a zone that cannot be
-/// identified, such as one on another node.
+/// Finds the zone that sent an unlabelled packet. A zone's packet has no label if its destination
+/// is missing from the table of node addresses. Returns the zone if the sending socket is on this
+/// node, an error if an unidentifiable zone may have sent the packet, and otherwise `None`.
 #[inline(never)]
 pub(super) fn find_sending_zone(
     packet: &Packet<'_>,
@@ -84,8 +83,8 @@ pub(super) fn find_sending_zone(
         return Ok((!zone.is_exempt()).then(|| nodes::local(zone)));
     }
     let (source, destination) = (packet.saddr(), packet.daddr());
-    // Do not deny a packet to a container's private address on a node with NAT. NAT may have
-    // rewritten the destination, and `check_forwarded` has then already checked the original one.
+    // On a node with NAT, do not deny a packet to a container's private address. The sender may
+    // have used a different address, which `check_forwarded` has already checked.
     let is_checked = || {
         transit::has_nat()
             && !incoming.is_in_host_namespace()
@@ -98,8 +97,8 @@ pub(super) fn find_sending_zone(
     Ok(None)
 }
 
-/// Whether a zone's packet from `source` to `destination` would be unlabelled, because the sending
-/// node does not know `destination` as a node's address.
+/// Whether a zone's packet from `source` to `destination` could be unlabelled because the sending
+/// node does not know that `destination` is a node's address.
 fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     match nodes::get(source, held) {
         Some(node) if node.snid() == nodes::own() => nodes::is_unmapped(destination, held),
@@ -111,10 +110,10 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     }
 }
 
-/// Denies the first packet of an unlabelled flow that this node forwards or translates, if a zone
-/// may have sent it to an unregistered node address. Such a packet could bypass the zone's deny
-/// rules. The receiving socket's hook cannot check this, because it does not see the destination
-/// before NAT.
+/// Checks the first packet of an unlabelled flow that this node forwards or translates. Denies it
+/// if its sender may be a zone whose node did not recognize the destination as a node, and so added
+/// no label. Such a packet would bypass the deny rules for that zone. The receiving socket's hook
+/// cannot check this, because it does not see the destination before NAT.
 #[inline(never)]
 pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
     let Some(policy) = policy::get(held).filter(|policy| policy.meta().has_zone_denies()) else {
