@@ -16,7 +16,7 @@ use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-/// Marks the placeholder label of a packet that is queued until its destination's key arrives. The
+/// Marks the provisional label of a packet that is queued until its destination's key arrives. The
 /// value is XORed into the label's key number. No node accepts the result, because the two valid
 /// key numbers are consecutive.
 const PROVISIONAL: u8 = 0x80;
@@ -30,7 +30,7 @@ static AWAITED: SnIdSet = SnIdSet::empty();
 /// Whether a node's key has been found missing since the manager was last notified of missing keys.
 static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 
-/// Returns the key number and key for a placeholder label, if a zone's packets to `node` must be
+/// Returns the key number and key for a provisional label, if a zone's packets to `node` must be
 /// queued. They are queued until the node's key has arrived and the manager's test packets have
 /// reached the node.
 ///
@@ -62,8 +62,8 @@ fn provisional_if_awaited<'a>(
     Some((epoch ^ PROVISIONAL, key))
 }
 
-/// Returns the key that verifies a placeholder label, or `None` if `label` is not one. The local
-/// node puts a placeholder label on an outgoing packet while the key for the packet's destination
+/// Returns the key that verifies a provisional label, or `None` if `label` is not one. The local
+/// node puts a provisional label on an outgoing packet while the key for the packet's destination
 /// is missing.
 #[inline]
 pub(crate) fn provisional_key<'a>(label: &Label, held: &'a Held<'_>) -> Option<&'a [u8; 16]> {
@@ -123,7 +123,7 @@ pub(crate) fn refresh(snid: SnId, is_overdue: bool, held: &Held<'_>) {
     if AWAITED.contains(snid) && (is_overdue || nodes::by_id(snid, held).is_none_or(is_ready)) {
         AWAITED.set(snid, false);
         // Make sockets compute their labels again. While they waited for the node's key, they may
-        // have cached a placeholder label that no node accepts.
+        // have cached a provisional label that no node accepts.
         super::changed();
     }
 }

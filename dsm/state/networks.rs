@@ -151,8 +151,8 @@ impl Networks {
     }
 
     /// Writes each node's IP networks for the new module during an upgrade, in the format of the
-    /// netlink command `networks-set`. The [`Kind::Unlisted`] networks come last in a node's
-    /// record, which also gives their byte offset.
+    /// netlink command `networks-set`. The networks that a node claims without the server's
+    /// approval come last in its list, and the record states at which byte they begin.
     pub(super) fn export(&self, sink: &mut Sink) -> Result {
         for (snid, list) in self.lists.iter() {
             let (mut bytes, mut listed) = (KVVec::new(), 0);
