@@ -6,8 +6,8 @@ use super::define::entries;
 use super::errno::errno;
 use super::inode::on_change;
 use crate::engine::files::Access;
-use crate::engine::machine::Part;
-use crate::hooks::files::{self, deputies, planted, Change};
+use crate::engine::machine::{Part, PROC};
+use crate::hooks::files::{self, deputies, planted, strict, Change};
 use crate::hooks::packets::protocols::Kind;
 use crate::hooks::processes::{machine, process};
 use crate::hooks::sockets::create;
@@ -84,6 +84,35 @@ unsafe fn on_ioctl(file: *const bindings::file, command: u32, hook: &'static str
     }
 }
 
+/// A mapping becomes executable.
+///
+/// # Safety
+///
+/// `file` is null if the mapping is only memory. Otherwise it is the dentry of an open file.
+unsafe fn on_code(file: *const bindings::dentry, hook: &'static str) -> c_int {
+    if file.is_null() {
+        return 0;
+    }
+    // SAFETY: by the caller's promise; an open file holds its dentry.
+    let file = unsafe { Pinned::new(Dentry::from_raw(file)) };
+    errno(strict::map_as_code(file, hook), EACCES)
+}
+
+/// A zone's process opens a file in /proc for reading.
+///
+/// # Safety
+///
+/// `file` is being opened.
+#[inline(never)]
+unsafe fn on_proc(file: *const bindings::file, writes: bool) -> c_int {
+    ptrmap::read(|held| {
+        // SAFETY: by the caller's promise.
+        let (dentry, process) =
+            unsafe { (Dentry::of_file(file), || system::process_of(file, held)) };
+        errno(strict::read_proc(dentry, writes, process, held), EACCES)
+    })
+}
+
 entries! {
     fn dsm_on_open(file: *const bindings::file, is_known: bool) -> c_int {
         // SAFETY: the hook's argument.
@@ -104,7 +133,11 @@ entries! {
             return refusal;
         }
         // SAFETY: the hook's argument, which holds its dentry.
-        let file = unsafe { Pinned::new(Dentry::of_file(file)) };
+        let (raw, file) = (file, unsafe { Pinned::new(Dentry::of_file(file)) });
+        if opened.reads && file.dentry().magic() == PROC {
+            // SAFETY: the hook's argument.
+            return unsafe { on_proc(raw, opened.writes) };
+        }
         let verdict = files::open(file.dentry(), opened.reads, opened.writes);
         errno(verdict.and_then(|()| if is_closed { planted::open_device(file) } else { Ok(()) }), EACCES)
     }
@@ -150,14 +183,23 @@ entries! {
     fn dsm_hook_mmap_file(
         file: *mut bindings::file,
         _asked: c_ulong,
-        _protection: c_ulong,
-        _flags: c_ulong,
+        protection: c_ulong,
+        flags: c_ulong,
     ) -> c_int {
         if file.is_null() {
             return 0;
         }
         // SAFETY: the hook's argument.
-        unsafe { on_device(file, "mmap_file") }
+        match unsafe { on_device(file, "mmap_file") } {
+            // SAFETY: as above; the shim returns null or the file's dentry.
+            0 => unsafe { on_code(bindings::dsm_code_of_mmap(file, protection, flags), "mmap_file") },
+            refusal => refusal,
+        }
+    }
+
+    fn dsm_hook_file_mprotect(area: *mut bindings::vm_area_struct, _asked: c_ulong, protection: c_ulong) -> c_int {
+        // SAFETY: the hook's argument, which holds its file; the shim returns null or that file's dentry.
+        unsafe { on_code(bindings::dsm_code_of_mprotect(area, protection), "file_mprotect") }
     }
 
     fn dsm_hook_tun_dev_create() -> c_int {

@@ -92,12 +92,12 @@ entries! {
         if zone.0 > ScId::DEFAULT.0 { zone.0 } else { 0 }
     }
 
-    fn dsm_known_open(zone: u32, at: *mut bindings::dsm_position, writes: bool) -> bool {
-        // SAFETY: the shim has traced the position, and holds rcu_read_lock_sched.
-        let ((device, words), held) = unsafe { (sys::position(at), Held::assume()) };
+    fn dsm_known_open(zone: u32, at: *mut bindings::dsm_position, writes: bool, file: *const bindings::dentry) -> bool {
+        // SAFETY: the shim has traced the position, and holds rcu_read_lock_sched. The file is being opened.
+        let ((device, words), file, held) = unsafe { (sys::position(at), Dentry::from_raw(file), Held::assume()) };
         match writes {
-            true => files::is_known_open(ScId(zone), (device, words), Access::Write, &held),
-            false => files::is_known_open(ScId(zone), (device, words), Access::Read, &held),
+            true => files::is_known_open(ScId(zone), file, (device, words), Access::Write, &held),
+            false => files::is_known_open(ScId(zone), file, (device, words), Access::Read, &held),
         }
     }
 

@@ -13,6 +13,7 @@ pub(crate) mod links;
 mod object;
 pub(crate) mod planted;
 pub(crate) mod shared;
+pub(crate) mod strict;
 
 use super::{Refused, Verdict};
 use crate::engine::files::{Access, Area, Closure, FileMode, Request};
@@ -21,7 +22,7 @@ use crate::state::{files, policy, tasks};
 use crate::sys::files::{self as sys, Dentry, Room};
 use crate::sys::sync::ptrmap::{self, Held};
 use check::{check_in_zone, is_checked, record, Check};
-use object::{Unchecked, Use};
+use object::{Ordinary, Unchecked, Use};
 
 /// The reason why a hard link or a rename fails.
 pub(crate) enum Obstacle {
@@ -69,12 +70,13 @@ pub(crate) enum Creation {
     Device,
 }
 
-/// The fast path of `open`: whether a regular file's device and its path within its file system are
-/// enough to show that the zone may open it. `false` means that the full check is needed. Does not
-/// sleep.
+/// The fast path of `open`: whether a regular file's device, its path within its file system and its
+/// permission bits are enough to show that the zone may open it. `false` means that the full check
+/// is needed. Does not sleep.
 #[inline(always)]
 pub(crate) fn is_known_open(
     zone: ScId,
+    file: Dentry<'_>,
     (device, words): (u32, &[u64]),
     access: Access,
     held: &Held<'_>,
@@ -85,7 +87,7 @@ pub(crate) fn is_known_open(
     let at = view.places.at(&view.rules.tree, device, words);
     match at.allows(
         Request::new(zone, access, policy::moment()),
-        &Unchecked(Closure::None),
+        &Ordinary(file, held),
     ) {
         Some(rule) if view.is_current() => record(view, rule),
         _ => return false,

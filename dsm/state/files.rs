@@ -29,7 +29,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::alloc::{KVVec, KVec};
 use kernel::prelude::*;
 use kernel::sync::Arc;
-use lookup::{inspect, Targets};
+use lookup::{inspect, is_searchable, Targets};
 
 /// For how many nanoseconds after a rename the file rules treat a directory that contains the root
 /// of a mount as being at both its old and its new path. A fixed time is used because no hook
@@ -266,6 +266,7 @@ fn read_links(rules: &Rules, targets: &Targets, earlier: &[u8]) -> Result<KVVec<
     Ok(links)
 }
 
+/// Finds the layers of PID 1's overlays, and the mounts that not every user can reach.
 #[inline(never)]
 fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
     let mut layers = KVVec::new();
@@ -277,6 +278,11 @@ fn read_layers(rules: &Rules, table: &[u8], links: &[u8]) -> Result<KVVec<u8>> {
             append(&mut layers, record)
         });
         with_scratch(|more| resolver.layers(table, links, more))
+    })?;
+    with_scratch(|[path]| {
+        let is_searchable = |path: &PathBuf| task::with_init(|init| is_searchable(init, path));
+        let emit = |record: Record<'_>| append(&mut layers, record);
+        (rules.tree).find_hidden_mounts(table, path, is_searchable, emit)
     })?;
     Ok(layers)
 }

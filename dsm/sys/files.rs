@@ -104,6 +104,19 @@ impl<'a> Dentry<'a> {
         (!parent.is_null()).then(|| unsafe { Dentry::from_raw(parent) })
     }
 
+    /// See [`Object::closed_levels`](crate::engine::files::Object::closed_levels).
+    #[inline(always)]
+    pub(crate) fn closed_levels(self, _held: &Held<'_>) -> u32 {
+        // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its ancestors and their inodes.
+        unsafe { bindings::dsm_closed_levels(self.0) }
+    }
+
+    /// Whether it is in a process's directory `net` in /proc.
+    pub(crate) fn is_of_process_network(self, _held: &Held<'_>) -> bool {
+        // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its ancestors and their names.
+        unsafe { bindings::dsm_is_of_process_network(self.0) }
+    }
+
     /// The root of its file system.
     pub(crate) fn root<'h>(self, _held: &'h Held<'_>) -> Option<Dentry<'h>> {
         // SAFETY: the dentry is kept, by the type's promise.
@@ -186,6 +199,12 @@ impl<'a> Pinned<'a> {
         self.0
     }
 
+    /// Whether it is in a read-only image, or only in the lower layers of its overlay.
+    pub(crate) fn is_read_only(self) -> bool {
+        // SAFETY: by the promise of `new`.
+        unsafe { bindings::dsm_is_read_only(self.0 .0) }
+    }
+
     /// Copies the target of a symbolic link; `None` if it is no link, or does not fit. Sleeps.
     pub(crate) fn read_link<'t>(self, target: &'t mut [u8], _inside: &Sleeper) -> Option<&'t [u8]> {
         // SAFETY: by the promise of `new`; the buffer has as much room as is said.
@@ -227,6 +246,11 @@ impl Inode {
     /// A number that differs for a link that has replaced this one, even if it has the same id.
     pub(crate) fn version(&self) -> u64 {
         self.id ^ self.changed.rotate_left(24)
+    }
+
+    /// Whether every user may search it.
+    pub(crate) fn is_searchable(&self) -> bool {
+        self.mode & 0o1 != 0
     }
 
     /// Whether it is a directory in which every user may create files, and remove only their own.

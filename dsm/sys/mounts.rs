@@ -4,7 +4,7 @@
 
 use super::bindings;
 use super::files::{Dentry, Pinned};
-use super::task::TaskRef;
+use super::task::{Image, TaskRef};
 use core::ptr::NonNull;
 use kernel::alloc::KVVec;
 use kernel::prelude::*;
@@ -110,6 +110,14 @@ impl Found {
         kernel::error::to_result(error).map(|()| Self(found))
     }
 
+    /// Looks up the script that an exec was called with, as its interpreter will.
+    pub(crate) fn script_of(image: &Image<'_>) -> Result<Self> {
+        let mut found = bindings::dsm_path::default();
+        // SAFETY: the program's parameters do not change while the hook runs; process context.
+        let error = unsafe { bindings::dsm_script_get(image.as_raw(), &mut found) };
+        kernel::error::to_result(error).map(|()| Self(found))
+    }
+
     /// Its dentry.
     pub(crate) fn dentry(&self) -> Dentry<'_> {
         // SAFETY: this value has a reference.
@@ -125,7 +133,7 @@ impl Found {
 
 impl Drop for Found {
     fn drop(&mut self) {
-        // SAFETY: releases the references of `at`.
+        // SAFETY: releases the references of the look-up.
         unsafe { bindings::dsm_path_put(&self.0) };
     }
 }

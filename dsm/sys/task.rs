@@ -302,6 +302,15 @@ impl Image<'_> {
         self.0
     }
 
+    /// Its file.
+    pub(crate) fn file(&self) -> super::files::Pinned<'_> {
+        // SAFETY: the parameters hold the file while the hook runs, and the file holds its dentry.
+        unsafe {
+            let dentry = super::files::Dentry::from_raw(bindings::dsm_code_of_exec(self.0));
+            super::files::Pinned::new(dentry)
+        }
+    }
+
     /// Its name, or as much of it as fits.
     pub(crate) fn name<'b>(&self, buffer: &'b mut [u8]) -> &'b [u8] {
         // SAFETY: the parameters hold the file while the hook runs; the buffer is as long as it says.

@@ -106,13 +106,15 @@ pub(super) fn record(view: &View, rule: u32) {
 }
 
 /// Returns the mount point that rules assume for a file whose file system PID 1 has not mounted, as
-/// in a sandbox: `/dev` for a device node, and `/sys` for a sysfs file. Returns `None` for all
-/// other files.
+/// in a sandbox: `/dev` for a device node, and `/sys` for a file of sysfs or of the cgroups. Returns
+/// `None` for all other files. Files in `/proc` always get that path, which appears only in the log.
 fn usual_point(inode: &Inode, at: &Position<'_, Heap>) -> Option<&'static [u8]> {
-    let point = if inode.is_device() {
-        b"/dev"
-    } else {
-        (inode.magic == machine::SYSFS).then_some(b"/sys")?
+    let point: &[u8] = match inode.magic {
+        _ if inode.is_device() => b"/dev",
+        machine::SYSFS => b"/sys",
+        machine::PROC => return Some(b"/proc"),
+        magic if machine::is_cgroups(magic) => b"/sys/fs/cgroup",
+        _ => return None,
     };
     (!at.is_mounted()).then_some(point)
 }
@@ -134,9 +136,9 @@ impl<'a> Check<'a> {
         &self.view.rules.tree
     }
 
-    /// Returns the zone's `files` setting in the policy: `open` (unconfined), `audit` or
-    /// `confined`. Returns `open` while the process acts with another zone's credentials, as in
-    /// overlayfs, because that other zone is checked separately.
+    /// Returns the zone's `files` setting in the policy: for example `confined`. Returns `open`
+    /// (unconfined) while the process acts with another zone's credentials, as in overlayfs,
+    /// because that other zone is checked separately.
     pub(super) fn mode(&self) -> FileMode {
         match self.private_only {
             true => FileMode::Open,
@@ -214,7 +216,7 @@ impl<'a> Check<'a> {
 
     /// Evaluates the file rules for an access, without logging or enforcing the result.
     #[inline(never)] // Keeps the position buffer out of the caller's stack frame.
-    fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
+    pub(super) fn decide(&self, file: Dentry<'_>, access: Access, usage: Use) -> FileDecision {
         let (tree, request, mut room) = (self.tree(), self.request(access), Room::new());
         let at = self.locate(file, &mut room);
         let object = File::new(file, (access, usage), at.as_ref(), self.held);

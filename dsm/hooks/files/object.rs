@@ -27,6 +27,11 @@ pub(super) enum Use {
     Control,
     /// The operation changes the file's name or attributes.
     Attributes,
+    /// The operation runs the file, or maps it as code.
+    Code {
+        /// Whether the file is in a read-only image, or only in its overlay's lower layers.
+        is_read_only: bool,
+    },
 }
 
 /// Stands in for a file when the policy engine must decide by the path alone, without the inode. It
@@ -52,6 +57,33 @@ impl Object for Unchecked {
 
     fn closure(&self) -> Closure {
         self.0
+    }
+}
+
+/// A regular file or directory on the fast path of `open`. Like [`Unchecked`], it reports nothing
+/// that could grant access, except whether every user may read it, which strict zones need.
+pub(super) struct Ordinary<'a>(pub(super) Dentry<'a>, pub(super) &'a Held<'a>);
+
+impl Object for Ordinary<'_> {
+    fn is_implied(&self) -> bool {
+        false
+    }
+
+    fn is_given_to(&self, _: ScId) -> bool {
+        false
+    }
+
+    fn creator(&self) -> Creator {
+        Creator::Unchecked
+    }
+
+    fn adopt(&self, _: ScId) -> bool {
+        false
+    }
+
+    #[inline(always)]
+    fn closed_levels(&self) -> u32 {
+        self.0.closed_levels(self.1)
     }
 }
 
@@ -214,6 +246,35 @@ impl Object for File<'_> {
                 .take(3)
                 .step_by(2)
                 .eq([&b"home"[..], b".ssh"])
+    }
+
+    fn is_always_readable(&self) -> bool {
+        let Inode {
+            magic, is_users, ..
+        } = self.inode;
+        if self.inode.is_device() {
+            return !self.uses_closed_device();
+        }
+        // An overlay that systemd has mounted for a service shows the node's own files, and reads
+        // them with systemd's credentials. So their permission bits must decide.
+        if magic == machine::OVERLAY && !is_users {
+            return self.is_sandboxed() && self.closed_levels() == 0;
+        }
+        // A sandbox's own mount of a kernel file system such as sysfs shows the node's files too.
+        self.is_sandboxed()
+            && machine::of_file_system(magic) == Part::None
+            && (is_users || machine::is_scratch(magic) || magic == machine::DEVPTS)
+    }
+
+    fn closed_levels(&self) -> u32 {
+        self.dentry.closed_levels(self.held)
+    }
+
+    fn is_in_image_of(&self, zone: ScId) -> bool {
+        // In a user namespace, a zone can itself mount what it has written as read-only. So a file
+        // system from there counts only if the zone was started on it, as in a rootless container.
+        self.usage == Use::Code { is_read_only: true }
+            && (!self.inode.is_users || self.is_given_to(zone))
     }
 
     fn creator(&self) -> Creator {

@@ -113,21 +113,23 @@ pub(crate) fn entering(task: TaskRef<'_>, zone: ScId, inside: &Sleeper) -> Resul
             take_mount(task, mount, zone).unwrap_or(false)
         });
     } else {
-        for mount in engine::mounts(&table).filter(is_unknown) {
+        for mount in engine::mounts(&table).filter(|it| may_be_own(it, zone)) {
             take_mount(task, &mount, zone);
         }
     }
     Ok(())
 }
 
-/// Whether PID 1 has not mounted any part of this mount's file system.
-fn is_unknown(mount: &Mount<'_>) -> bool {
+/// Whether a mount in a service's sandbox may have been made for that service: PID 1 has not mounted
+/// any part of its file system, or it may be the directory of `PrivateTmp=`. Only a strict zone
+/// needs to be given the latter.
+#[inline(never)] // Keeps the path buffer out of the caller's stack frame.
+fn may_be_own(mount: &Mount<'_>, zone: ScId) -> bool {
     ptrmap::read(|held| {
         files::view(held).is_some_and(|view| {
-            !view
-                .places
-                .at(&view.rules.tree, mount.device, &[])
-                .is_mounted()
+            let tree = &view.rules.tree;
+            !view.places.at(tree, mount.device, &[]).is_mounted()
+                || tree.is_strict(zone) && matches!(mount.point().as_bytes(), b"/tmp" | b"/var/tmp")
         })
     })
 }
@@ -142,8 +144,9 @@ pub(crate) fn adopting(task: TaskRef<'_>, zone: ScId) -> Result {
 }
 
 /// Gives `zone` access to one of the task's mounts, if that mount is a container's root, comes from
-/// a container engine's storage, or is not visible to PID 1. Returns whether the mount is private
-/// to the task's container or sandbox, rather than shared with the host.
+/// a container engine's storage, is a service's private `/tmp`, or is not visible to PID 1. Returns
+/// whether the mount is private to the task's container or sandbox, rather than shared with the
+/// host.
 #[inline(never)] // Keeps the path buffers out of the caller's stack frame.
 fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> {
     let point = mount.point();
@@ -163,7 +166,11 @@ fn take_mount(task: TaskRef<'_>, mount: &Mount<'_>, zone: ScId) -> Option<bool> 
         // levels below the container engine's storage directory. Higher directories, such as
         // `/var/lib/docker/containers`, hold the data of all containers.
         let is_stored = view.rules.tree.depth_in(&at, Area::Engine) >= Some(2) || at.is_volume();
-        let is_given = is_root || is_stored || (!at.is_placed() && !inode.is_kernels);
+        // systemd makes the directory of `PrivateTmp=` two levels below `/tmp` or `/var/tmp`.
+        let is_private_tmp =
+            inode.is_public() && view.rules.tree.depth_in(&at, Area::Shared) == Some(2);
+        let is_given =
+            is_root || is_stored || is_private_tmp || (!at.is_placed() && !inode.is_kernels);
         if is_given && inode.device == mount.device {
             objects::give(&inode, zone);
         }

@@ -101,15 +101,11 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     if transition.scid == ScId::MANAGEMENT && !programs::keeps_management(&program.image()) {
         transition.scid = ScId::DEFAULT;
     }
-    let verified = programs::may_execute(transition.scid, &program.image());
-    if !verified.is_by_right() {
-        enforce_decision_on(
-            verified,
-            (parent, transition.scid),
-            HOOK,
-            Object::Path(program.path()),
-        )?;
+    // A container's program can be checked only after its zone has been given the container's root.
+    if changes && parent == ScId::DEFAULT {
+        files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
+    check_program(program, (parent, transition.scid), &inside)?;
     // An exec that changes zones normally sets `AT_SECURE`, so that the caller cannot inject code
     // through variables such as `LD_LIBRARY_PATH`. That is unnecessary if the process would enter
     // the zone with any program, or if systemd is starting a unit's command that a `<workload>`
@@ -117,9 +113,6 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
     let keeps_environment = selected.is_some_and(|by| by == Match::Process || is_command);
     if changes && !keeps_environment {
         program.secure();
-    }
-    if changes && parent == ScId::DEFAULT {
-        files::shared::entering(task, transition.scid, &inside).map_err(|_| Refused)?;
     }
     owners::CREDS
         .try_set(
@@ -129,6 +122,19 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         )
         .and_then(|()| tasks::prepare(task, parent, transition.scid))
         .map_err(|_| Refused)
+}
+
+/// Decides whether a program may run in the zone `to`, if that zone is strict or requires signed or
+/// pinned programs. A program whose path the zone lists needs no signature or pin. Sleeps.
+fn check_program(program: &Program<'_>, (from, to): (ScId, ScId), inside: &Sleeper) -> Verdict {
+    if files::strict::execute((to, HOOK), program, || programs::are_verified(to), inside)? {
+        return Ok(());
+    }
+    let verified = programs::may_execute(to, &program.image());
+    match verified.is_by_right() {
+        true => Ok(()),
+        false => enforce_decision_on(verified, (from, to), HOOK, Object::Path(program.path())),
+    }
 }
 
 /// Returns the zone that the policy assigns to the container in which a runtime is starting this

@@ -22,7 +22,8 @@ use crate::sys::sync::ptrmap::{self, Held};
 use crate::sys::system::Look;
 use crate::sys::task::{self, TaskRef};
 
-fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
+/// Returns the zone of a task, or `ScId::KERNEL` for a kernel thread.
+pub(in crate::hooks) fn scid(task: TaskRef<'_>, held: &Held<'_>) -> ScId {
     if task.is_kernel() {
         ScId::KERNEL
     } else {

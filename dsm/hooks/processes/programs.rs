@@ -86,6 +86,11 @@ fn check(zone: ScId, measure: impl FnOnce() -> Result<Digest>) -> Decision {
     })
 }
 
+/// Whether a zone requires signed or pinned programs.
+pub(super) fn are_verified(zone: ScId) -> bool {
+    policy::with(|policy, _| policy.is_some_and(|policy| policy.programs(zone).is_some()))
+}
+
 /// Decides whether a zone may execute this file, if the zone requires signed or pinned programs.
 pub(super) fn may_execute(zone: ScId, image: &Image<'_>) -> Decision {
     check(zone, || measure::of_image(image))

@@ -90,6 +90,14 @@ impl Targets {
     }
 }
 
+/// Whether every user may search the directory at a path, as PID 1 sees it. Uses only the kernel's
+/// dentry cache, which has every directory above a mount point.
+pub(super) fn is_searchable(init: TaskRef<'_>, path: &PathBuf) -> bool {
+    Found::at(init, path.as_c_str(), Lookup::Cached).is_ok_and(|found| {
+        ptrmap::read(|held| found.dentry().inode(held)).is_some_and(|it| it.is_searchable())
+    })
+}
+
 /// Looks up a path as PID 1 sees it, and reports whether it is a directory, a symbolic link or
 /// something else. Copies a link's target into `buffer`, preferring a target that is stored in
 /// `targets`. A caller that may hold VFS locks must pass `None`, which limits the lookup to the

@@ -33,8 +33,6 @@
 #error "a name's words are little-endian"
 #endif
 
-/* Directories that are followed up from a file. A user can nest more; such a file has no position. */
-#define MAX_DEPTH 4096
 /* No policy has so long a name, so a longer one may be cut to it. */
 #define MAX_NAME 256U
 /* That of ipc/mqueue.c. A queue is in a shared place even if its file system is not mounted. */
@@ -120,7 +118,7 @@ static __always_inline int trace(const struct dentry *dentry, struct dsm_positio
 	u64 *word = at->words + DSM_POSITION_WORDS;
 
 	at->device = dentry->d_sb->s_dev;
-	for (unsigned int depth = 0; depth < MAX_DEPTH; depth++) {
+	for (unsigned int depth = 0; depth < DSM_MAX_DEPTH; depth++) {
 		const struct dentry *parent = READ_ONCE(dentry->d_parent);
 		const unsigned char *name = READ_ONCE(dentry->d_name.name);
 		unsigned int len = READ_ONCE(dentry->d_name.len);
@@ -153,6 +151,30 @@ bool dsm_position(const struct dentry *dentry, struct dsm_position *at)
 	if (is_locked)
 		read_sequnlock_excl(&rename_lock);
 	return !error;
+}
+
+/*
+ * How many directories, counted from the root of its file system, lead down to the last one above a file that not every
+ * user may search. U32_MAX if not every user may read the file itself.
+ */
+u32 dsm_closed_levels(const struct dentry *dentry)
+{
+	const struct inode *inode = d_inode_rcu(dentry);
+	u32 levels = 0;
+
+	if (!inode || !(inode->i_mode & S_IROTH))
+		return U32_MAX;
+	for (unsigned int left = DSM_MAX_DEPTH; left; left--) {
+		const struct dentry *parent = READ_ONCE(dentry->d_parent);
+
+		if (parent == dentry)
+			return levels;
+		dentry = parent;
+		inode = d_inode_rcu(dentry);
+		if (unlikely(!inode || !(inode->i_mode & S_IXOTH) || levels))
+			levels++;
+	}
+	return U32_MAX;
 }
 
 /* NULL for the root of a file system. */
@@ -412,13 +434,14 @@ ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size)
 /* Whether the position alone shows that a zone may open an ordinary file. Under rcu_read_lock_sched. */
 static noinline bool is_known_open(const struct file *file, u32 zone, bool writes)
 {
+	const unsigned long magic = file_inode(file)->i_sb->s_magic;
 	struct dsm_position at __uninitialized;
 
 	return current_cred() == current_real_cred() && !dsm_opens_by_handle() &&
-	       file_inode(file)->i_sb->s_magic != MQUEUE_MAGIC && !IS_SWAPFILE(file_inode(file)) &&
+	       magic != MQUEUE_MAGIC && magic != PROC_SUPER_MAGIC && !IS_SWAPFILE(file_inode(file)) &&
 	       !(writes && file_inode(file)->i_mode & (S_ISUID | S_ISGID)) &&
 	       !trace(file->f_path.dentry, &at, raw_seqcount_begin(&rename_lock.seqcount), false) &&
-	       dsm_known_open(zone, &at, writes);
+	       dsm_known_open(zone, &at, writes, file->f_path.dentry);
 }
 
 /* Whether it may be one of the kernel's file systems, which a rule for a directory above it does not open. */

@@ -11,8 +11,13 @@ struct dsm_watch;
 struct file;
 struct iattr;
 struct kern_ipc_perm;
+struct linux_binprm;
 struct task_struct;
 struct vfsmount;
+struct vm_area_struct;
+
+/* Directories that are followed up from a file. A user can nest more; such a file has no position. */
+#define DSM_MAX_DEPTH 4096
 
 /* Twice what engine/files/path.rs needs. */
 #define DSM_POSITION_WORDS 128
@@ -63,6 +68,7 @@ enum dsm_change {
 /* files.c. Those that take a dentry need the RCU read lock, and accept one that RCU alone keeps. */
 bool dsm_is_internal(const struct dentry *dentry);
 bool dsm_position(const struct dentry *dentry, struct dsm_position *at);
+u32 dsm_closed_levels(const struct dentry *dentry);
 const struct dentry *dsm_parent(const struct dentry *dentry);
 const struct dentry *dsm_file_system_root(const struct dentry *dentry);
 bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out);
@@ -85,6 +91,16 @@ u32 dsm_change_of_ioctl(const struct file *file, u32 command);
 u32 dsm_ipc_user(const struct kern_ipc_perm *object);
 ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size);	/* sleeps */
 
+/* code.c */
+const struct dentry *dsm_code_of_mmap(const struct file *file, unsigned long protection, unsigned long flags);
+const struct dentry *dsm_code_of_mprotect(const struct vm_area_struct *area, unsigned long protection);
+const struct dentry *dsm_code_of_exec(const struct linux_binprm *bprm);
+int dsm_script_get(const struct linux_binprm *bprm, struct dsm_path *found);	/* sleeps */
+bool dsm_is_read_only(const struct dentry *dentry);
+
+/* system.c */
+bool dsm_is_of_process_network(const struct dentry *dentry);
+
 /* marks.c */
 int dsm_marks_init(void);
 void dsm_marks_exit(void);
@@ -106,7 +122,7 @@ bool dsm_has_other_mounts(const struct task_struct *task, const struct task_stru
 
 /* In dsm/entry/. The first two are called under rcu_read_lock_sched; the zone is 0 where no file rule applies. */
 u32 dsm_zone_for_files(const struct task_struct *task);
-bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes);
+bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes, const struct dentry *file);
 int dsm_on_open(const struct file *file, bool is_known);
 int dsm_on_command(const struct file *file);
 int dsm_on_main_process(const struct file *in_proc, const struct file *source);

@@ -32,6 +32,7 @@ struct socket;
 struct super_block;
 struct task_struct;
 struct user_namespace;
+struct vm_area_struct;
 
 #define DSM_HOOKS(H)						\
 	H(task_free)						\
@@ -103,6 +104,7 @@ struct user_namespace;
 	H(file_ioctl_compat)					\
 	H(uring_cmd)						\
 	H(mmap_file)						\
+	H(file_mprotect)					\
 	H(tun_dev_create)					\
 	H(tun_dev_open)						\
 	H(tun_dev_attach_queue)					\
@@ -191,6 +193,7 @@ int dsm_hook_file_ioctl_compat(struct file *file, unsigned int cmd, unsigned lon
 int dsm_hook_uring_cmd(struct io_uring_cmd *command);
 int dsm_hook_mmap_file(struct file *file, unsigned long reqprot, unsigned long prot,
 		       unsigned long flags);
+int dsm_hook_file_mprotect(struct vm_area_struct *vma, unsigned long reqprot, unsigned long prot);
 int dsm_hook_tun_dev_create(void);
 int dsm_hook_tun_dev_open(void *security);
 int dsm_hook_tun_dev_attach_queue(void *security);

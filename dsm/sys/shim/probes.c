@@ -24,3 +24,8 @@ static_assert(sizeof_field(struct udp_skb_cb, cscov));
 #include <linux/lsm_hooks.h>
 static_assert(sizeof_field(union security_list_options, inode_file_setattr));
 #endif
+
+#ifdef PROBE_INODE_STATE_ACCESSOR
+#include <linux/fs.h>
+typeof(inode_state_read_once(NULL)) probe;
+#endif

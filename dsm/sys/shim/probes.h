@@ -19,6 +19,13 @@
 #define DSM_UDP_TABLE(net, skb) skb
 #endif
 
+/* The state flags of an inode, without its lock. */
+#ifdef DSM_HAVE_INODE_STATE_ACCESSOR
+#define DSM_INODE_STATE(inode) inode_state_read_once(inode)
+#else
+#define DSM_INODE_STATE(inode) READ_ONCE((inode)->i_state)
+#endif
+
 /* The hooks that only some kernels have, for DSM_HOOKS. */
 #ifdef DSM_HAVE_FILE_SETATTR
 #define DSM_NEWER_HOOKS(H) H(inode_file_setattr)

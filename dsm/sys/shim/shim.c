@@ -15,6 +15,7 @@
 #include "cgroup.c"
 #include "clock.c"
 #include "cms.c"
+#include "code.c"
 #include "container.c"
 #include "describe.c"
 #include "drops.c"

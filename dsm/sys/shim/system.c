@@ -187,6 +187,15 @@ const struct task_struct *dsm_process_of_file(const struct file *file)
 	return task;
 }
 
+/* Whether a file in /proc is in a process's directory `net`, which describes a whole network namespace. Under rcu_read_lock. */
+bool dsm_is_of_process_network(const struct dentry *dentry)
+{
+	const char *name[DSM_TOP_NAMES];
+
+	dsm_top_names(dentry, name);
+	return !strcmp(name[strcmp(name[1], "task") ? 1 : 3], "net");
+}
+
 /* Whether a file is an open device that reaches other machines without sockets. A built-in driver goes unnoticed. */
 bool dsm_is_past_sockets(const struct file *file)
 {

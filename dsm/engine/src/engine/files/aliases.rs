@@ -17,6 +17,8 @@ pub enum Note {
     Keys = b'K',
     /// A directory is being renamed from one position to another. The third text stands for its device.
     Move = b'M',
+    /// The second text is a mount point, as mountinfo spells it, below a directory that not every user may search.
+    Hidden = b'H',
     /// A listed path leads through a link that a confined zone has made. As for the next three, the third text is the
     /// last trusted target, if there is one.
     Planted = b'm',
@@ -72,10 +74,10 @@ impl<'a> Record<'a> {
 /// The records in a buffer.
 pub fn records(bytes: &[u8]) -> impl Iterator<Item = Record<'_>> + Clone {
     use Note::{
-        Exposed, Foreign, Keys, Layer, Link, LostLayer, Move, Planted, Unresolved, Watched,
+        Exposed, Foreign, Hidden, Keys, Layer, Link, LostLayer, Move, Planted, Unresolved, Watched,
     };
-    const ALL: [Note; 10] = [
-        Link, Layer, Watched, Keys, Move, Planted, Exposed, Foreign, Unresolved, LostLayer,
+    const ALL: [Note; 11] = [
+        Link, Layer, Watched, Keys, Move, Hidden, Planted, Exposed, Foreign, Unresolved, LostLayer,
     ];
     let mut texts = bytes.split(|byte| *byte == 0);
     core::iter::from_fn(move || {

@@ -2,6 +2,8 @@
 //! The paths that have a meaning in every policy. They are not in the image, so they also apply to images of earlier
 //! releases.
 
+use super::path::is_within;
+
 /// What a built-in path holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -70,3 +72,46 @@ pub const AREAS: &[(&str, Area)] = &[
 
 /// Directories within [`Area::Dsi`] that an administrator may have replaced with a symbolic link to another disk.
 pub(super) const MOVABLE: &[&str] = &["/etc/dsi/admin", "/var/lib/dsi/node", "/var/lib/dsi/server"];
+
+/// The system paths. At or below them, a strict zone reads what every user may read. The rest of `/run` and `/var` is left
+/// out, because services keep data there that every user may read.
+pub(super) const SYSTEM: &[&str] = &[
+    "/bin",
+    "/etc",
+    // It is often a symbolic link into the directory of the program that writes it.
+    "/etc/resolv.conf",
+    "/lib",
+    "/lib32",
+    "/lib64",
+    "/libx32",
+    "/opt",
+    "/run/systemd/resolve",
+    "/run/systemd/userdb",
+    "/run/userdb",
+    "/sbin",
+    "/snap",
+    "/sys",
+    "/usr",
+    "/usr/local",
+    "/var/cache/fontconfig",
+    "/var/lib/extrausers",
+    "/var/lib/sss/mc",
+    "/var/lib/sss/pubconf",
+];
+
+/// The directories that a strict zone may list, without reading what is in them.
+pub(super) const LISTABLE: &[&str] = &[
+    "/",
+    "/dev",
+    "/dev/mqueue",
+    "/dev/pts",
+    "/dev/shm",
+    "/tmp",
+    "/var/tmp",
+];
+
+/// Whether a strict zone reads the file at a canonical path without a rule, provided that every user may.
+pub fn is_system(path: &[u8]) -> bool {
+    SYSTEM.iter().any(|it| is_within(path, it.as_bytes()))
+        || LISTABLE.iter().any(|it| it.as_bytes() == path)
+}

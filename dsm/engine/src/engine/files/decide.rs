@@ -18,10 +18,12 @@ use super::trie::Memory;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Access {
-    /// It reads or executes a file, or lists a directory.
+    /// It reads a file, or lists a directory.
     Read,
     /// It creates, changes, renames or removes a file.
     Write,
+    /// It executes a file, or maps it as code. Only in a strict zone does that differ from reading.
+    Execute,
 }
 
 impl Access {
@@ -30,6 +32,7 @@ impl Access {
         match self {
             Self::Read => "read",
             Self::Write => "write",
+            Self::Execute => "execute",
         }
     }
 }
@@ -109,6 +112,19 @@ pub trait Object {
     fn is_outside_accounts(&self) -> bool {
         false
     }
+    /// Whether every zone may read it: a harmless device, its own terminal, or a file in its sandbox's own file system.
+    fn is_always_readable(&self) -> bool {
+        false
+    }
+    /// How many directories, counted from the root of its file system, lead down to the last one above it that not every
+    /// user may search. It is 0 if there is none, and `u32::MAX` if not every user may read the file itself.
+    fn closed_levels(&self) -> u32 {
+        u32::MAX
+    }
+    /// Whether it is part of an image that this zone was started with, and that it cannot have changed.
+    fn is_in_image_of(&self, _: ScId) -> bool {
+        false
+    }
 }
 
 /// An ordinary file that a process on the host is about to create.
@@ -142,25 +158,27 @@ pub struct FileDecision {
     pub decision: Decision,
     /// The zone that the file is private to or was created by, the management for DSI's own, or else the kernel.
     pub owner: ScId,
+    /// Whether it is a denial that the zone would not get if it were only confined.
+    pub is_strict: bool,
 }
 
 /// The marks that are closest to a file. A rank of 0 stands for none.
 #[derive(Clone, Copy, Default)]
-struct Ruling {
+pub(super) struct Ruling {
     /// Rank, whether it allows writing, and rule.
     grant: (u32, bool, u32),
     /// Whether that grant makes the path private to the zone.
     is_own: bool,
     /// Rank, owner and rule.
     private: (u32, u32, u32),
-    area: (u32, Option<Area>),
+    pub(super) area: (u32, Option<Area>),
     /// The highest rank of a grant that is not above a mount point.
     named: u32,
     /// The highest rank of a private path that no grant on the same name opens. Only `named` opens it, so that a mount
     /// below a granted path does not open what is private elsewhere.
     closed: u32,
     /// A staged rule that was passed over, or 0.
-    staged: u32,
+    pub(super) staged: u32,
 }
 
 impl Ruling {
@@ -201,11 +219,33 @@ impl<M: Memory> Tree<M> {
         if request.zone.0 <= ScId::DEFAULT.0 {
             return allowed(0);
         }
-        let ruling = self.ruling(request, at, false);
-        let enforced = self.apply(&ruling, request, at.words(), object);
-        match ruling.staged {
-            0 => enforced,
-            rule => self.with_staged(enforced, rule, request, at, object),
+        match self.judge(request, at, object, false) {
+            (enforced, 0) => enforced,
+            (enforced, rule) => self.with_staged(enforced, rule, request, at, object),
+        }
+    }
+
+    /// Decides with or without the staged rules. Also returns a staged rule that was passed over, or 0.
+    #[inline(always)]
+    fn judge(
+        &self,
+        request: &Request,
+        at: &impl Location,
+        object: &impl Object,
+        with_staged: bool,
+    ) -> (FileDecision, u32) {
+        let ruling = self.ruling(request, at, with_staged);
+        let confined = self.apply(&ruling, request, at.words(), object);
+        let goes_on = request.access != Access::Write
+            && self.is_strict(request.zone)
+            && !confined.decision.audit
+            && !request.private_only;
+        match goes_on {
+            true => {
+                let rule = confined.decision.rule;
+                self.judge_strictly(request, at, object, (ruling, rule), with_staged)
+            }
+            false => (confined, ruling.staged),
         }
     }
 
@@ -222,13 +262,12 @@ impl<M: Memory> Tree<M> {
         at: &impl Location,
         object: &impl Object,
     ) -> Option<u32> {
-        let ruling = self.ruling(request, at, false);
-        let decision = self.apply(&ruling, request, at.words(), object).decision;
-        (ruling.staged == 0 && !decision.audit).then_some(decision.rule)
+        let (FileDecision { decision, .. }, staged) = self.judge(request, at, object, false);
+        (staged == 0 && !decision.audit).then_some(decision.rule)
     }
 
     /// The same for a file whose only path ends at or below `node`, in the two cases that need no ranks: the closest
-    /// thing that matters is an unconditional grant to write, or nothing keeps the zone from reading.
+    /// thing that matters is an unconditional grant, or nothing keeps a confined zone from reading.
     #[inline(always)]
     pub(super) fn allows_plainly(
         &self,
@@ -236,11 +275,14 @@ impl<M: Memory> Tree<M> {
         node: u32,
         words: &[u64],
     ) -> Option<u32> {
-        let reads = request.access == Access::Read;
+        let reads = request.access != Access::Write;
         for (number, node) in self.nodes.upward(node).filter(|(_, it)| it.is_listed()) {
             match self.marks.children(number, request.zone.0.into()).next() {
                 Some((_, mark)) if mark.rule & CONDITIONAL == 0 && mark.role.grants_write() => {
                     return (reads || !words.contains(&SSH)).then_some(mark.rule);
+                }
+                Some((_, mark)) if reads && mark.role == FileRole::Read => {
+                    return (mark.rule & CONDITIONAL == 0).then_some(mark.rule);
                 }
                 None if !node.is_private && node.area.is_none() => {}
                 _ => return None,
@@ -259,7 +301,7 @@ impl<M: Memory> Tree<M> {
         at: &impl Location,
         object: &impl Object,
     ) -> FileDecision {
-        let staged = self.apply(&self.ruling(request, at, true), request, at.words(), object);
+        let (staged, _) = self.judge(request, at, object, true);
         let reason = match [enforced, staged].map(|it| it.decision.is_by_right()) {
             [true, false] => Reason::StagedDeny,
             [false, true] => Reason::StagedGrant,
@@ -281,17 +323,7 @@ impl<M: Memory> Tree<M> {
     #[inline(always)]
     fn ruling(&self, request: &Request, at: &impl Location, with_staged: bool) -> Ruling {
         let (mut ruling, mut staged) = (Ruling::default(), 0);
-        let mut holds = |mark: &Mark| {
-            if mark.rule & CONDITIONAL == 0 {
-                return true;
-            }
-            let holds = mark.condition.holds(&request.moment);
-            if holds && mark.condition.staged && !with_staged {
-                staged = mark.rule();
-                return false;
-            }
-            holds
-        };
+        let mut holds = |mark: &Mark| mark.holds(&request.moment, with_staged, &mut staged);
         at.each_name(
             #[inline(always)]
             |name| {
@@ -303,7 +335,11 @@ impl<M: Memory> Tree<M> {
                     let rank = name.rank(node);
                     if node.has_grants {
                         for (_, mark) in self.marks.children(number, request.zone.0.into()) {
-                            if !holds(mark) {
+                            // `execute` does not make a path read-only. Nor does it open a built-in path: it lets
+                            // the zone run its own files there.
+                            let is_idle = mark.role == FileRole::Execute
+                                && (request.access == Access::Write || node.area.is_some());
+                            if is_idle || !holds(mark) {
                                 continue;
                             }
                             is_opened = true;
@@ -350,7 +386,10 @@ impl<M: Memory> Tree<M> {
         words: &[u64],
         object: &impl Object,
     ) -> FileDecision {
-        let Request { zone, access, .. } = *request;
+        let (zone, access) = match request.access {
+            Access::Execute => (request.zone, Access::Read),
+            access => (request.zone, access),
+        };
         let (rank, writes, rule) = ruling.grant;
         let (private, owner, private_rule) = ruling.private;
         let is_opened = || rank >= private && ruling.named >= ruling.closed;
@@ -442,17 +481,22 @@ impl<M: Memory> Tree<M> {
             rule,
             reason,
         };
-        FileDecision { decision, owner }
+        FileDecision {
+            decision,
+            owner,
+            is_strict: false,
+        }
     }
 }
 
 #[inline(always)]
-const fn allowed(rule: u32) -> FileDecision {
+pub(super) const fn allowed(rule: u32) -> FileDecision {
     FileDecision {
         decision: Decision {
             rule,
             ..Decision::PERMIT
         },
         owner: ScId::KERNEL,
+        is_strict: false,
     }
 }

@@ -14,11 +14,12 @@ mod mountinfo;
 mod path;
 mod places;
 mod resolve;
+mod strict;
 mod tree;
 mod trie;
 
 pub use aliases::{records, with_move, Note, Record};
-pub use areas::{Area, AREAS};
+pub use areas::{is_system, Area, AREAS};
 pub use decide::{Access, Closure, Creator, FileDecision, NewFile, Object, Request};
 pub use links::{leads_within, levels_up};
 pub use mountinfo::{container_mounts, mounts, Mount, NFS};

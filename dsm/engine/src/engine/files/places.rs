@@ -4,10 +4,10 @@
 
 use super::super::ids::ScId;
 use super::aliases::{device_text, Note, Record};
-use super::areas::Area;
-use super::decide::{Object, Request};
+use super::areas::{Area, SYSTEM};
+use super::decide::{Access, Object, Request};
 use super::mountinfo::{mounts, unescape, Mount, NFS, NFS_PORT};
-use super::path::{below, may_replace, replaced, PathBuf, Words};
+use super::path::{below, may_replace, names, replaced, PathBuf, Words};
 use super::tree::{Location, Name, Node, Tree};
 use super::trie::{with_room, Full, Memory, Trie, NO_PARENT, ROOT};
 
@@ -105,13 +105,15 @@ impl<M: Memory> Places<M> {
             self.notes
                 .child_or(ROOT, SERVER | u64::from(mount.device), server)?;
         }
-        self.add_mount(tree, device, root, point, found)?;
+        let hides = |it: &Record<'_>| it.note() == Note::Hidden && it.texts()[1] == mount.point;
+        let is_reachable = !found.iter().any(hides);
+        self.add_mount(tree, (device, root), point, is_reachable, found)?;
         // The root is at one of two positions while a directory above it is being renamed.
         for record in found.iter().filter(|it| it.note() == Note::Move) {
             let [from, to, text] = record.texts();
             position(mount, root);
             if text == device_text(device) && root.rename(from, to).is_some() {
-                self.add_mount(tree, device, root, point, found)?;
+                self.add_mount(tree, (device, root), point, is_reachable, found)?;
             }
         }
         Ok(())
@@ -121,13 +123,22 @@ impl<M: Memory> Places<M> {
     fn add_mount(
         &mut self,
         tree: &Tree<M>,
-        device: u32,
-        root: &Words,
+        (device, root): (u32, &Words),
         point: &PathBuf,
+        is_reachable: bool,
         found: &[Record<'_>],
     ) -> Result<(), Full> {
-        let is_bind = self.at(tree, device, root.as_slice()).is_placed();
-        let spot = self.add_name(tree, (device, root), point, [is_bind, false])?;
+        let way = Name {
+            is_bind: self.at(tree, device, root.as_slice()).is_placed(),
+            is_reachable,
+            // A position on NFS begins with names that are no directories on this machine.
+            bypassed: match device & NFS {
+                NFS => 0,
+                _ => names(root.as_slice()).count() as u8,
+            },
+            ..Name::ROOT
+        };
+        let spot = self.add_name(tree, (device, root), point, way)?;
         let (point, end, path) = (point.as_bytes(), &mut { Words::ROOT }, &mut {
             PathBuf::ROOT
         });
@@ -148,7 +159,15 @@ impl<M: Memory> Places<M> {
             match note {
                 Note::Watched | Note::Keys => self.add_note(device, end, note)?,
                 _ => {
-                    self.add_name(tree, (device, end), path, [is_bind | is_layer, is_layer])?;
+                    // A link in a zone's own path does not make its target a system file for all others.
+                    let is_built_in = SYSTEM.iter().any(|it| it.as_bytes() == listed);
+                    let way = Name {
+                        is_bind: way.is_bind | is_layer,
+                        is_layer,
+                        is_reachable: is_built_in && !is_layer,
+                        ..way
+                    };
+                    self.add_name(tree, (device, end), path, way)?;
                 }
             }
         }
@@ -179,14 +198,15 @@ impl<M: Memory> Places<M> {
         known.next().map_or(NFS | NFS_PORT, |(_, it)| it.server)
     }
 
-    /// Records that a path leads to a position, and returns the position's spot.
+    /// Records that a path leads to a position, and returns the position's spot. `way` says how it leads there.
     fn add_name(
         &mut self,
         tree: &Tree<M>,
         (device, root): (u32, &Words),
         path: &PathBuf,
-        [is_bind, is_layer]: [bool; 2],
+        way: Name,
     ) -> Result<u32, Full> {
+        let is_layer = way.is_layer;
         let mut words = Words::ROOT;
         words.append(path.as_bytes());
         let (node, is_exact) = tree.descend(ROOT, words.as_slice());
@@ -195,8 +215,7 @@ impl<M: Memory> Places<M> {
             is_exact: is_exact && !path.is_cut(),
             point_depth: words.as_slice().len() as u8,
             root_depth: root.as_slice().len() as u8,
-            is_bind,
-            is_layer,
+            ..way
         };
         let (covers, closes) = tree.concerns(&name);
         if is_layer && !closes {
@@ -213,7 +232,7 @@ impl<M: Memory> Places<M> {
         // Only the general case knows layers.
         self.spots.update(spot, |spot| spot.has_more |= is_layer);
         self.spots.update(spot, |spot| spot.is_volume |= is_volume);
-        let key = |name: &Name| (name.node, name.is_exact, name.is_layer);
+        let key = |name: &Name| (name.node, name.is_exact, name.is_layer, name.is_reachable);
         let is_same = |other: &Name| key(other) == key(&name);
         match self.spots.get(spot).and_then(|spot| spot.name) {
             _ if !covers && !is_volume => {}
@@ -304,6 +323,20 @@ impl<'a, M: Memory> Position<'a, M> {
     /// [`Tree::decide`] can tell. Most files have at most one path that a rule can cover.
     #[inline(always)]
     pub fn allows(&self, request: Request, object: &impl Object) -> Option<u32> {
+        match request.access != Access::Write && self.tree.is_strict(request.zone) {
+            true if request.access == Access::Execute => None,
+            true => self.allows_by_sole_path::<true>(request, object),
+            false => self.allows_by_sole_path::<false>(request, object),
+        }
+    }
+
+    /// `IS_STRICT` says whether a strict zone reads, so that the others' code has none of its checks.
+    #[inline(always)]
+    fn allows_by_sole_path<const IS_STRICT: bool>(
+        &self,
+        request: Request,
+        object: &impl Object,
+    ) -> Option<u32> {
         if may_replace(self.words) {
             return None;
         }
@@ -314,12 +347,16 @@ impl<'a, M: Memory> Position<'a, M> {
                 return self.beside(self.words).allows_by_all_paths(request, object);
             }
         }
-        let node = match sole {
-            Some((name, rest)) => self.extend(name, rest).node,
-            None if self.is_placed() => NO_PARENT,
+        let name = match sole {
+            Some((name, rest)) => self.extend(name, rest),
+            None if self.is_placed() => Name {
+                node: NO_PARENT,
+                ..Name::ROOT
+            },
             None => return None,
         };
-        match self.tree.allows_plainly(&request, node, self.words) {
+        match self.tree.allows_plainly(&request, name.node, self.words) {
+            Some(0) if IS_STRICT => self.tree.is_public(&name, object).then_some(0),
             None => self.beside(self.words).allows_by_all_paths(request, object),
             rule => rule,
         }

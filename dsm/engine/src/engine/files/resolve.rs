@@ -2,7 +2,7 @@
 //! Follows the symbolic links in listed paths and home directories, and decides which of them to trust.
 
 use super::aliases::{records, Note, Record};
-use super::areas::{Area, AREAS, MOVABLE};
+use super::areas::{is_system, Area, AREAS, MOVABLE, SYSTEM};
 use super::path::{components, is_within, PathBuf};
 use super::tree::Tree;
 use super::trie::Memory;
@@ -109,6 +109,14 @@ where
             if core::mem::replace(&mut last, path) != path {
                 let end = self.follow(path, true)?;
                 self.conclude(path, end, earlier)?;
+            }
+        }
+        // A system path closes nothing, so one that cannot be followed is not reported.
+        for path in SYSTEM.iter().filter(|_| self.tree.has_strict_zones()) {
+            let end = self.follow(path.as_bytes(), true)?;
+            let target = self.path.as_bytes();
+            if matches!(end, End::Found | End::Other) && !is_system(target) {
+                (self.emit)(Record::new(Note::Link, [path.as_bytes(), target, b""]))?;
             }
         }
         Ok(())

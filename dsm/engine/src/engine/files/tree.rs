@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The paths of a policy and the built-in ones, arranged for look-ups. It holds no reference to the image.
 
-use super::super::condition::{Condition, CONDITIONAL};
+use super::super::condition::{Condition, Moment, CONDITIONAL};
 use super::super::ids::ScId;
 use super::super::image::{FileEntry, FileRole};
 use super::super::policy::Policy;
-use super::areas::{Area, AREAS, MOVABLE};
+use super::areas::{Area, AREAS, LISTABLE, MOVABLE, SYSTEM};
 use super::path::{ends_name, Words};
 use super::trie::{with_room, Full, Memory, Trie, ROOT};
 
@@ -20,15 +20,28 @@ pub enum FileMode {
     Audit,
     /// The zone changes only its listed paths, and what is implied.
     Confined,
+    /// The zone is confined, and what `Strict` would deny is logged.
+    StrictAudit,
+    /// The zone is confined, reads only its listed paths and the system's public files, and runs nothing that a confined
+    /// zone can write.
+    Strict,
 }
 
 impl FileMode {
+    /// Whether the checks of strict zones are made, even if their results are only logged.
+    #[inline(always)]
+    pub const fn is_strict(self) -> bool {
+        matches!(self, Self::StrictAudit | Self::Strict)
+    }
+
     /// Its name in the policy language.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Open => "open",
             Self::Audit => "audit",
             Self::Confined => "confined",
+            Self::StrictAudit => "strict-audit",
+            Self::Strict => "strict",
         }
     }
 }
@@ -69,6 +82,12 @@ pub(super) struct Node {
     pub(super) has_grants: bool,
     pub(super) is_private: bool,
     has_children: bool,
+    /// Whether it is at or below one of [`SYSTEM`]. Like the next, this is set only if some zone is strict.
+    pub(super) is_system: bool,
+    /// Whether it is one of [`LISTABLE`].
+    pub(super) is_listable: bool,
+    /// Whether a `<program>` names it.
+    pub(super) is_program: bool,
     /// The zones whose private or read-only paths are below it. No other zone may rename it.
     guard: Writers,
     /// The confined zones that a rule lets change this very path.
@@ -97,6 +116,10 @@ pub(super) struct Mark {
 pub(super) const PRIVATE: u64 = 1 << 32;
 /// With a zone, the key of its mode at the root.
 const MODE: u64 = 2 << 32;
+/// With a zone, the key of its `<program>` on a node.
+pub(super) const PROGRAM: u64 = 3 << 32;
+/// With a zone, the key of a mark at the root which says that it has any `<program>` with a path.
+pub(super) const HAS_PROGRAMS: u64 = 4 << 32;
 
 /// How far one path of a file reaches into a [`Tree`].
 #[derive(Clone, Copy)]
@@ -113,9 +136,25 @@ pub struct Name {
     pub(super) is_bind: bool,
     /// Whether the file only stores the data of this path, so that no rule for the path lets a zone change it directly.
     pub(super) is_layer: bool,
+    /// Whether every user can reach the mount's root by this path.
+    pub(super) is_reachable: bool,
+    /// How many directories lie above the mount's root in its file system. The path does not lead through them.
+    pub(super) bypassed: u8,
 }
 
 impl Name {
+    /// The root directory of a machine that has no other mounts.
+    pub(super) const ROOT: Self = Self {
+        node: ROOT,
+        is_exact: true,
+        point_depth: 0,
+        root_depth: 0,
+        is_bind: false,
+        is_layer: false,
+        is_reachable: true,
+        bypassed: 0,
+    };
+
     /// Orders the nodes of all names of a file: the one that is closest to the file has the highest rank. The upper half
     /// counts the words of the position. The lower half orders the nodes above the mount point.
     #[inline(always)]
@@ -171,6 +210,8 @@ pub struct Tree<M: Memory> {
     pub(super) is_enforcing: bool,
     default_mode: FileMode,
     strictest_mode: FileMode,
+    /// Whether any zone has another mode than `default_mode`.
+    has_own_modes: bool,
 }
 
 impl<M: Memory> Tree<M> {
@@ -190,12 +231,18 @@ impl<M: Memory> Tree<M> {
                 is_enforcing: policy.meta().enforcing(),
                 default_mode: FileMode::Open,
                 strictest_mode: FileMode::Open,
+                has_own_modes: false,
             };
             Some(tree.fill(policy).map(|()| tree))
         })
     }
 
     fn fill(&mut self, policy: &Policy<'_>) -> Result<(), Full> {
+        // The nodes below these paths inherit their flag, so they are added first.
+        let mut modes = policy.files().map_while(|it| it.role.mode());
+        if modes.any(FileMode::is_strict) {
+            self.add_system_paths()?;
+        }
         // The modes come first in an image.
         for entry in policy.files() {
             let mark = Mark {
@@ -206,6 +253,7 @@ impl<M: Memory> Tree<M> {
             };
             match entry.role.mode() {
                 Some(mode) => self.add_mode(mode, mark)?,
+                None if entry.role == FileRole::Program => self.add_program(&entry, mark)?,
                 None => self.add_rule(&entry, mark)?,
             }
         }
@@ -225,10 +273,32 @@ impl<M: Memory> Tree<M> {
         Ok(())
     }
 
+    fn add_system_paths(&mut self) -> Result<(), Full> {
+        for path in SYSTEM {
+            let node = self.add_path(path.as_bytes(), Writers::NONE)?;
+            self.nodes.update(node, |node| node.is_system = true);
+        }
+        for path in LISTABLE {
+            let node = self.add_path(path.as_bytes(), Writers::NONE)?;
+            self.nodes.update(node, |node| node.is_listable = true);
+        }
+        Ok(())
+    }
+
+    fn add_program(&mut self, entry: &FileEntry<'_>, mark: Mark) -> Result<(), Full> {
+        let node = self.add_path(entry.path, Writers::NONE)?;
+        self.nodes.update(node, |node| node.is_program = true);
+        let zone = u64::from(entry.zone.0);
+        self.marks.child_or(ROOT, HAS_PROGRAMS | zone, mark)?;
+        self.marks.add(node, PROGRAM | zone, mark).map(drop)
+    }
+
     fn add_mode(&mut self, mode: FileMode, mark: Mark) -> Result<(), Full> {
         self.strictest_mode = self.strictest_mode.max(mode);
         if mark.zone == FileEntry::EVERY_ZONE {
             self.default_mode = mode;
+        } else {
+            self.has_own_modes = true;
         }
         let key = MODE | u64::from(mark.zone.0);
         self.marks.add(ROOT, key, mark).map(drop)
@@ -240,6 +310,7 @@ impl<M: Memory> Tree<M> {
         let (guard, writers) = match entry.role {
             FileRole::Private => (zone, zone),
             FileRole::Write => (Writers::NONE, zone),
+            FileRole::Execute => (Writers::NONE, Writers::NONE),
             // A rename of a directory above would make the path writable.
             _ if is_confined && self.is_writable_for(entry) => (Writers::SEVERAL, Writers::NONE),
             _ => (Writers::NONE, Writers::NONE),
@@ -277,6 +348,7 @@ impl<M: Memory> Tree<M> {
             });
             let child = Node {
                 depth,
+                is_system: self.nodes.get(node).is_some_and(|it| it.is_system),
                 ..Node::default()
             };
             node = self.nodes.child_or(node, *word, child)?;
@@ -302,14 +374,7 @@ impl<M: Memory> Tree<M> {
     #[inline(always)] // So that the result is built in its place.
     pub fn locate(&self, path: &[u8]) -> Listed {
         let mut at = Listed {
-            name: Name {
-                node: ROOT,
-                is_exact: true,
-                point_depth: 0,
-                root_depth: 0,
-                is_bind: false,
-                is_layer: false,
-            },
+            name: Name::ROOT,
             words: Words::ROOT,
         };
         (at.name.node, at.name.is_exact) = self.find(path, &mut at.words);
@@ -335,6 +400,20 @@ impl<M: Memory> Tree<M> {
             .unwrap_or(self.default_mode)
     }
 
+    /// Whether a zone has `files="strict"` or `"strict-audit"`.
+    #[inline(always)]
+    pub fn is_strict(&self, zone: ScId) -> bool {
+        self.has_strict_zones()
+            && zone.0 > ScId::DEFAULT.0
+            && (!self.has_own_modes || self.mode(zone).is_strict())
+    }
+
+    /// Whether any zone has one of those modes.
+    #[inline(always)]
+    pub fn has_strict_zones(&self) -> bool {
+        self.strictest_mode.is_strict()
+    }
+
     /// Whether any zone is not open.
     #[inline(always)]
     pub fn confines(&self) -> bool {
@@ -347,7 +426,7 @@ impl<M: Memory> Tree<M> {
     }
 
     /// Calls `each` with every listed node on the paths of a file.
-    fn each_listed(&self, at: &impl Location, mut each: impl FnMut(&Name, u32, &Node)) {
+    pub(super) fn each_listed(&self, at: &impl Location, mut each: impl FnMut(&Name, u32, &Node)) {
         at.each_name(|name| {
             let nodes = self.nodes.upward(name.node);
             for (number, node) in nodes.filter(|(_, node)| node.is_listed()) {
@@ -462,7 +541,7 @@ impl<M: Memory> Tree<M> {
         let (mut covers, mut closes) = (own.is_some(), own.is_some_and(|it| !it.guard.is_empty()));
         for (_, node) in self.nodes.upward(name.node) {
             let area = name.area(node);
-            covers |= node.has_grants || area.is_some();
+            covers |= node.has_grants || area.is_some() || node.is_system || node.is_program;
             closes |=
                 node.is_private || area == Some(Area::Dsi) || (area.is_some() && self.confines());
         }
@@ -474,5 +553,19 @@ impl Mark {
     /// The number of its rule.
     pub(super) const fn rule(&self) -> u32 {
         self.rule & !CONDITIONAL
+    }
+
+    /// Whether its rule applies. Unless `with_staged`, a staged rule does not, and its number goes to `passed`.
+    #[inline(always)]
+    pub(super) fn holds(&self, moment: &Moment, with_staged: bool, passed: &mut u32) -> bool {
+        if self.rule & CONDITIONAL == 0 {
+            return true;
+        }
+        let holds = self.condition.holds(moment);
+        if holds && self.condition.staged && !with_staged {
+            *passed = self.rule();
+            return false;
+        }
+        holds
     }
 }

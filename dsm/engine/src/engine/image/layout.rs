@@ -17,8 +17,10 @@ pub const MAGIC_PROGRAMS: [u8; 8] = *b"DSIPOL\0\x08";
 pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
 /// The same of one that has file rules, protocols, permissive zones, node limits, host names or resolvers.
 pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
+/// The same of one that has a strict zone, or a path to execute.
+pub const MAGIC_STRICT: [u8; 8] = *b"DSIPOL\0\x0B";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 10;
+pub const FORMAT: u32 = 11;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.

@@ -24,10 +24,40 @@ pub enum FileRole {
     Audit = 5,
     /// The zone has `files="confined"`.
     Confined = 6,
+    /// The zone has `files="strict-audit"`. This role and the later ones need version 11 of the image.
+    StrictAudit = 7,
+    /// The zone has `files="strict"`.
+    Strict = 8,
+    /// The zone may read and execute the path, even if a confined zone can write it.
+    Execute = 9,
+    /// A `<program>` of the zone has the path.
+    Program = 10,
 }
 
 impl FileRole {
-    /// The roles of paths, each with its attribute in `<files>`.
+    const ALL: [Self; 10] = [
+        Self::Private,
+        Self::Write,
+        Self::Read,
+        Self::Open,
+        Self::Audit,
+        Self::Confined,
+        Self::StrictAudit,
+        Self::Strict,
+        Self::Execute,
+        Self::Program,
+    ];
+
+    /// The roles that an attribute of `<files>` gives, each with the name of that attribute.
+    pub const ATTRIBUTES: &'static [(Self, &'static str)] = &[
+        (Self::Private, "private"),
+        (Self::Write, "write"),
+        (Self::Read, "read"),
+        (Self::Execute, "execute"),
+    ];
+
+    /// The first three of [`Self::ATTRIBUTES`], which 1.0.0 had.
+    #[doc(hidden)]
     pub const OF_PATHS: [(Self, &'static str); 3] = [
         (Self::Private, "private"),
         (Self::Write, "write"),
@@ -40,6 +70,8 @@ impl FileRole {
             FileMode::Open => Self::Open,
             FileMode::Audit => Self::Audit,
             FileMode::Confined => Self::Confined,
+            FileMode::StrictAudit => Self::StrictAudit,
+            FileMode::Strict => Self::Strict,
         }
     }
 
@@ -47,20 +79,28 @@ impl FileRole {
     #[inline]
     pub const fn mode(self) -> Option<FileMode> {
         match self {
-            Self::Private | Self::Write | Self::Read => None,
+            Self::Private | Self::Write | Self::Read | Self::Execute | Self::Program => None,
             Self::Open => Some(FileMode::Open),
             Self::Audit => Some(FileMode::Audit),
             Self::Confined => Some(FileMode::Confined),
+            Self::StrictAudit => Some(FileMode::StrictAudit),
+            Self::Strict => Some(FileMode::Strict),
         }
+    }
+
+    /// Whether an image with this role has version 11.
+    pub const fn needs_version_11(self) -> bool {
+        self as u8 >= Self::StrictAudit as u8
     }
 
     /// Whether the role lets its zone change the path. There is no wildcard arm, so that a new role
     /// does not compile until it is listed here.
     #[inline(always)]
-    pub(crate) const fn grants_write(self) -> bool {
+    pub const fn grants_write(self) -> bool {
         match self {
             Self::Private | Self::Write => true,
-            Self::Read | Self::Open | Self::Audit | Self::Confined => false,
+            Self::Read | Self::Execute | Self::Program => false,
+            Self::Open | Self::Audit | Self::Confined | Self::StrictAudit | Self::Strict => false,
         }
     }
 }
@@ -99,9 +139,8 @@ impl<'a> FileEntry<'a> {
 
     /// The first record of these bytes, and the bytes that follow it.
     pub(crate) fn split_first(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        use FileRole::{Audit, Confined, Open, Private, Read, Write};
         let (head, rest) = bytes.split_at_checked(Self::HEAD_LEN)?;
-        let mut roles = [Private, Write, Read, Open, Audit, Confined].into_iter();
+        let mut roles = FileRole::ALL.into_iter();
         let role = roles.find(|role| *role as u8 == u8_at(head, 8))?;
         let (path, rest) = rest.split_at_checked(u8_at(head, 9).into())?;
         Some((

@@ -5,8 +5,9 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::super::files::is_canonical;
 use super::super::super::ids::ScId;
 use super::super::super::policy::Policy;
-use super::super::entries::FileEntry;
+use super::super::entries::{FileEntry, FileRole};
 use super::super::error::ImageError;
+use super::super::header;
 use super::super::meta::PolicyMeta;
 use super::check::check;
 
@@ -34,6 +35,10 @@ pub(super) fn check_files(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageEr
         } else {
             let (rule, is_conditional) = (entry.rule & !CONDITIONAL, entry.rule & CONDITIONAL != 0);
             require(is_zone, "a zone other than default")?;
+            require(
+                entry.role != FileRole::Program || !is_conditional,
+                "a program without a condition",
+            )?;
             require(is_canonical(entry.path), "a canonical absolute path")?;
             require(
                 rule >= 1 && rule <= meta.rules,
@@ -50,5 +55,11 @@ pub(super) fn check_files(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageEr
             .wrapping_add(entry.path.len());
     }
     let end = (meta.files.offset as usize).wrapping_add(meta.files.len as usize);
-    check(at == end, at, "a whole file entry with a known role", 0)
+    check(at == end, at, "a whole file entry with a known role", 0)?;
+    check(
+        policy.files().any(|it| it.role.needs_version_11()) == (meta.format == 11),
+        header::MAGIC,
+        "version 11 exactly if a file entry needs it",
+        meta.format().into(),
+    )
 }
