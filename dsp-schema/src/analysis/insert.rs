@@ -8,7 +8,7 @@ use crate::policy::FilePath;
 use crate::text::attribute;
 use dsi_engine::image::FileRole;
 use roxmltree::Node;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A rule to be added.
 #[derive(Clone, Debug)]
@@ -65,8 +65,12 @@ pub struct FileAddition {
     pub zone: String,
     /// Whether the zone gets the attribute `files="confined"`.
     pub confines: bool,
-    /// The paths of its new `<files>`. Without any, it gets none.
+    /// Whether that attribute has the value `strict` instead.
+    pub is_strict: bool,
+    /// The paths of its new `<files>`, apart from those in `execute`.
     pub paths: BTreeMap<FilePath, FileRole>,
+    /// The paths in `execute`. The zone may write some of them too.
+    executed: BTreeSet<FilePath>,
     /// The `comment` attribute of that rule.
     pub comment: Option<String>,
 }
@@ -80,8 +84,20 @@ impl FileAddition {
         }
     }
 
+    /// Whether it has any path. Without one, the zone gets no `<files>`.
+    pub fn has_paths(&self) -> bool {
+        !self.paths.is_empty() || !self.executed.is_empty()
+    }
+
     /// Adds a path. Only the paths remain that give more than one above them.
     pub fn add(&mut self, path: FilePath, role: FileRole) {
+        if role == FileRole::Execute {
+            if !path.ancestors().any(|it| self.executed.contains(&it)) {
+                self.executed.retain(|below| !below.is_within(&path));
+                self.executed.insert(path);
+            }
+            return;
+        }
         let covers = |above| self.paths.get(&above).is_some_and(|had| *had <= role);
         if !path.ancestors().any(covers) {
             self.paths
@@ -93,8 +109,13 @@ impl FileAddition {
     /// The `<files>` element, with a namespace prefix such as `dsp:`.
     pub fn xml(&self, prefix: &str) -> String {
         let mut xml = format!("<{prefix}files");
-        for (role, name) in FileRole::OF_PATHS {
-            let paths = self.paths.iter().filter(|(_, it)| **it == role);
+        for (role, name) in FileRole::ATTRIBUTES {
+            let executed = self.executed.iter().map(|it| (it, &FileRole::Execute));
+            let paths = self
+                .paths
+                .iter()
+                .chain(executed)
+                .filter(|(_, it)| *it == role);
             let paths: Vec<String> = paths.map(|(path, _)| ascii(path)).collect();
             if !paths.is_empty() {
                 xml += &format!(" {name}=\"{}\"", paths.join(" "));
@@ -141,12 +162,17 @@ pub fn with_files(text: &str, additions: &[FileAddition]) -> Option<String> {
     let mut edits = Vec::new();
     for (name, zone) in zones(document.root_element()) {
         let own = || additions.iter().filter(|it| it.zone == name);
-        if own().any(|it| it.confines) {
+        if let Some(addition) = own().find(|it| it.confines) {
             let end = zone.attributes().next_back()?.range().end;
-            edits.push((end..end, " files=\"confined\"".to_owned()));
+            let mode = if addition.is_strict {
+                "strict"
+            } else {
+                "confined"
+            };
+            edits.push((end..end, format!(" files=\"{mode}\"")));
         }
         let (prefix, range) = (prefix(text, zone)?, zone.range());
-        let rules = own().filter(|it| !it.paths.is_empty());
+        let rules = own().filter(|it| it.has_paths());
         let rules: Vec<String> = rules.map(|it| it.xml(prefix)).collect();
         // A zone stays on its one line, unless a comment would make that too long.
         let is_short = !text[range.clone()].contains('\n') && own().all(|it| it.comment.is_none());

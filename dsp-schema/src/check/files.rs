@@ -28,10 +28,10 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
     let modes = policy.file_modes.len();
     let room = FileEntry::MAX_COUNT.saturating_sub(modes + 1);
     let bytes: usize = policy
-        .paths()
+        .listed_paths()
         .map(|(.., it)| it.path.as_bytes().len())
         .sum();
-    let is_too_many = policy.paths().count() > room || modes >= FileEntry::MAX_COUNT;
+    let is_too_many = policy.listed_paths().count() > room || modes >= FileEntry::MAX_COUNT;
     if is_too_many || bytes > MAX_PATH_BYTES {
         let (what, most) = match is_too_many {
             true => ("paths and modes of files", FileEntry::MAX_COUNT),
@@ -74,6 +74,7 @@ pub(crate) fn errors(policy: &Policy, faults: &mut Collector) {
         }
     }
     delegation(policy, &private, faults);
+    super::strict::errors(policy, faults);
 }
 
 /// A part may list a path if the closest claim at or above it is its own delegation. The main document's private paths
@@ -184,10 +185,10 @@ impl Policy {
 
 /// Reports the paths that look like several paths with a `:` or `;` between them, except those that `accepted` lists too.
 fn separators(policy: &Policy, accepted: Option<&Policy>, found: &mut Collector) {
-    let accepted = accepted.into_iter().flat_map(Policy::paths);
+    let accepted = accepted.into_iter().flat_map(Policy::listed_paths);
     let accepted: HashSet<&FilePath> = accepted.map(|(.., it)| &it.path).collect();
     let new = policy
-        .paths()
+        .listed_paths()
         .filter(|(.., it)| !accepted.contains(&it.path));
     for separator in new.filter_map(|(.., it)| it.separator.clone()) {
         found.push(separator_report("path-separator", separator));
@@ -197,6 +198,7 @@ fn separators(policy: &Policy, accepted: Option<&Policy>, found: &mut Collector)
 /// Warns of paths that lead out of a zone, and once of the zones that nobody has confined.
 pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
     separators(policy, None, found);
+    super::strict::warnings(policy, found);
     let names = policy.names();
     for (
         _,
@@ -207,11 +209,7 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
     ) in policy.paths()
     {
         if let Some(reason) = path.hazard(*role) {
-            let verb = if *role == FileRole::Read {
-                "read"
-            } else {
-                "write"
-            };
+            let verb = if role.grants_write() { "write" } else { "read" };
             let message = format!(
                 "{} may {verb} {path}, which is a way out: {reason}",
                 names.spell_context(zone.0)

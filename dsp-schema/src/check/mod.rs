@@ -11,6 +11,7 @@ mod nodes;
 mod policy;
 pub(crate) mod protocols;
 mod size;
+mod strict;
 mod warnings;
 mod workloads;
 

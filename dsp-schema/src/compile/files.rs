@@ -15,7 +15,7 @@ pub(super) fn entries(policy: &Policy) -> Vec<FileEntry<'_>> {
         .chain(own.filter(|(_, it)| *it != general));
     let modes = modes.map(|(zone, mode)| FileEntry::new(zone, FileRole::of(mode), b"", 0));
     let paths = policy
-        .paths()
+        .listed_paths()
         .map(|(rule, zone, it)| FileEntry::new(zone, it.role, it.path.as_bytes(), rule.number()));
     let mut entries: Vec<_> = modes.chain(paths).collect();
     entries.sort_by_key(FileEntry::order);

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads `files="..."`, `<files>`, and the `paths` of an `<include>`.
+//! Reads `files="..."`, `<files>`, `<program path>`, and the `paths` of an `<include>`.
 
 use super::elements::Value;
 use super::reader::Reader;
+use super::rules::PROGRAM_ATTRIBUTES;
 use crate::check::files::separator_report;
 use crate::diagnostics::{Report, shown};
 use crate::policy::files::{FOREIGN_SEPARATORS, is_foreign_separator};
@@ -15,13 +16,19 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 const ATTRIBUTES: &[&str] = &[
-    "private", "read", "write", "id", "comment", "stage", "until", "phase",
+    "private", "read", "write", "execute", "id", "comment", "stage", "until", "phase",
 ];
 
 impl Reader<'_> {
     /// The attribute `files` of `<DSP>` or of a `<zone>`.
     pub(super) fn file_mode(&mut self, node: Node<'_, '_>) -> Option<FileMode> {
-        let modes = [FileMode::Confined, FileMode::Audit, FileMode::Open];
+        let modes = [
+            FileMode::Strict,
+            FileMode::StrictAudit,
+            FileMode::Confined,
+            FileMode::Audit,
+            FileMode::Open,
+        ];
         let word = self.keyword_attribute(node, "files", &modes.map(FileMode::name))?;
         modes.into_iter().find(|mode| mode.name() == word)
     }
@@ -57,10 +64,12 @@ impl Reader<'_> {
             self.condition(node),
             self.tag(node),
         );
+        let lists = FileRole::ATTRIBUTES.iter();
         let lists =
-            FileRole::OF_PATHS.map(|(role, name)| Some((role, name, self.attribute(node, name)?)));
-        if lists.iter().all(Option::is_none) {
-            let help = "add private, write or read, such as private=\"/var/lib/shop\"";
+            lists.filter_map(|&(role, name)| Some((role, name, self.attribute(node, name)?)));
+        let lists: Vec<_> = lists.collect();
+        if lists.is_empty() {
+            let help = "add private, write, read or execute, such as private=\"/var/lib/shop\"";
             self.faults.push(Report::new(
                 "empty",
                 "<files> lists no path",
@@ -69,25 +78,60 @@ impl Reader<'_> {
             ));
         }
         let mut paths = Vec::new();
-        for (role, name, list) in lists.into_iter().flatten() {
-            let items = self.items(name, &list, |reader, item| {
-                let (path, span) = (reader.file_path(item)?, item.span.clone());
-                let bytes = item.text.as_bytes();
-                let at = (0..bytes.len()).find(|at| is_foreign_separator(bytes, *at));
-                let separator = at.map(|at| character(item, at));
-                Some(ListedPath {
-                    role,
-                    path,
-                    span,
-                    separator,
-                })
-            });
+        for (role, name, list) in lists {
+            let items = self.items(name, &list, |reader, item| reader.listed_path(role, item));
             paths.extend(items.into_iter().flatten());
         }
         Some(Rule {
             xml_id,
             condition: condition?,
             ..self.located(node, Body::Files { zone: zone?, paths })
+        })
+    }
+
+    /// Reads a `<program>` that has a `path`. Like a `<files>`, it gets its number later.
+    pub(super) fn program_path(
+        &mut self,
+        node: Node<'_, '_>,
+        ids: &mut HashMap<String, Range<usize>>,
+        zone: Option<ScId>,
+    ) -> Option<Rule> {
+        self.attributes(node, PROGRAM_ATTRIBUTES);
+        self.children::<0>(node, &[], []);
+        let (xml_id, list) = (self.rule_id(node, ids), self.attribute(node, "path")?);
+        if let Some(digest) = self.attribute(node, "sha256") {
+            let message = "<program> has both a path and a digest";
+            let help =
+                "keep one of them: a path survives upgrades, and a digest fixes the contents";
+            self.faults
+                .push(Report::new("path-and-digest", message, help, digest.span));
+        }
+        let paths = self.items("path", &list, |reader, item| {
+            reader.listed_path(FileRole::Program, item)
+        })?;
+        if let Some(second) = paths.get(1) {
+            let help = "write one <program> for each path, and a space in a name as \\x20";
+            self.faults.push(Report::new(
+                "bad-path",
+                "<program> has several paths",
+                help,
+                second.span.clone(),
+            ));
+        }
+        Some(Rule {
+            xml_id,
+            ..self.located(node, Body::Files { zone: zone?, paths })
+        })
+    }
+
+    fn listed_path(&mut self, role: FileRole, item: &Value) -> Option<ListedPath> {
+        let bytes = item.text.as_bytes();
+        let at = (0..bytes.len()).find(|at| is_foreign_separator(bytes, *at));
+        Some(ListedPath {
+            role,
+            path: self.file_path(item)?,
+            span: item.span.clone(),
+            separator: at.map(|at| character(item, at)),
         })
     }
 

@@ -33,7 +33,7 @@ const TRANSITION_ATTRIBUTES: &[&str] = &[
 const ZONE_ATTRIBUTES: &[&str] = &[
     "name", "ScID", "nodes", "programs", "id", "comment", "files", "mode",
 ];
-const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "id", "comment"];
+pub(super) const PROGRAM_ATTRIBUTES: &[&str] = &["sha256", "path", "id", "comment"];
 const WORKLOAD_ATTRIBUTES: &[&str] = &[
     "unit",
     "cgroup",
@@ -56,7 +56,7 @@ type Ids = HashMap<String, Range<usize>>;
 
 impl Reader<'_> {
     /// Appends the rules of a file, in the order of the document. `children` are those of its root, and `section` is its
-    /// `<rules>`. The `<files>` go to `file_rules`, without numbers.
+    /// `<rules>`. The `<files>` and the paths of programs go to `file_rules`, without numbers.
     pub(super) fn rules(
         &mut self,
         children: &[Node<'_, '_>],
@@ -91,6 +91,10 @@ impl Reader<'_> {
             for node in inner {
                 if node.tag_name().name() == "files" {
                     file_rules.extend(self.file_rule(node, &mut ids, zone));
+                    continue;
+                }
+                if node.tag_name().name() == "program" && node.has_attribute("path") {
+                    file_rules.extend(self.program_path(node, &mut ids, zone));
                     continue;
                 }
                 let rule = self.rule(node, &mut ids, zone);

@@ -7,7 +7,7 @@ use dsi_engine::image::FileRole;
 use std::fmt;
 use std::ops::Range;
 
-/// An item of `private`, `write` or `read`.
+/// An item of a list in `<files>`, or the `path` of a `<program>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListedPath {

@@ -75,12 +75,14 @@ impl FilePath {
         let built_in = AREAS.iter().find(|(path, _)| self.is_within(path));
         let depth = components(self.as_bytes()).count();
         match built_in.map(|(path, area)| (area, depth - components(path.as_bytes()).count())) {
+            // That lets the zone run only what it may read there anyway.
+            Some((_, 0)) if role == FileRole::Execute => return None,
             Some((Area::Dsi, _)) => return Some("it holds DSI's own keys and configuration"),
             Some((Area::Secret, _)) => return Some("it is one of the machine's secrets"),
             Some((Area::Engine, 0 | 1)) => return Some("it holds the data of all containers"),
             _ => {}
         }
-        if role == FileRole::Read {
+        if !role.grants_write() {
             return None;
         }
         let executed = EXECUTED.iter().find(|(pattern, _)| self.overlaps(pattern));

@@ -10,7 +10,7 @@ use super::process::{ProcessFilter, Selector};
 use super::program::ProgramDigest;
 use super::sets::PortRange;
 use dsi_engine::condition::CONDITIONAL;
-use dsi_engine::image::NodeLimit;
+use dsi_engine::image::{FileRole, NodeLimit};
 use dsi_engine::{Condition, Mode, ScId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -201,7 +201,7 @@ pub enum Body {
         /// The nodes on which the selector applies.
         nodes: Nodes,
     },
-    /// A `<files>`.
+    /// A `<files>`, or a `<program>` with a path.
     #[non_exhaustive]
     Files {
         /// The zone that contains the rule.
@@ -227,7 +227,10 @@ impl Body {
             Self::Zone { .. } => "zone",
             Self::Workload { .. } | Self::Container { .. } => "workload",
             Self::Program { .. } => "program",
-            Self::Files { .. } => "files",
+            Self::Files { paths, .. } => match paths.as_slice() {
+                [only] if matches!(only.role, FileRole::Program) => "program",
+                _ => "files",
+            },
             Self::Access(access) if access.allow => "allow",
             Self::Access(_) => "deny",
         }

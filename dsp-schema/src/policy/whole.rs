@@ -8,6 +8,7 @@ use super::members::{Nodes, Zones};
 use super::rule::{Body, Rule};
 use super::sets::Sets;
 use dsi_engine::files::FileMode;
+use dsi_engine::image::FileRole;
 use dsi_engine::{Mode, ScId};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -133,7 +134,7 @@ impl Policy {
         &self.source_sha256
     }
 
-    /// The rules in document order, except that all `<files>` come last.
+    /// The rules in document order, except that all `<files>`, and each `<program>` with a path, come last.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -173,6 +174,18 @@ impl Policy {
 
     /// Every path of every `<files>`, with its rule and zone.
     pub fn paths(&self) -> impl Iterator<Item = (&Rule, ScId, &ListedPath)> {
+        self.listed_paths()
+            .filter(|(.., it)| it.role != FileRole::Program)
+    }
+
+    /// The path of every `<program>` that has one, with its rule and zone.
+    pub fn program_paths(&self) -> impl Iterator<Item = (&Rule, ScId, &ListedPath)> {
+        self.listed_paths()
+            .filter(|(.., it)| it.role == FileRole::Program)
+    }
+
+    /// Both kinds of path.
+    pub(crate) fn listed_paths(&self) -> impl Iterator<Item = (&Rule, ScId, &ListedPath)> {
         let rules = self.rules[self.first_file_rule()..].iter();
         let lists = rules.filter_map(|rule| match &rule.body {
             Body::Files { zone, paths } => Some(paths.iter().map(move |path| (rule, *zone, path))),
@@ -184,6 +197,12 @@ impl Policy {
     /// The attribute `files` of `<DSP>`.
     pub const fn file_mode(&self) -> Option<FileMode> {
         self.file_mode
+    }
+
+    /// The value of `files` that applies to a zone other than `default`.
+    pub fn file_mode_of(&self, zone: ScId) -> FileMode {
+        let own = self.file_modes.get(&zone).copied();
+        own.or(self.file_mode).unwrap_or_default()
     }
 
     /// The attribute `files` of each `<zone>` that has it.

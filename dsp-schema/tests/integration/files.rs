@@ -20,7 +20,7 @@ const INPUT: CompileInput = CompileInput {
 };
 
 /// A document with the zone web on line 2, and db on line 3.
-fn document(attributes: &str, web: &str, db: &str) -> String {
+pub fn document(attributes: &str, web: &str, db: &str) -> String {
     format!(
         "<DSP xmlns='{NAMESPACE}' mode='enforcing' {attributes}>\n<zone name='web' ScID='10'>{web}</zone>\n\
          <zone name='db' ScID='20'>{db}</zone>\n</DSP>"
@@ -33,7 +33,7 @@ fn read(source: impl AsRef<[u8]>) -> Document {
 }
 
 /// Each diagnostic as `CODE@LINE`.
-fn places(found: Option<Diagnostics>) -> String {
+pub fn places(found: Option<Diagnostics>) -> String {
     let each = found.iter().flat_map(|found| {
         let line = |at| found.source().position(at).line;
         found
@@ -310,7 +310,7 @@ fn the_schema_agrees_with_the_parser() {
             true,
         ),
         (rule("read=' '"), false),
-        (rule("read='/a' execute='/a'"), false),
+        (rule("read='/a' append='/a'"), false),
         (rule("read='/a' encryption='required'"), false),
         (document("", "<files read='/a'>/b</files>", ""), false),
         (plain.replace("</DSP>", "<files read='/a'/></DSP>"), false),

@@ -22,6 +22,7 @@ mod properties;
 mod protocols;
 mod sets;
 mod short_form;
+mod strict;
 mod support;
 mod warnings;
 mod xsd;

@@ -141,6 +141,11 @@ fn beyond(kind: &DiagnosticKind) -> Option<&'static str> {
             "a schema of this version cannot limit some children of a free order and not others",
         );
     }
+    if let DiagnosticKind::MissingAttribute { element, .. } = kind
+        && element == "program"
+    {
+        return Some("a schema of this version cannot ask for one of several attributes");
+    }
     if let DiagnosticKind::BadPort { found } = kind
         && found.starts_with(|first: char| first.is_ascii_alphabetic())
     {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Answers whether a zone may read or write a path.
+//! Answers whether a zone may read, write or execute a path.
 
 use crate::analysis::partition::Parts;
 use crate::analysis::space::{PHASE, TIME};
 use crate::analysis::{AccessRequest, Compiled, Operation, Outcome, Set, Space, Verdict, When};
 use crate::policy::FilePath;
 use dsi_engine::files::{
-    Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components,
+    Access, Area, Closure, Creator, FileMode, Listed, Object, Request, Tree, components, is_system,
 };
 use dsi_engine::image::FileRole;
 use dsi_engine::{Condition, Heap, Moment, Phase, Reason, ScId};
@@ -29,7 +29,7 @@ const IMPLIED: &[&str] = &[
 /// The directories in `/dev` that hold no devices.
 const NOT_DEVICES: &[&str] = &["/dev/hugepages", "/dev/mqueue", "/dev/shm"];
 
-/// May a process of a zone, outside any container, read or write the file at a path?
+/// May a process of a zone, outside any container, read, write or execute the file at a path?
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileQuestion {
@@ -45,6 +45,10 @@ pub struct FileQuestion {
     pub closure: Closure,
     /// Whether it is known to be in an account's home directory. Only a node knows that.
     pub is_in_home: bool,
+    /// Whether it is known that not every user may read it. Only a node knows that.
+    pub is_restricted: bool,
+    /// Whether it is executed as a library, to which the zone's `<program>` elements do not apply.
+    pub is_library: bool,
 }
 
 impl FileQuestion {
@@ -57,6 +61,8 @@ impl FileQuestion {
             creator: Creator::Nobody,
             closure: Closure::None,
             is_in_home: false,
+            is_restricted: false,
+            is_library: false,
         }
     }
 }
@@ -85,6 +91,14 @@ impl Object for FileQuestion {
             true => Closure::Mount,
             false => self.closure,
         }
+    }
+
+    fn is_always_readable(&self) -> bool {
+        self.is_implied() && self.path.is_within("/dev")
+    }
+
+    fn closed_levels(&self) -> u32 {
+        if self.is_restricted { u32::MAX } else { 0 }
     }
 
     /// Assumes that the home directories are in the usual places: `/root`, `/home/NAME` and `/var/lib/NAME`.
@@ -127,13 +141,21 @@ pub enum FileCause {
     NotListed,
     /// The file is a device or a swap file, and no rule of the zone names it.
     Closed,
+    /// The path is a system path, where a strict zone reads what every user may read.
+    System,
+    /// The zone is strict, and no rule lets it read the path.
+    NotReadable,
+    /// The zone is strict, a confined zone can write the path, and no rule lets the zone execute it.
+    Writable,
+    /// The zone has `<program>` elements with paths, and none covers this one.
+    NotAProgram,
 }
 
 /// The engine's result for an access to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct FileFinding {
-    /// The outcome under enforcement. What `files="audit"` only logs is [`Outcome::Told`].
+    /// The outcome under enforcement. What `files="audit"` or `"strict-audit"` only logs is [`Outcome::Told`].
     pub outcome: Outcome,
     /// The reason that the audit would give.
     pub reason: Reason,
@@ -234,22 +256,40 @@ impl<'p> FileAnalysis<'p> {
     pub(super) fn finding(&self, question: &FileQuestion, moment: Moment) -> FileFinding {
         let at = self.tree.locate(question.path.as_bytes());
         let request = Request::new(question.zone, question.access, moment);
-        let result = self.tree.decide(&request, &at, question);
+        let (zone, mut result) = (question.zone, self.tree.decide(&request, &at, question));
+        let is_unlisted = !result.decision.audit && self.is_unlisted_program(question, &at);
+        if is_unlisted {
+            result = self.tree.refuse_strictly(zone);
+        }
         let (reason, rule) = (result.decision.reason, result.decision.rule);
-        let mode = self
-            .tree
-            .mode(question.zone)
-            .max(self.tree.mode(result.owner));
+        let mode = self.tree.mode(zone).max(self.tree.mode(result.owner));
+        let is_readable = || {
+            let request = Request::new(zone, Access::Read, moment);
+            !self.tree.decide(&request, &at, question).is_strict
+        };
         FileFinding {
             outcome: match (reason, mode) {
                 (Reason::NoPermission, FileMode::Audit) => Outcome::Told,
+                (Reason::NoPermission, FileMode::StrictAudit) if result.is_strict => Outcome::Told,
                 _ => Outcome::of(&result.decision),
             },
             reason,
-            cause: self.cause(question, &at, reason, rule, result.owner),
+            cause: match result.is_strict {
+                true if is_unlisted => FileCause::NotAProgram,
+                true if is_readable() => FileCause::Writable,
+                true => FileCause::NotReadable,
+                false => self.cause(question, &at, reason, rule, result.owner),
+            },
             rule,
             owner: Some(result.owner).filter(|owner| owner.0 >= ScId::DEFAULT.0),
         }
+    }
+
+    fn is_unlisted_program(&self, question: &FileQuestion, at: &Listed) -> bool {
+        question.access == Access::Execute
+            && !question.is_library
+            && self.tree.limits_programs(question.zone)
+            && self.tree.program(question.zone, at).is_none()
     }
 
     fn cause(
@@ -275,9 +315,15 @@ impl<'p> FileAnalysis<'p> {
             Reason::NoPermission if is_in(Area::Engine) => FileCause::EngineStorage,
             Reason::NoPermission if writes_ssh() => FileCause::Ssh,
             _ if is_in(Area::Shared) && self.tree.confines() => FileCause::SharedPlace,
-            Reason::NoPermission if question.access == Access::Read => FileCause::Closed,
+            Reason::NoPermission if question.access != Access::Write => FileCause::Closed,
             Reason::NoPermission => FileCause::NotListed,
             _ if self.tree.mode(question.zone) == FileMode::Open => FileCause::Open,
+            _ if question.access != Access::Write
+                && self.tree.is_strict(question.zone)
+                && is_system(question.path.as_bytes()) =>
+            {
+                FileCause::System
+            }
             _ => FileCause::Implied,
         }
     }

@@ -55,7 +55,7 @@ pub struct FileChange {
     pub whole: Space,
     /// The deciding rules of the old and of the new policy.
     pub rules: [BTreeSet<u32>; 2],
-    /// The paths, sorted.
+    /// The paths, sorted. None stands for the programs that a zone does not list.
     pub paths: Vec<FilePath>,
 }
 
@@ -148,6 +148,7 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
     }
     let changes = comparison.found.into_iter();
     found.extend(changes.map(|(change, paths)| PolicyChange::File(FileChange { paths, ..change })));
+    found.extend(super::programs::changes(policies).map(PolicyChange::File));
     found.incomplete |= comparison.steps > STEPS;
 }
 
@@ -220,14 +221,28 @@ impl Comparison<'_> {
         self.steps += periods.len();
         let [old_mode, new_mode] = self.modes(zone);
         let mut alike: BTreeMap<_, Vec<Access>> = BTreeMap::new();
-        for access in [Access::Read, Access::Write] {
-            let question = FileQuestion::new(zone, access, path.clone());
+        let is_strict = old_mode.is_strict() || new_mode.is_strict();
+        for access in [Access::Read, Access::Write]
+            .into_iter()
+            .chain(is_strict.then_some(Access::Execute))
+        {
+            let question = |is_restricted| FileQuestion {
+                is_restricted,
+                is_library: true,
+                ..FileQuestion::new(zone, access, path.clone())
+            };
             let mut parts = Parts::new(|(), ()| ());
             for (space, moment) in &periods {
-                let [was, is] = self
-                    .sides
-                    .each_ref()
-                    .map(|it| it.finding(&question, *moment));
+                let ask = |question| {
+                    self.sides
+                        .each_ref()
+                        .map(|it| it.finding(&question, *moment))
+                };
+                // At a system path, a change may concern only the files that every user may read, or only the others.
+                let [was, is] = match ask(question(false)) {
+                    [was, is] if is_strict && was.outcome == is.outcome => ask(question(true)),
+                    findings => findings,
+                };
                 let rules = [was.rule, is.rule];
                 if was.outcome != is.outcome && (rules != [0, 0] || old_mode == new_mode) {
                     parts.push(([was.outcome, is.outcome], rules), space, ());

@@ -3,6 +3,7 @@
 
 mod answer;
 mod difference;
+mod programs;
 mod words;
 
 pub(crate) use answer::always;

@@ -4,20 +4,41 @@
 use super::answer::{FileAnalysis, FileCause, FileFinding, FileQuestion};
 use crate::analysis::{Describer, Outcome};
 use dsi_engine::Reason;
-use dsi_engine::files::Access;
+use dsi_engine::files::{AREAS, Access, Area};
 use dsi_engine::image::FileRole;
 
 impl FileQuestion {
     /// The element that allows the access when it is added to the zone.
     pub fn rule(&self) -> String {
-        format!("<files {}=\"{}\"/>", self.access.name(), self.path)
+        // The names of a zone's own files in these places vary, and `execute` on the place covers only its own.
+        let mut places = AREAS
+            .iter()
+            .filter(|(_, it)| matches!(it, Area::Shared | Area::Engine));
+        match places.find(|(it, _)| self.access == Access::Execute && self.path.is_within(it)) {
+            Some((place, _)) => format!("<files execute=\"{place}\"/>"),
+            None => format!("<files {}=\"{}\"/>", self.access.name(), self.path),
+        }
+    }
+
+    /// The element that removes this cause of a denial, and why it would weaken the zone.
+    pub fn remedy(&self, cause: FileCause) -> (String, Option<String>) {
+        let path = &self.path;
+        match cause {
+            FileCause::NotAProgram => (format!("<program path=\"{path}\"/>"), None),
+            FileCause::NotReadable => (format!("<files read=\"{path}\"/>"), self.warning()),
+            FileCause::Writable => (
+                self.rule(),
+                Some("the zone could then run whatever is written there".to_owned()),
+            ),
+            _ => (self.rule(), self.warning()),
+        }
     }
 
     /// Why that element would undo the zone's confinement.
     pub fn warning(&self) -> Option<String> {
         let role = match self.access {
-            Access::Read => FileRole::Read,
-            _ => FileRole::Write,
+            Access::Write => FileRole::Write,
+            _ => FileRole::Read,
         };
         let reason = self.path.hazard(role)?;
         Some(format!("{} is a way out: {reason}", self.path))
@@ -41,7 +62,9 @@ impl FileAnalysis<'_> {
             (FileCause::Open, _) => {
                 format!("{zone} has files=\"open\", and the path is not private")
             }
-            (FileCause::Implied, _) if question.access == Access::Read => {
+            (FileCause::Implied, _)
+                if question.access != Access::Write && !self.tree.is_strict(question.zone) =>
+            {
                 "the path is neither private nor secret".to_owned()
             }
             (FileCause::Implied, _) => "no rule is needed for this path".to_owned(),
@@ -67,9 +90,31 @@ impl FileAnalysis<'_> {
             (FileCause::Ssh, _) => format!("no rule of {zone} names this .ssh directory"),
             (FileCause::Closed, _) => format!("no rule of {zone} names this device or swap file"),
             (FileCause::NotListed, _) => format!("no rule of {zone} lists the path for writing"),
+            (FileCause::System, _) => {
+                "it is a system path, provided that every user may read the file".to_owned()
+            }
+            (FileCause::NotReadable, _) if question.is_restricted => {
+                format!("not every user may read the file, and no rule of {zone} lists it")
+            }
+            (FileCause::NotReadable, _) => {
+                format!("it is not a system path, and no rule of {zone} lists it")
+            }
+            (FileCause::Writable, _) => {
+                format!(
+                    "a confined zone can write the path, and no rule of {zone} lists it under execute"
+                )
+            }
+            (FileCause::NotAProgram, _) => {
+                let pins = self.policy.policy().programs(question.zone);
+                let unless = pins.map_or("", |_| ", so it needs a pin or a signature");
+                format!("no <program> of {zone} has the path{unless}")
+            }
         };
         match finding.outcome {
             Outcome::Allowed => format!("allowed: {why}"),
+            Outcome::Told if self.tree.is_strict(question.zone) => {
+                format!("allowed and logged, because of files=\"strict-audit\": {why}")
+            }
             Outcome::Told => format!("allowed and logged, because of files=\"audit\": {why}"),
             Outcome::Denied => format!("denied: {why}"),
         }

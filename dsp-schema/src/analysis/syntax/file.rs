@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Reads a question about a file: `ZONE [file:]read|write PATH [phase PHASE] [at TIME]`.
+//! Reads a question about a file: `ZONE [file:]read|write|execute PATH [phase PHASE] [at TIME]`.
 
 use super::tokens::part;
 use super::verb::{Verb, classes_of};
@@ -9,7 +9,7 @@ use crate::parse::{Reader, Value};
 use dsi_engine::files::Access;
 use std::ops::Range;
 
-const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
+const ACCESSES: [Access; 3] = [Access::Read, Access::Write, Access::Execute];
 
 /// Whether a question is about a file. One with a path and an unknown permission is taken to be.
 pub(crate) fn is_about_file(words: &[Value]) -> bool {
@@ -17,12 +17,14 @@ pub(crate) fn is_about_file(words: &[Value]) -> bool {
         return false;
     };
     let has_path = words.get(2).is_some_and(|it| it.text.starts_with('/'));
+    let is_access = ACCESSES
+        .iter()
+        .any(|it| it.name().eq_ignore_ascii_case(permission));
     match permission.split_once(':') {
         Some((class, _)) => class.eq_ignore_ascii_case("file"),
-        None if has_path => classes_of(permission).is_empty(),
-        None => ACCESSES
-            .iter()
-            .any(|it| it.name().eq_ignore_ascii_case(permission)),
+        None if has_path => is_access || classes_of(permission).is_empty(),
+        // Without a path, `execute` asks about a transition.
+        None => is_access && classes_of(permission).is_empty(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! ```text
 //! [allow|deny] SUBJECT [CLASS:]PERMISSION [OBJECT] [port PORTS] [from port PORTS] [becomes ZONE]
 //!     [unit UNIT | cgroup PATH] [user UID] [path PATH] [phase PHASE] [at TIME]
-//! [allow|deny] SUBJECT [file:]read|write PATH [phase PHASE] [at TIME]
+//! [allow|deny] SUBJECT [file:]read|write|execute PATH [phase PHASE] [at TIME]
 //! [allow|deny] SUBJECT [protocol:]PROTOCOL [OBJECT] [phase PHASE] [at TIME]
 //! ```
 

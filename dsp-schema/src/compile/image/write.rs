@@ -7,8 +7,8 @@ use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant, Kind, MAGIC,
     MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
-    MAGIC_PROGRAMS, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS,
-    RESOLVERS, SECTIONS, TEXTS, Text, body, flags, header,
+    MAGIC_PROGRAMS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES,
+    NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS, Text, body, flags, header,
 };
 use dsi_engine::permission::{CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -158,10 +158,14 @@ impl Draft<'_> {
             || needs_version_7
             || self.needs_version_6();
         let conditional = !self.conditions.is_empty();
+        let newest = match files.iter().any(|it| it.role.needs_version_11()) {
+            true => MAGIC_STRICT,
+            false => MAGIC_FILES,
+        };
         let (magic, sections) = match (instances.is_empty(), conditional) {
-            _ if has_hosts => (MAGIC_FILES, RESOLVERS as usize),
-            _ if !limits.is_empty() => (MAGIC_FILES, NODE_LIMITS as usize),
-            _ if needs_version_10 => (MAGIC_FILES, FILES as usize),
+            _ if has_hosts => (newest, RESOLVERS as usize),
+            _ if !limits.is_empty() => (newest, NODE_LIMITS as usize),
+            _ if needs_version_10 => (newest, FILES as usize),
             _ if has_containers => (MAGIC_CONTAINERS, Kind::Container as usize),
             _ if has_programs => (MAGIC_PROGRAMS, Kind::Program as usize),
             _ if needs_version_7 => (MAGIC_NETWORK, TEXTS as usize),

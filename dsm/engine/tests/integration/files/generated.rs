@@ -139,10 +139,11 @@ fn after(machine: &Machine, zone: ScId, operation: &Operation) -> Option<Machine
         .then_some(next)
 }
 
-fn any_machine(random: &mut Random) -> Machine {
+/// A machine that has the usual directories, and these.
+pub fn any_machine(random: &mut Random, more: &[&'static str]) -> Machine {
     let mut machine = Machine::default();
     let root = (1, names(random.pick(&["/", "/", "/@root subvolume"])));
-    for path in DIRECTORIES {
+    for path in DIRECTORIES.iter().chain(more) {
         machine.create(&join(&root, &names(path)), true, Creator::Unknown);
     }
     machine.create(&join(&root, &names("/etc/shadow")), false, Creator::Unknown);
@@ -169,7 +170,7 @@ fn any_machine(random: &mut Random) -> Machine {
     machine
 }
 
-fn any_policy(random: &mut Random, machine: &Machine) -> Policy {
+pub fn any_policy(random: &mut Random, machine: &Machine) -> Policy {
     let paths: Vec<_> = machine
         .files
         .keys()
@@ -187,7 +188,7 @@ fn any_policy(random: &mut Random, machine: &Machine) -> Policy {
             1 => path.push(random.pick(NAMES)),
             _ => {}
         }
-        let may_be_private = !matches!(path[..], [] | ["etc"] | ["var"] | ["var", "lib"])
+        let may_be_private = !matches!(path[..], [] | ["etc" | "usr" | "var"] | ["var", "lib"])
             && !rules
                 .iter()
                 .any(|it| it.role == "private" && it.path == path);
@@ -214,7 +215,7 @@ struct Module<'a> {
     places: Places<Heap>,
 }
 
-fn position(place: &Place) -> (u32, Words) {
+pub fn position(place: &Place) -> (u32, Words) {
     (8 << 20 | place.0, Words::of(text(&place.1).as_bytes()))
 }
 
@@ -295,7 +296,7 @@ struct Case {
 impl Case {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let machine = any_machine(&mut random);
+        let machine = any_machine(&mut random, &[]);
         let policy = any_policy(&mut random, &machine);
         let (attributes, zones) = policy.source();
         let tree = tree(&compile(&attributes, &zones));

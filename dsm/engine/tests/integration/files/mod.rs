@@ -9,11 +9,12 @@ mod machine;
 mod model;
 mod mounts;
 mod paths;
+mod strict;
 
 use dsi_engine::files::{Access, Location, NewFile, Places, Request, Tree};
 use dsi_engine::image::Image;
 use dsi_engine::{Heap, Moment, ScId};
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Policy};
 
 const WEB: ScId = ScId(10);
 const DB: ScId = ScId(20);
@@ -48,7 +49,7 @@ fn zone(zone: ScId, attributes: &str, rules: &str) -> String {
 fn compile(attributes: &str, zones: &str) -> Vec<u8> {
     let text = format!("<DSP xmlns=\"urn:dsi:dsp:1\" {attributes}>\n{zones}</DSP>");
     let document =
-        Document::parse("files.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
+        Policy::parse("files.xml", text.as_bytes()).unwrap_or_else(|faults| panic!("{faults}"));
     let input = CompileInput {
         cluster_uuid: [1; 16],
         version: 1,
