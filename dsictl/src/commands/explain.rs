@@ -186,7 +186,7 @@ fn fetch(id: &str, profile: &Path) -> Result<(Denial, Vec<v1::Node>), Failure> {
 mod tests {
     use super::*;
     use dsi_advisor::event::{
-        file::UNGRANTED,
+        file::{STRICT, UNGRANTED},
         reasons::{ALARMS, LIMITS, Meaning, meaning},
     };
     use dsi_engine::Reason;
@@ -228,13 +228,16 @@ mod tests {
             (BOTH, "no-permission", "/var/lib/docker", 0),
             (BOTH, "no-permission", "/tmp/a", 20),
             (BOTH, "no-permission", "?/a", 0),
+            ("read", "no-permission", "/srv", 0),
+            ("read", "no-permission", "/proc/slabinfo", 0),
             ("write", "no-permission", "/srv", 0),
             ("write", "no-permission", "/tmp/a", 0),
             ("write", "no-permission", "/root/.ssh", 0),
             ("ipc", "no-permission", "", 20),
             ("ipc", "no-permission", "", 0),
         ];
-        let ungranted = UNGRANTED.map(|(name, ..)| (name, "no-permission", "/srv", 0));
+        let ungranted = UNGRANTED.into_iter().chain(STRICT);
+        let ungranted = ungranted.map(|(name, ..)| (name, "no-permission", "/srv", 0));
         let row = |(names, reason, path, tscid): (&str, &str, &str, u32)| {
             let it = meaning(&Denial {
                 class: "file".to_owned(),

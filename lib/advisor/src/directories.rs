@@ -47,6 +47,23 @@ pub fn mail_directory(path: &FilePath) -> Option<FilePath> {
     })
 }
 
+/// The directory that a strict zone can safely get for a file that it reads: a site in /var/www, its own directory in /etc,
+/// or else the file's directory, unless others keep their files there too.
+pub fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath> {
+    let names: Vec<&[u8]> = components(path.as_bytes()).collect();
+    let is_zones = |name: &[u8]| zone.split(['-', '_']).next().map(str::as_bytes) == Some(name);
+    let depth = match names[..] {
+        [b"var", b"www", _, _, ..] => 3,
+        [b"etc", name, _, ..] if is_zones(name) => 2,
+        [b"boot" | b"dev" | b"etc" | b"root" | b"sys", ..] => return None,
+        _ if names.iter().any(|name| name.starts_with(b".")) => return None,
+        [_, _, _, ..] => names.len() - 1,
+        _ => return None,
+    };
+    let directory = path.ancestors().nth(names.len() - depth)?;
+    (!is_shared(&directory) && hazard(&directory, FileRole::Write).is_none()).then_some(directory)
+}
+
 /// The last name in a path.
 pub fn file_name(path: &FilePath) -> String {
     String::from_utf8_lossy(components(path.as_bytes()).last().unwrap_or_default()).into_owned()

@@ -7,7 +7,7 @@ use std::{
     ffi::OsStr,
     fs::{self, Metadata},
     io,
-    os::unix::ffi::OsStrExt as _,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Component, Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -43,11 +43,15 @@ pub fn path_of(bytes: &[u8]) -> PathBuf {
     OsStr::from_bytes(bytes).into()
 }
 
+/// Whether a file system of this type is on this machine, so that examining it cannot hang.
+pub fn is_local(kind: &[u8]) -> bool {
+    LOCAL.split(' ').any(|it| it.as_bytes() == kind)
+}
+
 impl FileScan {
     /// Starts a scan under a root directory, whose path has no symbolic link.
     pub fn new(root: &Path) -> Self {
         let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
-        let is_local = |kind: &[u8]| LOCAL.split(' ').any(|it| it.as_bytes() == kind);
         Self {
             root: root.to_owned(),
             mounts: mounts(&table)
@@ -86,6 +90,18 @@ impl FileScan {
             }
         }
         None
+    }
+
+    /// The metadata of the file at a [resolved](Self::resolve) path; `None` if it is missing, or not on a local file system.
+    pub fn metadata(&self, path: &Path) -> Option<Metadata> {
+        fs::symlink_metadata(self.local(path)?).ok()
+    }
+
+    /// Whether the permission bits keep some user from reading the file at a [resolved](Self::resolve) path.
+    pub fn is_restricted(&self, path: &Path) -> bool {
+        let lacks = |path, bit| self.metadata(path).is_some_and(|it| it.mode() & bit == 0);
+        let mut above = path.ancestors().skip(1).filter(|it| it.parent().is_some());
+        lacks(path, 0o4) || above.any(|it| lacks(it, 0o1))
     }
 
     /// The file or directory that a symbolic link leads to, unless it is one of the system's programs or of the kernel's files.

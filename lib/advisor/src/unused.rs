@@ -33,8 +33,8 @@ fn is_observable(policy: &Policy, rule: &Rule) -> bool {
 fn declares_zone(rule: &Rule) -> bool {
     matches!(
         rule.body(),
-        Body::Zone { .. } | Body::Workload { .. } | Body::Container { .. } | Body::Program { .. }
-    )
+        Body::Zone { .. } | Body::Workload { .. } | Body::Container { .. }
+    ) || rule.body().kind() == "program"
 }
 
 /// Whether a rule in an included file grants access to another file's zones. Both files must grant it, and only one

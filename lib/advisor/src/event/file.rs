@@ -3,7 +3,7 @@
 
 use dsi_engine::{
     Reason, ScId,
-    files::{AREAS, Access, Area, Closure, Creator, is_within},
+    files::{AREAS, Access, Area, Closure, Creator, is_system, is_within},
 };
 use dsp_schema::{analysis::FileQuestion, policy::FilePath};
 
@@ -67,6 +67,25 @@ const MAIN_PID: (&str, &str, &str) = (
     "whether the file is left over from an earlier run; if not, the zone may be compromised",
 );
 
+/// The same for the permissions that only strict zones lack.
+pub const STRICT: [(&str, &str, &str); 3] = [
+    (
+        "execute",
+        "a strict zone runs only files that it may read and that no confined zone can write, and never a memfd",
+        "whether the service really runs what it writes, as a JVM does with unpacked libraries; if not, the zone may be compromised",
+    ),
+    (
+        "program",
+        "the zone has <program> elements with paths, and none of them covers this program",
+        "whether the service needs the program; a script needs its interpreter listed too",
+    ),
+    (
+        "process",
+        "a strict zone reads in /proc only about its own processes, and those of zones that it may trace",
+        "nothing if the service works; a monitoring agent needs files=\"confined\"",
+    ),
+];
+
 /// What a denial of `read`, `write` or `ipc` is about.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
@@ -80,7 +99,7 @@ pub(crate) enum Obstacle {
     Unowned,
     Ssh,
     Unreachable,
-    /// A device or a swap file.
+    /// A device, a swap file, or a file that a strict zone has no rule for.
     Closed,
     NotListed,
 }
@@ -111,7 +130,7 @@ pub(crate) fn obstacle(denial: &Denial) -> Option<Obstacle> {
 /// `None` if the event's reason means the same as for other classes.
 pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
     let is_ipc = denial.permission == "ipc";
-    let mut ungranted = UNGRANTED.into_iter().chain([MAIN_PID]);
+    let mut ungranted = UNGRANTED.into_iter().chain([MAIN_PID]).chain(STRICT);
     if let Some((_, says, check)) = ungranted.find(|it| it.0 == denial.permission) {
         let check = Some(check);
         return (denial.cause() == Some(Reason::NoPermission)).then_some(Meaning { says, check });
@@ -158,8 +177,12 @@ pub(super) fn meaning(denial: &Denial) -> Option<Meaning> {
             "PID 1 has no path to the file, so no rule covers it; the event names it from the root of its file system",
             Some("mount the file system on the host, and list the path that it has there"),
         ),
+        Obstacle::Closed if denial.path.starts_with("/proc/") => (
+            "not every user may read this file in /proc, so a strict zone may not",
+            Some("nothing if the service works; otherwise it needs files=\"confined\""),
+        ),
         Obstacle::Closed => (
-            "the file is a device or an active swap file, which a confined zone reads only with a rule for it",
+            "no rule lets the zone read the file; a strict zone needs one except for the system's public files, and a confined one for devices and swap files",
             None,
         ),
         Obstacle::NotListed => (
@@ -176,6 +199,7 @@ pub fn question(denial: &Denial) -> Option<FileQuestion> {
         _ if !denial.is_file() => return None,
         "read" => (Access::Read, FilePath::from_escaped(&denial.path)),
         "write" => (Access::Write, FilePath::from_escaped(&denial.path)),
+        "execute" | "program" => (Access::Execute, FilePath::from_escaped(&denial.path)),
         "ipc" => (Access::Write, FilePath::new(IPC_PATH)),
         _ => return None,
     };
@@ -186,6 +210,9 @@ pub fn question(denial: &Denial) -> Option<FileQuestion> {
         _ => Creator::Nobody,
     };
     (question.closure, question.is_in_home) = (closure(denial), true);
+    question.is_library = denial.permission == "execute";
+    // A strict zone is denied a system file only if not every user may read it.
+    question.is_restricted = denial.permission == "read" && is_system(question.path.as_bytes());
     Some(question)
 }
 

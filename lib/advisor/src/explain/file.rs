@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The part of an explanation that depends on the policy's file rules.
 
-use dsi_engine::{Reason, ScId, files::Access};
-use dsp_schema::analysis::{FileAnalysis, FileQuestion, When};
+use dsi_engine::{
+    Reason, ScId,
+    files::{Access, Closure},
+};
+use dsp_schema::analysis::{FileAnalysis, FileCause, FileFinding, FileQuestion, When};
 
 use super::report::{Decision, ProposedRules};
 use crate::{
@@ -13,6 +16,29 @@ use crate::{
     policy::NamedPolicy,
 };
 
+/// The most permissive result for the question of an event, and the question as it was asked.
+fn best_finding(
+    (asked, analysis): (&NamedPolicy, &FileAnalysis<'_>),
+    question: &FileQuestion,
+    when: &When,
+) -> Option<(FileQuestion, FileFinding)> {
+    let (mut question, model) = (question.clone(), asked.policy.model());
+    // The event does not say why a file could not be read. For a strict zone, it is hardly ever a swap file.
+    if question.closure == Closure::File && model.file_mode_of(question.zone).is_strict() {
+        question.closure = Closure::None;
+    }
+    let find = |question: &FileQuestion| {
+        let mut cases = analysis.answer(question, when).cases;
+        cases.sort_by_key(|case| {
+            case.finding.reason == Reason::NoPermission || !case.finding.outcome.is_allowed()
+        });
+        Some(cases.pop()?.finding)
+    };
+    // A system file that nobody can write was denied because not every user may read it.
+    question.is_restricted |= question.is_library && find(&question)?.cause == FileCause::System;
+    find(&question).map(|finding| (question, finding))
+}
+
 /// Evaluates a question under a policy. What `files="audit"` only logs counts as denied, because it still needs a rule.
 pub(super) fn evaluate(
     asked: &NamedPolicy,
@@ -20,18 +46,14 @@ pub(super) fn evaluate(
     when: &When,
 ) -> Option<Decision> {
     let analysis = FileAnalysis::new(&asked.policy);
-    let mut cases = analysis.answer(question, when).cases;
-    cases.sort_by_key(|case| {
-        case.finding.reason == Reason::NoPermission || !case.finding.outcome.is_allowed()
-    });
-    let finding = cases.pop()?.finding;
+    let (question, finding) = best_finding((asked, &analysis), question, when)?;
     let is_audited = finding.reason == Reason::NoPermission && finding.outcome.is_allowed();
     Some(Decision {
         policy: asked.name.clone(),
         mode: asked.policy.model().mode().name(),
         allowed: finding.outcome.is_allowed() && !is_audited,
         rule: asked.rule(finding.rule),
-        text: analysis.in_words(question, &finding, &asked.name),
+        text: analysis.in_words(&question, &finding, &asked.name),
         is_reply: false,
         is_audited,
     })
@@ -46,19 +68,26 @@ pub(super) fn advise(
     let Some(question) = question(denial) else {
         let why = match obstacle(denial) {
             Some(_) => "the event has no path that a rule can name",
+            None if denial.permission == "execute" && denial.path != "?memfd" => {
+                "the event has no path that a rule can name; execute=\"/tmp\" covers a sandbox's own file systems"
+            }
             None => "no file rule grants this permission",
         };
         return (None, Some(Err(why.to_owned())));
     };
     let now = evaluate(newest, &question, today);
     let is_denied = now.as_ref().is_some_and(|now| !now.allowed);
-    (now, is_denied.then(|| propose(denial, newest, &question)))
+    (
+        now,
+        is_denied.then(|| propose(denial, newest, &question, today)),
+    )
 }
 
 fn propose(
     denial: &Denial,
     newest: &NamedPolicy,
     question: &FileQuestion,
+    today: &When,
 ) -> Result<ProposedRules, String> {
     let (names, ScId(zone)) = (newest.policy.names(), question.zone);
     let is_ipc = denial.permission == "ipc";
@@ -75,15 +104,18 @@ fn propose(
         _ if is_ipc => "the rule opens all zones' shared memory and System V objects to this zone",
         Some(Obstacle::Dsi) => "the rule must be in the main document",
         Some(Obstacle::Private) => "the rule opens another zone's private data",
-        _ if question.access == Access::Read => "the rule also covers everything below the path",
+        _ if question.access != Access::Write => "the rule also covers everything below the path",
         _ => "if the program changes other files beside it, list their directory instead",
     };
+    let analysis = FileAnalysis::new(&newest.policy);
+    let found = best_finding((newest, &analysis), question, today);
+    let (rule, warning) = question.remedy(found.map_or(FileCause::NotListed, |(_, it)| it.cause));
     Ok(ProposedRules {
         policy: newest.name.clone(),
         zone: Some(names.spell_context(zone)),
-        rules: vec![question.rule()],
+        rules: vec![rule],
         remarks: vec![remark],
-        warning: question.warning(),
+        warning,
     })
 }
 
@@ -93,6 +125,7 @@ pub(super) fn relation(denial: &Denial) -> &'static str {
         _ if denial.tscid < ScId::DEFAULT.0 => "",
         _ if denial.permission == "follow" => "writable by ",
         _ if denial.permission == "main_pid" => "which names a process of ",
+        _ if denial.permission == "process" => "about a process of ",
         Some(Reason::NoPermission) => "created by ",
         _ => "private to ",
     }

@@ -12,13 +12,16 @@ use dsp_schema::{
 };
 
 use crate::{
-    directories::{area, hazard, is_shared, mail_directory, own_directory},
+    directories::{area, hazard, is_shared, mail_directory, own_directory, readable_directory},
     event::{denial::Denial, file::closure},
     time,
 };
 
 const PRIVATE: &str = "it is private to another zone";
 const READ_ONLY: &str = "the zone's own rule lets it only read there";
+const WRITABLE: &str = "a confined zone can write there, and so choose what this zone runs";
+const OWN_CODE: &str = "the zone runs what it has written itself; if the service needs that, add execute=\"/tmp\", or for a \
+                        container the engine's directory, such as execute=\"/var/lib/docker\"";
 const STORAGE: &str = "it is in a container engine's storage, which holds the data of other zones";
 
 /// The hooks that add a name to a directory, or remove one.
@@ -72,12 +75,22 @@ impl FileAccess {
         let access = match event.permission.as_str() {
             "read" => Access::Read,
             "write" => Access::Write,
+            "execute" if event.path == "?memfd" => {
+                return Err(
+                    "no rule lets a strict zone execute a memfd; if the service needs that, set files=\"confined\" on the zone",
+                );
+            }
+            "execute" if event.path.starts_with('?') => return Err(OWN_CODE),
+            "execute" => Access::Execute,
             other => return Err(advice(other)),
         };
         if event.path.starts_with('?') {
             return Err(
                 "the host has no path for this file; mount its file system on the host too, and learn again",
             );
+        }
+        if event.path.starts_with("/proc/") {
+            return Err(advice("process"));
         }
         let path = FilePath::from_escaped(&event.path)
             .map_err(|_| "no rule can name this path; list a directory above it")?;
@@ -115,16 +128,18 @@ impl FileAccess {
         tree: &Tree<Heap>,
     ) -> Result<Option<Grant>, &'static str> {
         let (zone, path) = (self.request.zone, &self.path);
-        let role = if self.request.access == Access::Read {
-            FileRole::Read
-        } else {
-            FileRole::Write
+        let (writers, place) = tree.exposure(&tree.locate(path.as_bytes()));
+        // A zone may execute whatever it may read, unless a confined zone can write it.
+        let role = match self.request.access {
+            Access::Write => FileRole::Write,
+            Access::Execute if place.is_some() => return Err(OWN_CODE),
+            Access::Execute if !writers.is_empty() => FileRole::Execute,
+            _ => FileRole::Read,
         };
         let listed = || {
-            policy
-                .model()
-                .paths()
-                .map(|(_, zone, it)| (zone, it.role, &it.path))
+            let paths = policy.model().paths();
+            let paths = paths.filter(|(.., it)| it.role != FileRole::Execute);
+            paths.map(|(_, zone, it)| (zone, it.role, &it.path))
         };
         let covering = || listed().filter(|(.., above)| path.is_within(above));
         // The module follows root's links in listed paths, which the policy does not show.
@@ -176,7 +191,9 @@ impl FileAccess {
         }
         let private = covering().filter(|it| it.0 != zone && it.1 == FileRole::Private);
         let private = private.map(|it| it.2).max_by_key(depth);
-        let warning = hazard(path, role).or((area(path) == Some(Area::Engine)).then_some(STORAGE));
+        let warning = hazard(path, role)
+            .or((area(path) == Some(Area::Engine)).then_some(STORAGE))
+            .or((role == FileRole::Execute).then_some(WRITABLE));
         // The longest path decides, so a shorter one than the zone has would change nothing.
         let is_usable =
             |it: &FilePath| own.is_none_or(|own| it.is_within(own.2)) && hazard(it, role).is_none();
@@ -195,9 +212,12 @@ impl FileAccess {
                 let directory = path
                     .parent()
                     .filter(|it| self.changes_directory && !is_shared(it));
+                let readable = readable_directory(path, &policy.names().spell_context(zone.0))
+                    .filter(|_| role == FileRole::Read && tree.is_strict(zone));
                 own_directory(path)
-                    .filter(|it| !is_others(it))
                     .into_iter()
+                    .chain(readable)
+                    .filter(|it| !is_others(it))
                     .chain(mail_directory(path))
                     .chain(directory)
                     .find(is_usable)
@@ -230,6 +250,12 @@ fn advice(permission: &str) -> &'static str {
         }
         "link" => {
             "a hard link cannot lead from one listed path into another; copy the file, or list one directory that holds both names"
+        }
+        "process" => {
+            "a strict zone sees only its own processes and the public files in /proc; ignore this if the service works, or set files=\"confined\" on the zone"
+        }
+        "program" => {
+            "the zone lists its programs; if the service needs this one, add a <program path> for it"
         }
         "main_pid" => "the PID file names another zone's process; remove it if it is left over",
         "move" => "a directory above a closed path cannot be renamed; do it from the default zone",
