@@ -6,12 +6,13 @@ use std::{
     io::{self, Write},
 };
 
+use dsi_advisor::file_scan::{FileScan, path_of};
 use dsi_advisor::{
     event::query::danger,
     policy::{NamedPolicy, RuleReport},
     text::replace_unprintable,
 };
-use dsi_engine::{Reason, protocols::name_of};
+use dsi_engine::{Reason, files::is_system, protocols::name_of};
 use dsp_schema::analysis::{
     Answer, Case, Describer, FileAnalysis, FileCase, FileCause, FileQuestion, Finding,
     ProtocolAnalysis, ProtocolQuestion, Query, Question, SetSummary, Space, Span, Step, Topic,
@@ -131,6 +132,8 @@ pub struct Answerer<'p> {
     asked: &'p NamedPolicy,
     files: OnceCell<FileAnalysis<'p>>,
     protocols: OnceCell<ProtocolAnalysis<'p>>,
+    /// This machine's files, if their permissions count.
+    machine: Option<FileScan>,
 }
 
 impl<'p> Answerer<'p> {
@@ -139,7 +142,14 @@ impl<'p> Answerer<'p> {
             asked,
             files: OnceCell::new(),
             protocols: OnceCell::new(),
+            machine: None,
         }
+    }
+
+    /// Lets this machine say whether every user may read a file. Otherwise that is assumed.
+    pub fn on_this_machine(self) -> Self {
+        let machine = Some(FileScan::new("/".as_ref()));
+        Self { machine, ..self }
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -149,7 +159,13 @@ impl<'p> Answerer<'p> {
             Topic::Access(question) => AnswerReport::within(asked, question, when, within),
             Topic::File(question) => {
                 let files = self.files.get_or_init(|| FileAnalysis::new(&asked.policy));
-                AnswerReport::of_file(asked, files, question, when)
+                let (mut question, path) = (question.clone(), path_of(question.path.as_bytes()));
+                question.is_restricted = is_system(question.path.as_bytes())
+                    && self
+                        .machine
+                        .as_ref()
+                        .is_some_and(|it| it.is_restricted(&path));
+                AnswerReport::of_file(asked, files, &question, when)
             }
             Topic::Protocol(question) => {
                 let protocols = self
@@ -262,14 +278,18 @@ impl AnswerReport {
                 Reason::NoPermission | Reason::DeniedByRule
             )
         };
-        let helps = answer.cases.iter().all(lacks_rule);
+        let helped = answer
+            .cases
+            .first()
+            .filter(|_| answer.cases.iter().all(lacks_rule));
+        let (remedy, warning) = helped.map(|it| question.remedy(it.finding.cause)).unzip();
         Self {
             class: "file",
             permission: question.access.name(),
             verdict: answer.verdict().name(),
             cases: answer.cases.iter().map(case).collect(),
-            remedy: helps.then(|| question.rule()),
-            warning: question.warning().filter(|_| helps),
+            remedy,
+            warning: warning.flatten(),
         }
     }
 

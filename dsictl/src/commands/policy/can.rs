@@ -26,7 +26,7 @@ pub struct PolicyCan {
     pub subject: String,
     /// The permission: PERMISSION, CLASS:PERMISSION, or an IP protocol such as vrrp or protocol:47
     pub permission: String,
-    /// The object: ZONE, ZONE@NODE, outside[:ADDRESS], a host name, or for `read` and `write` a path
+    /// The object: ZONE, ZONE@NODE, outside[:ADDRESS], a host name, or for `read`, `write` and `execute` a path
     pub object: Option<String>,
     /// Policy file to query. Default: the newest policy on the server
     #[arg(long, value_name = "FILE")]
@@ -134,7 +134,7 @@ pub fn can(arguments: &PolicyCan, profile: &Path, output: &Output) -> Result<Exi
     }
     let queries = asked.policy.queries("question", &text);
     let queries = queries.map_err(|faults| Failure::Questions(Box::new(faults)))?;
-    let answerer = Answerer::new(&asked);
+    let answerer = Answerer::new(&asked).on_this_machine();
     let answers = Vec::from_iter(queries.iter().map(|it| answerer.answer(it)));
     let verdict = together(&answers);
     output.report(&Can {

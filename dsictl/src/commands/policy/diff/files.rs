@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Adds the differences between two policies' file rules to the report.
 
-use std::collections::BTreeSet;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use dsi_advisor::policy::NamedPolicy;
 use dsi_engine::files::FileMode;
@@ -14,9 +14,19 @@ use super::{
 };
 use crate::commands::policy::answer::Where;
 
-/// What a mode means for a zone's access to files.
-pub fn meaning(mode: &str) -> &'static str {
-    match mode {
+/// What a change of mode means for a zone's access to files.
+pub fn meaning(before: &str, after: &str) -> &'static str {
+    match after {
+        "confined" if before.starts_with("strict") => {
+            ": reads of anything that is not private or a secret of the machine, and running it, are now allowed"
+        }
+        "strict" => {
+            ": unlisted reads and writes, and running what a confined zone can write, are now denied"
+        }
+        "strict-audit" => {
+            ": unlisted writes and reads of the machine's secrets are now denied; other unlisted reads, and running what a \
+             confined zone can write, are allowed and logged"
+        }
         "confined" => ": unlisted writes and reads of the machine's secrets are now denied",
         "audit" => {
             ": unlisted writes and reads of the machine's secrets are now allowed and logged"
@@ -41,15 +51,20 @@ pub fn add_mode(
         });
         return;
     };
-    let sign = match (mode.before, mode.after) {
-        (_, FileMode::Confined) => '-',
-        (FileMode::Confined, _) => '+',
-        _ => '~',
+    let enforced = |mode| match mode {
+        FileMode::Audit => FileMode::Open,
+        FileMode::StrictAudit => FileMode::Confined,
+        mode => mode,
+    };
+    let sign = match enforced(mode.after).cmp(&enforced(mode.before)) {
+        Ordering::Greater => '-',
+        Ordering::Less => '+',
+        Ordering::Equal => '~',
     };
     let text = format!(
         "{sign} {} now has files=\"{after}\" instead of \"{before}\"{} (file)",
         words.zone(zone),
-        meaning(after)
+        meaning(before, after)
     );
     let about = About::FileMode {
         zone: pair.end(zone),
@@ -77,7 +92,10 @@ pub fn add(pair: &Pair<'_>, words: &Describer<'_>, report: &mut DiffReport, chan
         Some((sign, may, note)) => format!(
             "{sign} {who} {may} {} {}{}{note} (file)",
             permissions.join(" and "),
-            paths.join(", "),
+            match paths.is_empty() {
+                true => "programs that it does not list".to_owned(),
+                false => paths.join(", "),
+            },
             words.when(&change.space, whole)
         ),
         None => format!(

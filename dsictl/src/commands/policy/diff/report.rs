@@ -222,7 +222,7 @@ impl Report for DiffReport {
             writeln!(
                 out,
                 "! {name} is {after}, was {before}{}",
-                meaning(name, after)
+                meaning(name, before, after)
             )?;
         }
         for line in &self.lines {
@@ -310,7 +310,7 @@ impl Summary {
     }
 }
 
-fn meaning(name: &str, after: &str) -> &'static str {
+fn meaning(name: &str, before: &str, after: &str) -> &'static str {
     match (name, after) {
         ("mode", "permissive") => ": denials are now logged but not enforced",
         ("mode", _) => ": denials are now enforced",
@@ -324,7 +324,7 @@ fn meaning(name: &str, after: &str) -> &'static str {
         ("encryption", _) => ": only rules can require the tunnel",
         ("perimeter", "closed") => ": non-members reach only what a rule for outside allows",
         ("perimeter", _) => ": packets from non-members reach the sockets' checks",
-        ("files", mode) => super::files::meaning(mode),
+        ("files", mode) => super::files::meaning(before, mode),
         ("container_start", "checked") => {
             ": a container starts only after smd has assigned its zone"
         }
