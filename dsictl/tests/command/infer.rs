@@ -11,6 +11,7 @@ use std::{
 
 mod files;
 mod recipes;
+mod strict;
 
 use crate::common::{Run, command, dsictl};
 

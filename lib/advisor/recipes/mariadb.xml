@@ -3,7 +3,7 @@
   <zone name="mariadb">
     <workload unit="mariadb.service"/>
     <workload unit="mariadb@*.service"/>
-    <files private="/var/lib/mysql" write="/run/mysqld /var/log/mysql"/>
+    <files private="/var/lib/mysql" write="/run/mysqld /var/log/mysql" read="/etc/mysql"/>
   </zone>
   <!-- logrotate runs mariadb-admin. -->
   <allow from="default" to="mariadb" unix="/run/mysqld/mysqld.sock"/>

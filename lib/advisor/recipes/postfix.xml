@@ -4,6 +4,8 @@
     <workload unit="postfix.service"/>
     <workload unit="postfix@*.service"/>
     <files private="/var/lib/postfix" write="/home/USER/Maildir /var/mail /var/spool/postfix"/>
+    <!-- It copies the libraries for name lookups and SASL into its chroot. -->
+    <files execute="/var/spool/postfix/lib /var/spool/postfix/usr/lib"/>
   </zone>
   <allow from="default" to="postfix" unix="/var/spool/postfix/*"/>
   <allow from="postfix" to="outside" tcp="25 465 587"/>

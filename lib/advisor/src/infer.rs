@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Running containers get their zones after those of the services (`containers`). The paths that each zone writes are found
-//! by `installed`, `in_use` and `links`, and become `<files>` in `files`. What the machine cannot show about a well-known service comes
-//! from its `recipe`.
+//! by `installed`, `in_use` and `links`, and those that a strict zone reads by `reads`. They become `<files>` in `files`. What
+//! the machine cannot show about a well-known service comes from its `recipe`.
 //!
 //! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
 //! text: versions, process IDs and ephemeral ports are left out.
@@ -27,6 +27,7 @@ mod package;
 mod packages;
 mod ports;
 mod propose;
+mod reads;
 mod recipe;
 mod recipe_rules;
 mod root;
@@ -35,7 +36,7 @@ mod units;
 
 use std::{collections::BTreeMap, path::Path};
 
-use dsi_engine::ScId;
+use dsi_engine::{ScId, files::FileMode};
 use dsp_schema::analysis::Compiled;
 
 use self::{
@@ -67,6 +68,8 @@ pub struct Inference {
     /// The first of the chosen units that is not installed.
     pub unknown_unit: Option<String>,
     extras: BTreeMap<String, Extras>,
+    /// The value of `files` in a new document.
+    mode: FileMode,
 }
 
 /// Proposes zones and rules for the system under a root directory, as additions to an existing policy if there is
@@ -101,6 +104,25 @@ pub fn inspect(
     describe: Describe<'_>,
     chosen: &[String],
 ) -> Result<Inference, InferError> {
+    inspect_for(false, root, existing, base, label_of, describe, chosen)
+}
+
+/// The same as [`inspect`]. With `is_strict`, new zones are strict, unless they inherit `confined` or a stricter mode from
+/// the existing policy.
+pub fn inspect_for(
+    is_strict: bool,
+    root: &Path,
+    existing: Option<&Compiled>,
+    base: u32,
+    label_of: fn(&Path) -> Option<ScId>,
+    describe: Describe<'_>,
+    chosen: &[String],
+) -> Result<Inference, InferError> {
+    let mode = if is_strict {
+        FileMode::Strict
+    } else {
+        FileMode::Confined
+    };
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
     let installed = units::services(&root, &packages, chosen)?;
@@ -123,11 +145,12 @@ pub fn inspect(
         containers::propose(&mut proposal, running, existing, base)?;
     }
     Ok(Inference {
-        files: files::propose(&proposal, &needs, &shared, existing),
+        files: files::propose(&proposal, &needs, &shared, existing, mode),
         proposal,
         notes,
         unknown_unit: unknown_unit.cloned(),
         extras,
+        mode,
     })
 }
 

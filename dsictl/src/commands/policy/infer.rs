@@ -45,12 +45,16 @@ pub struct PolicyInfer {
     /// Propose zones only for these services, and none for containers
     #[arg(long, value_name = "NAME", num_args = 1..)]
     pub unit: Vec<String>,
+    /// The value of `files` for new zones, unless the existing policy confines them already. With `confined`, no path
+    /// is listed for reading, and nodes of 1.0.0 accept the policy
+    #[arg(long, value_name = "MODE", default_value = "strict", value_parser = ["strict", "confined"])]
+    pub files: String,
     /// Print what `infer` adds for a well-known service, and inspect nothing
     #[arg(
         long,
         value_name = "NAME",
         value_parser = PossibleValuesParser::new(infer::RECIPES.iter().map(|it| it.0)),
-        conflicts_with_all = ["root", "existing", "base", "labels", "no_containers", "unit"]
+        conflicts_with_all = ["root", "existing", "base", "labels", "no_containers", "unit", "files"]
     )]
     pub recipe: Option<String>,
 }
@@ -123,7 +127,8 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let is_this_machine = root.canonicalize().is_ok_and(|it| it == Path::new("/"));
     let reads_containers = is_this_machine && !arguments.no_containers;
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
-    let mut inference = infer::inspect(
+    let mut inference = infer::inspect_for(
+        arguments.files == "strict",
         root,
         policy,
         arguments.base,
@@ -179,7 +184,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     if !output.is_json() {
         return output.raw(&bytes);
     }
-    let rules = paths.additions.iter().filter(|it| !it.paths.is_empty());
+    let rules = paths.additions.iter().filter(|it| it.has_paths());
     output.report(&Inferred {
         zones: proposal.zones,
         left: proposal.left,

@@ -71,7 +71,7 @@ fn packages_users_and_tmpfiles_give_only_the_services_own_directories() {
     assert_eq!(system.json()["files"], json!({ "webd": rule }));
     let text = system.document().text;
     assert!(
-        text.contains(" files=\"confined\">\n") && text.contains(&format!("{rule}</zone>\n")),
+        text.contains(" files=\"strict\">\n") && text.contains(&format!("{rule}</zone>\n")),
         "{text}"
     );
 }
@@ -166,7 +166,7 @@ fn an_existing_policy_keeps_its_modes_and_its_file_rules() {
         more.stdout.starts_with(kept.trim_end_matches("</DSP>")),
         "{more:?}"
     );
-    let new = r#"ScID="1000" files="confined"><workload unit="newd.service"/><files private="/var/lib/newd"/></zone>"#;
+    let new = r#"ScID="1000" files="strict"><workload unit="newd.service"/><files private="/var/lib/newd"/></zone>"#;
     assert!(more.stdout.contains(new), "{more:?}");
     assert!(
         more.stderr

@@ -51,7 +51,7 @@ impl Inference {
             &self.proposal,
             &self.extras,
             existing,
-            " files=\"confined\"",
+            &format!(" files=\"{}\"", self.mode.name()),
         )?;
         written.rules += self.files.keep_zones_of(&written.text);
         written.text = with_files(&written.text, &self.files.additions).unwrap_or(written.text);

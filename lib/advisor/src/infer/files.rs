@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! From the paths that services and containers write to one `<files>` for each zone.
+//! From the paths that services and containers use to one `<files>` for each zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,7 @@ use super::{
     packages::Packages,
     ports::{Listeners, template},
     propose::Proposal,
+    reads,
     recipe_rules::SharedPath,
     root::Root,
     units::{self, Service},
@@ -32,11 +33,13 @@ use crate::{
     text::replace_unprintable,
 };
 
-/// What a service or a container is known to write.
+/// What a service or a container is known to use.
 #[derive(Debug, Default)]
 pub struct Needs {
-    /// The paths, each with the role that it should have.
+    /// The paths that it writes, each with the role that it should have.
     pub paths: Vec<(FilePath, FileRole)>,
+    /// The paths that it only reads or runs. They need a rule only in a strict zone.
+    pub reads: Vec<(FilePath, FileRole)>,
     /// The shared directories in which it has bound a socket under a temporary name.
     pub replaces_in: BTreeSet<FilePath>,
     /// The symbolic links that lead out of its private paths, by their targets.
@@ -83,14 +86,11 @@ impl FileProposal {
                 other.xml("")
             ));
         }
-        self.additions
-            .iter()
-            .filter(|it| !it.paths.is_empty())
-            .count()
+        self.additions.iter().filter(|it| it.has_paths()).count()
     }
 }
 
-/// What each service writes, by its unit.
+/// What each service uses, by its unit.
 pub fn of_services(
     root: &Root,
     packages: &Packages,
@@ -119,6 +119,10 @@ pub fn of_services(
             ..Needs::default()
         };
         let running = processes.iter().filter(|(unit, _)| is_own(unit));
+        let code = running
+            .clone()
+            .flat_map(|(_, it)| in_use::code(root, it))
+            .collect();
         let mut used: Vec<FilePath> = running
             .flat_map(|(_, it)| in_use::open_for_writing(root, it, service))
             .collect();
@@ -138,52 +142,76 @@ pub fn of_services(
         if let Some(found) = &service.recipe {
             // The recipe lists what the service needs of a shared directory, such as chrony's `ReadWritePaths=/run`.
             needs.paths.retain(|(path, _)| !is_shared(path));
-            needs.paths.extend(found.paths(found.recipe.name, &homes));
+            let paths = found.paths(found.recipe.name, &homes).into_iter();
+            let (written, read): (Vec<_>, _) = paths.partition(|(_, role)| role.grants_write());
+            needs.paths.extend(written);
+            needs.reads = read;
         }
+        reads::find((root, &scan), &installed, service, code, &mut needs);
         links::find(&scan, &installed, service, &mut needs);
         all.insert(service.unit.clone(), needs);
     }
     Ok(all)
 }
 
-/// Proposes the file rules. `needs` is by unit, or by a container's ID.
+/// Proposes the file rules. `needs` is by unit, or by a container's ID. `mode` is that of new zones, unless the
+/// existing policy confines them already.
 pub fn propose(
     proposal: &Proposal,
     needs: &BTreeMap<String, Needs>,
     shared: &[SharedPath],
     existing: Option<&Existing<'_>>,
+    mode: FileMode,
 ) -> FileProposal {
     let policy = existing.map(|it| it.compiled().model());
     let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
-    let general = policy.and_then(|it| it.file_mode());
-    let mode_of = |zone| {
-        policy
-            .and_then(|it| it.file_modes().get(&zone).copied())
-            .or(general)
-            .unwrap_or_default()
-    };
+    let inherited = policy
+        .and_then(|it| it.file_mode())
+        .filter(|it| *it >= FileMode::Confined);
+    let mode_of = |zone| policy.map_or(FileMode::Open, |it| it.file_mode_of(zone));
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();
     let (mut wanted, mut notes) = (BTreeSet::new(), BTreeSet::new());
+    let mut read = BTreeSet::new();
     for zone in proposal.zones.iter().filter(|it| it.held_back.is_none()) {
         let (scid, name) = (ScId(zone.scid), zone.name.as_str());
-        let is_open = scid == ScId::DEFAULT || mode_of(scid) == FileMode::Open;
-        if zone.known && (is_open || listed.iter().any(|(_, zone, _)| *zone == scid)) {
-            continue;
-        }
-        let addition = zones.entry(name).or_insert_with(|| FileAddition::to(name));
-        addition.confines =
-            existing.is_some() && !zone.known && general != Some(FileMode::Confined);
         let members = zone
             .units
             .iter()
             .chain(zone.containers.iter().map(|it| &it.id));
         let members: BTreeSet<&String> = members.collect();
+        let own_mode = match zone.known {
+            true if scid == ScId::DEFAULT => FileMode::Open,
+            true => mode_of(scid),
+            false => inherited.unwrap_or(mode),
+        };
+        // What the administrator has listed for a zone is not second-guessed, neither for writing nor for reading.
+        let own = || listed.iter().filter(|it| it.1 == scid).map(|it| it.2);
+        if own_mode.is_strict() && own().all(|it| it.role.grants_write()) {
+            let reads = members
+                .iter()
+                .filter_map(|it| needs.get(*it))
+                .flat_map(|it| &it.reads);
+            let is_new = |path: &FilePath, role| {
+                role == FileRole::Execute || !own().any(|it| path.is_within(&it.path))
+            };
+            read.extend(
+                reads
+                    .filter(|(path, role)| is_new(path, *role))
+                    .map(|(path, role)| (name, path, *role)),
+            );
+        }
+        if own_mode == FileMode::Open || own().next().is_some() {
+            continue;
+        }
+        let addition = zones.entry(name).or_insert_with(|| FileAddition::to(name));
+        addition.confines = existing.is_some() && !zone.known && inherited.is_none();
+        addition.is_strict = mode.is_strict();
         let is_others = |path| {
             let mut others = needs.iter().filter(|(it, _)| !members.contains(it));
             others.any(|(_, it)| it.overlaps(path))
                 || listed
                     .iter()
-                    .any(|(.., it)| it.role != FileRole::Read && overlap(&it.path, path))
+                    .any(|(.., it)| it.role.grants_write() && overlap(&it.path, path))
         };
         for needs in members.iter().filter_map(|member| needs.get(*member)) {
             for (target, link) in &needs.links {
@@ -243,16 +271,43 @@ pub fn propose(
             addition.add(path.clone(), role);
         }
     }
+    let name_of = |zone: ScId| existing.map(|it| it.compiled().names().spell_context(zone.0));
+    for (name, path, role) in read {
+        let mut earlier = listed
+            .iter()
+            .filter(|(.., it)| it.role == FileRole::Private);
+        let is_foreign = private
+            .iter()
+            .any(|(it, owner)| *owner != name && path.is_within(it))
+            || earlier.any(|(_, zone, it)| {
+                path.is_within(&it.path) && name_of(*zone).as_deref() != Some(name)
+            });
+        match read_obstacle(path, role).or(is_foreign.then_some("it is private to another zone")) {
+            Some(reason) => drop(notes.insert(format!("{name}: left out {path}: {reason}"))),
+            None => zones
+                .entry(name)
+                .or_insert_with(|| FileAddition::to(name))
+                .add(path.clone(), role),
+        }
+    }
     FileProposal {
         additions: zones
             .into_values()
-            .filter(|it| it.confines || !it.paths.is_empty())
+            .filter(|it| it.confines || it.has_paths())
             .collect(),
         notes: notes.iter().map(|note| replace_unprintable(note)).collect(),
     }
 }
 
-/// Why a path is not proposed.
+/// Why a path is not proposed for reading or executing.
+fn read_obstacle(path: &FilePath, role: FileRole) -> Option<&'static str> {
+    // Every web server and its back ends read the sites there.
+    let is_too_wide = role == FileRole::Read && is_shared(path) && path.as_bytes() != b"/var/www";
+    hazard(path, role)
+        .or(is_too_wide.then_some("the whole system shares it; list what the zone reads there"))
+}
+
+/// Why a path is not proposed for writing.
 fn obstacle(path: &FilePath, listed: &[(&Rule, ScId, &ListedPath)]) -> Option<String> {
     // Mail servers create and lock the mailbox of any user.
     if is_shared(path) && path.as_bytes() != b"/var/mail" {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the host's files that running services and containers can write, from the root's own /proc.
+//! Finds the host's files that running services and containers use, from the root's own /proc.
 
 use std::{
     ffi::OsStr,
@@ -14,8 +14,11 @@ use dsi_engine::{
 };
 use dsp_schema::policy::FilePath;
 
-use super::{files::Needs, ports, root::Root, units::Service};
-use crate::directories::{area, hazard};
+use super::{files::Needs, ports, reads, root::Root, units::Service};
+use crate::{
+    directories::{area, hazard},
+    file_scan::FileScan,
+};
 
 /// The processes of services: the unit of each, and its directory in /proc.
 pub fn processes(root: &Root) -> Vec<(String, PathBuf)> {
@@ -31,7 +34,7 @@ pub fn processes(root: &Root) -> Vec<(String, PathBuf)> {
         .collect()
 }
 
-fn file_path(path: &Path) -> Option<FilePath> {
+pub fn file_path(path: &Path) -> Option<FilePath> {
     FilePath::new(path.as_os_str().as_bytes()).ok()
 }
 
@@ -40,7 +43,7 @@ fn as_path(bytes: &[u8]) -> &Path {
 }
 
 /// Whether a path is among the kernel's own files, which most zones need no rule for.
-fn is_kernels(path: &FilePath) -> bool {
+pub fn is_kernels(path: &FilePath) -> bool {
     path.is_within("/dev") || path.is_within("/sys")
 }
 
@@ -69,7 +72,25 @@ pub fn open_for_writing(root: &Root, process: &Path, service: &Service) -> Vec<F
     numbers.into_iter().filter_map(written).collect()
 }
 
-/// The host's paths that a container's process has mounted for writing, except those in its engine's storage.
+/// The files that a process has mapped as code, also those that have been removed since.
+pub fn code(root: &Root, process: &Path) -> Vec<FilePath> {
+    let maps = root
+        .read(&process.join("maps"))
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let is_code = |line: &&str| line.split(' ').nth(1).is_some_and(|it| it.ends_with("xp"));
+    let paths = maps
+        .lines()
+        .filter(is_code)
+        .filter_map(|it| Some(&it[it.find('/')?..]));
+    let paths = paths.filter(|it| !it.starts_with("/memfd:"));
+    paths
+        .filter_map(|it| file_path(it.trim_end_matches(" (deleted)").as_ref()))
+        .collect()
+}
+
+/// The host's paths that a container's process has mounted, except those in its engine's storage.
 pub fn bind_mounts(root: &Root, process: &Path, id: &str) -> Needs {
     let table = |process: &Path| {
         root.read(&process.join("mountinfo"))
@@ -98,18 +119,17 @@ pub fn bind_mounts(root: &Root, process: &Path, id: &str) -> Needs {
             .nth(5)
             .is_some_and(|it| it.starts_with("rw"))
     };
-    let writable = own
-        .lines()
-        .filter(is_writable)
-        .flat_map(|line| mounts(line.as_bytes()));
-    let paths = writable
-        .filter(|it| it.point().as_bytes() != b"/")
-        .filter_map(|it| source(&it, &host));
+    let sources = |writable: bool| {
+        let lines = own.lines().filter(move |it| is_writable(it) == writable);
+        let all = lines.flat_map(|line| mounts(line.as_bytes()));
+        let paths = all.filter(|it| it.point().as_bytes() != b"/");
+        paths.filter_map(|it| source(&it, &host)).filter(needs_rule)
+    };
+    let scan = FileScan::new(root.path());
+    let reads = sources(false).filter(|it| reads::needs_rule(&scan, it));
     Needs {
-        paths: paths
-            .filter(needs_rule)
-            .map(|it| (it, FileRole::Write))
-            .collect(),
+        paths: sources(true).map(|it| (it, FileRole::Write)).collect(),
+        reads: reads.map(|it| (it, FileRole::Read)).collect(),
         ..Needs::default()
     }
 }

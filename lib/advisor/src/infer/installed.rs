@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the paths that a service writes from what is installed: its unit, its packages, its user and tmpfiles.d.
+//! Finds the paths that a service writes, and its configuration, from what is installed: its unit, its packages, its user and tmpfiles.d.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ const DIRECTORIES: [(&str, &str); 4] = [
 ];
 
 /// The settings whose words may name a PID file, a socket or a directory that a helper creates.
-const COMMANDS: &str =
+pub const COMMANDS: &str =
     "Environment ExecReload ExecStart ExecStartPost ExecStartPre ExecStop ExecStopPost";
 
 /// The endings of package names that mark the parts of one piece of software.
@@ -39,7 +39,7 @@ pub struct Installed<'a> {
     root: &'a Root,
     packages: &'a Packages,
     passwd: String,
-    /// The families of packages that have each entry of /var/lib, /run and the like.
+    /// The families of packages that have each entry of /etc, /var/lib, /run and the like.
     owners: BTreeMap<FilePath, BTreeSet<&'a str>>,
 }
 
@@ -49,8 +49,16 @@ impl<'a> Installed<'a> {
         let mut owners: BTreeMap<FilePath, BTreeSet<&str>> = BTreeMap::new();
         for package in packages.iter() {
             let files = package.files.iter().map(|it| it.as_os_str().as_bytes());
-            let files = files.filter(|it| it.starts_with(b"/var/") || it.starts_with(b"/run/"));
-            for own in files.filter_map(|it| own_directory(&FilePath::new(it).ok()?)) {
+            let entry = |file: &[u8]| match file.strip_prefix(b"/etc/") {
+                Some(rest) => {
+                    FilePath::new(&file[..5 + rest.split(|it| *it == b'/').next()?.len()]).ok()
+                }
+                None if file.starts_with(b"/var/") || file.starts_with(b"/run/") => {
+                    own_directory(&FilePath::new(file).ok()?)
+                }
+                None => None,
+            };
+            for own in files.filter_map(entry) {
                 owners.entry(own).or_default().insert(family(&package.name));
             }
         }
@@ -91,6 +99,19 @@ impl<'a> Installed<'a> {
         own.retain(|path| self.is_own(path, service));
         let own = own.into_iter().map(|path| (path.clone(), role(&path)));
         Ok(own.chain(declared(service, instances)).collect())
+    }
+
+    /// The entries of /etc that only the service's packages have, or that have its name. They need not exist.
+    pub fn configuration(&self, service: &Service) -> BTreeSet<FilePath> {
+        let kin = service.package.as_deref().map(family);
+        let entries = self.owners.iter().filter(|(path, of)| {
+            path.is_within("/etc")
+                && (of.iter().all(|it| Some(*it) == kin) || is_named_after(path, service))
+        });
+        let declared = words(service, "ConfigurationDirectory");
+        let named = names(service).chain(declared.iter().map(String::as_str));
+        let named = named.flat_map(|it| expanded(&format!("/etc/{it}"), service, &[]));
+        entries.map(|(path, _)| path.clone()).chain(named).collect()
     }
 
     /// The home directories that are directly in /home.
@@ -207,7 +228,7 @@ fn role(path: &FilePath) -> FileRole {
 }
 
 /// The words of a list setting, without their quotes.
-fn words(service: &Service, setting: &str) -> Vec<String> {
+pub fn words(service: &Service, setting: &str) -> Vec<String> {
     let mut words = Vec::new();
     for value in service.settings.list("Service", setting) {
         let mut quote = None;
@@ -291,7 +312,7 @@ fn declared(service: &Service, instances: &[&str]) -> Vec<(FilePath, FileRole)> 
 
 /// The paths that a text with systemd's specifiers stands for. One that depends on the instance becomes the directory
 /// that all instances have in common, or if the system shares that, one path for each known instance.
-fn expanded(text: &str, service: &Service, instances: &[&str]) -> Vec<FilePath> {
+pub fn expanded(text: &str, service: &Service, instances: &[&str]) -> Vec<FilePath> {
     let prefix = stem(&service.unit);
     let full = if service.unit.contains('@') {
         format!("{prefix}@%i")

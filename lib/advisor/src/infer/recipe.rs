@@ -8,6 +8,7 @@
 //! - A path in `/home/USER` stands for that path in each user's home.
 //! - Any other zone name is that of another recipe, and counts only if that service has a zone too. A further `<zone>`
 //!   gives such a service paths to write.
+//! - A path in `read` or `execute` is proposed only for a strict zone, and only if it exists.
 //! - A `<note>` becomes a comment above the proposed zone.
 //!
 //! A recipe never lists a way out of the zone. If the service may need one, a note says so.
@@ -102,7 +103,7 @@ impl Recipe {
                 }
                 "files" => {
                     let zone = node.parent()?.attribute("name")?;
-                    for (role, attribute) in FileRole::OF_PATHS {
+                    for &(role, attribute) in FileRole::ATTRIBUTES {
                         let paths = words(node, attribute).into_iter();
                         let paths = paths.map(|path| (zone.to_owned(), path, role));
                         recipe.paths.extend(paths);
