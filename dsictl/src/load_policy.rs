@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use dsi_advisor::policy::NamedPolicy;
+use dsi_api::v1::PolicyBundle;
 use dsi_bundle::policy::VerifiedPolicy;
 
 use crate::{
@@ -35,7 +36,11 @@ pub fn version(profile: &Path, version: Option<u64>) -> Result<NamedPolicy, Fail
 
 /// Prepares a policy from the server for analysis. It uses the signed image, and does not compile again.
 pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
-    let bundle = policy.into_bundle();
+    of_bundle(policy.into_bundle())
+}
+
+/// The same for a policy whose signature was checked before it was stored.
+pub fn of_bundle(bundle: PolicyBundle) -> Result<NamedPolicy, Failure> {
     let name = format!("policy {}", bundle.version);
     let document = dsp_schema::Policy::parse(&name, &bundle.source)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;

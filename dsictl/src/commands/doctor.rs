@@ -5,6 +5,7 @@ mod cluster;
 mod findings;
 mod links;
 mod machine;
+mod secrets;
 mod units;
 
 use std::path::{Path, PathBuf};

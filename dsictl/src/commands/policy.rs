@@ -9,6 +9,7 @@ mod confirm;
 mod delivery;
 mod diff;
 mod expectations;
+mod exposure;
 pub(super) mod history;
 mod import;
 mod infer;
@@ -34,6 +35,7 @@ use self::{
     confirm::PolicyConfirm,
     diff::PolicyDiff,
     expectations::PolicyTest,
+    exposure::PolicyExposure,
     history::PolicyHistory,
     import::PolicyImport,
     infer::PolicyInfer,
@@ -116,7 +118,8 @@ pub enum PolicyCommand {
     /// a datagram from OBJECT. `default start` shows the zone that the workloads assign to a unit, cgroup, user or
     /// path.
     ///
-    /// `read` and `write` take a file's real path as OBJECT, as the host sees it.
+    /// `read`, `write` and `execute` take a file's real path as OBJECT, as the host sees it. A strict zone reads a
+    /// system file only if every user may. That is looked up if this machine has the file, and otherwise assumed.
     ///
     /// A query that omits the node, address or port covers all of them. If the answer depends on them, each case is
     /// shown.
@@ -144,6 +147,17 @@ pub enum PolicyCommand {
         after_help = "Exits with 0 if no decision differs, 1 if any does, and 2 or more if the policies could not be compared.\n\nExamples:\n  dsictl policy diff old.xml new.xml\n  dsictl policy diff --in-force new.xml\n  dsictl policy diff --in-force new.xml --since 7d\n  dsictl policy diff --in-force new.xml --recorded\n  dsictl --json policy diff --in-force new.xml | jq '.changes[] | select(.now == \"allowed\")'"
     )]
     Diff(PolicyDiff),
+    /// List what a zone could read, write and run on this machine, beyond the system's public files
+    ///
+    /// Each line covers its path and everything below it, except what a later line names. It shows what the policy
+    /// allows once it is enforced. Unix permissions may allow less. The report also lists the zone's paths that do not
+    /// exist, and the readable files that look like secrets. It never prints a file's contents.
+    ///
+    /// Run it as root on a node. It does not enter network file systems, and lists those that it has left out.
+    #[command(
+        after_help = "Examples:\n  dsictl policy exposure web\n  dsictl policy exposure --policy next.xml web /etc /srv\n  dsictl --json policy exposure web | jq '.secrets'"
+    )]
+    Exposure(PolicyExposure),
     /// Propose rules from the denials logged in permissive mode, or from live flows
     ///
     /// Each rule is the narrowest that the policy language can express: one permission, the nodes seen and, for a peer
@@ -232,6 +246,7 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         PolicyCommand::Abandon(arguments) => rollback::abandon(&arguments, profile, output)?,
         PolicyCommand::Rollback(arguments) => rollback::rollback(&arguments, profile, output)?,
         PolicyCommand::Show(arguments) => show::show(&arguments, profile, output)?,
+        PolicyCommand::Exposure(arguments) => exposure::exposure(&arguments, profile, output)?,
         PolicyCommand::Learn(arguments) => learn::learn(&arguments, profile, output)?,
         PolicyCommand::Unused(arguments) => unused::unused(&arguments, profile, output)?,
         PolicyCommand::Infer(arguments) => infer::infer(&arguments, output)?,

@@ -8,5 +8,6 @@ pub mod inspection;
 pub mod join_token;
 pub mod network;
 pub mod nodes;
+pub mod secrets;
 pub mod unconfined;
 pub mod zones;

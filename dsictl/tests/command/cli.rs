@@ -32,6 +32,7 @@ const COMMANDS: &[&[&str]] = &[
     &["policy", "can"],
     &["policy", "test"],
     &["policy", "diff"],
+    &["policy", "exposure"],
     &["policy", "learn"],
     &["policy", "unused"],
     &["policy", "infer"],

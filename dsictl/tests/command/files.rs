@@ -22,14 +22,14 @@ const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confi
 </DSP>
 "#;
 
-struct Directory(TempDir);
+pub struct Directory(TempDir);
 
 impl Directory {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn write(&self, name: &str, text: &str) -> String {
+    pub fn write(&self, name: &str, text: &str) -> String {
         let path = self.0.path().join(name);
         fs::write(&path, text).unwrap();
         path.display().to_string()
@@ -37,7 +37,7 @@ impl Directory {
 }
 
 #[track_caller]
-fn shows(run: &Run, texts: &[&str]) {
+pub fn shows(run: &Run, texts: &[&str]) {
     for text in texts {
         assert!(run.stdout.contains(text), "{text}\nin\n{}", run.stdout);
     }

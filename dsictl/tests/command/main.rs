@@ -42,6 +42,7 @@ mod rollback;
 mod separators;
 mod sets;
 mod signer;
+mod strict;
 mod text;
 mod ui;
 mod zones;

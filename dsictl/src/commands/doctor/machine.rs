@@ -55,6 +55,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
         return Vec::new();
     }
     links::check(&Directory::new(directory), found);
+    super::secrets::check(&Directory::new(directory), found);
     let mut this = found.about("this node");
     units::check(&Directory::new(directory), &mut this);
     check_signing_key(profile, &mut this);

@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `dsictl policy exposure`: what a zone could read, write and run on this machine.
+
+mod view;
+mod walk;
+
+use std::{
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use dsi_advisor::{file_scan::path_of, policy::NamedPolicy, text::replace_unprintable, time};
+use dsi_engine::{Moment, Phase, ScId};
+use dsp_schema::analysis::Topic;
+use serde::Serialize;
+
+use self::{
+    view::View,
+    walk::{Found, Remark, Walk},
+};
+use super::answer::note_mode;
+use crate::{
+    failure::Failure,
+    load_policy,
+    output::{Output, Report, table},
+};
+
+/// How often progress is shown.
+const PROGRESS: Duration = Duration::from_secs(3);
+
+/// `dsictl policy exposure`
+#[derive(Debug, Args)]
+pub struct PolicyExposure {
+    /// The zone, by name or ScID
+    zone: String,
+    /// Examine only these paths
+    #[arg(value_name = "PATH", default_value = "/")]
+    paths: Vec<PathBuf>,
+    /// Policy file to use. Default: this node's policy, or else the newest on the server
+    #[arg(long, value_name = "FILE")]
+    policy: Option<PathBuf>,
+    /// The directory of this machine's manager
+    #[arg(long, value_name = "DIR", default_value = smd::config::DEFAULT_DIRECTORY)]
+    node_dir: PathBuf,
+}
+
+#[derive(Serialize)]
+struct Exposure {
+    policy: String,
+    zone: String,
+    scid: u32,
+    /// The zone's value of `files`.
+    files: &'static str,
+    #[serde(flatten)]
+    found: Found,
+    /// The paths of the zone's `<program>` elements.
+    programs: Vec<String>,
+    /// The zone's paths that do not exist here.
+    missing: Vec<String>,
+}
+
+impl Report for Exposure {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let Self {
+            policy,
+            zone,
+            files,
+            found,
+            ..
+        } = self;
+        writeln!(
+            out,
+            "{zone} has files=\"{files}\" in {policy}. Beyond the system's public files, it may use:\n"
+        )?;
+        let rows = found.places.iter().map(|it| {
+            let rights = [
+                (it.rights.read, "read"),
+                (it.rights.write, "write"),
+                (it.rights.execute, "execute"),
+            ];
+            let rights: Vec<&str> = rights
+                .into_iter()
+                .filter(|it| it.0)
+                .map(|it| it.1)
+                .collect();
+            let rights = if rights.is_empty() {
+                "nothing".to_owned()
+            } else {
+                rights.join(" ")
+            };
+            vec![rights, it.files.to_string(), it.path.clone()]
+        });
+        table(out, &["ACCESS", "FILES", "PATH"], &Vec::from_iter(rows))?;
+        writeln!(
+            out,
+            "\nIt may also use what it creates in shared places such as /tmp, and its sandbox's or container's own files."
+        )?;
+        let remarks = |all: &[Remark]| {
+            all.iter()
+                .map(|it| format!("{}: {}", it.path, it.reason))
+                .collect()
+        };
+        let sections: [(&str, Vec<String>); 4] = [
+            (
+                "It starts only these programs, and those that it pins",
+                self.programs.clone(),
+            ),
+            (
+                "These paths of its rules do not exist",
+                self.missing.clone(),
+            ),
+            (
+                "It can read these files, which look like secrets",
+                remarks(&found.secrets),
+            ),
+            (
+                "These paths were not examined",
+                remarks(&found.not_examined),
+            ),
+        ];
+        for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
+            writeln!(out, "\n{title}:")?;
+            for line in lines {
+                writeln!(out, "  {}", replace_unprintable(line))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open(arguments: &PolicyExposure, profile: &Path) -> Result<NamedPolicy, Failure> {
+    let stored = || {
+        smd::store::directory::Directory::new(&arguments.node_dir)
+            .policy()
+            .ok()?
+    };
+    match arguments.policy.is_none().then(stored).flatten() {
+        Some(bundle) if !bundle.source.is_empty() => load_policy::of_bundle(bundle),
+        _ => load_policy::open(arguments.policy.as_deref(), profile),
+    }
+}
+
+/// Finds a zone as `policy can` does, with the same message for an unknown one.
+fn zone_of(asked: &NamedPolicy, name: &str) -> Result<ScId, Failure> {
+    let queries = asked.policy.queries("zone", &format!("{name} file:read /"));
+    let queries = queries.map_err(|faults| Failure::Questions(Box::new(faults)))?;
+    match queries.first().map(|it| it.topic()) {
+        Some(Topic::File(question)) => Ok(question.zone),
+        _ => Err(failed(
+            "finding the zone",
+            io::Error::other("its name is not one word"),
+        )),
+    }
+}
+
+fn failed(action: &'static str, source: io::Error) -> Failure {
+    Failure::System { action, source }
+}
+
+/// `dsictl policy exposure`
+pub fn exposure(
+    arguments: &PolicyExposure,
+    profile: &Path,
+    output: &Output,
+) -> Result<(), Failure> {
+    let asked = open(arguments, profile)?;
+    let (zone, model) = (zone_of(&asked, &arguments.zone)?, asked.policy.model());
+    let resolve = |path: &PathBuf| {
+        let named =
+            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        path.canonicalize()
+            .map_err(|error| failed("finding a path to examine", named(error)))
+    };
+    let tops = arguments
+        .paths
+        .iter()
+        .map(resolve)
+        .collect::<Result<Vec<_>, _>>()?;
+    let mounts =
+        fs::read("/proc/self/mountinfo").map_err(|error| failed("reading the mounts", error))?;
+    let view = View::new(&asked.policy.policy(), &mounts);
+    let view = view.ok_or_else(|| {
+        failed(
+            "arranging the file rules",
+            io::ErrorKind::OutOfMemory.into(),
+        )
+    })?;
+    let moment = Moment {
+        phase: Phase::Execution,
+        time: time::now(),
+    };
+    let mut shown: Option<Instant> = None;
+    let found = Walk::new(&view, &mounts, (zone, moment)).run(&tops, |count, path| {
+        if shown.is_none_or(|it| it.elapsed() >= PROGRESS) {
+            output.note(&format!(
+                "examining {}, after {count} files",
+                replace_unprintable(&path.to_string_lossy())
+            ));
+            shown = Some(Instant::now());
+        }
+    });
+    let programs = || {
+        model
+            .program_paths()
+            .filter(|it| it.1 == zone)
+            .map(|it| &it.2.path)
+    };
+    let listed = model.paths().filter(|it| it.1 == zone).map(|it| &it.2.path);
+    let missing = listed
+        .chain(programs())
+        .filter(|it| matches!(path_of(it.as_bytes()).try_exists(), Ok(false)));
+    let files = if zone == ScId::DEFAULT {
+        "open"
+    } else {
+        model.file_mode_of(zone).name()
+    };
+    output.report(&Exposure {
+        policy: asked.name.clone(),
+        zone: asked.policy.names().spell_context(zone.0),
+        scid: zone.0,
+        files,
+        found,
+        programs: programs().map(ToString::to_string).collect(),
+        missing: missing.map(ToString::to_string).collect(),
+    })?;
+    if files.ends_with("audit") {
+        output.note(&format!(
+            "with files=\"{files}\", the zone can use more than this, which is only logged"
+        ));
+    }
+    note_mode(&asked, output);
+    Ok(())
+}
