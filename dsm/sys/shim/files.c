@@ -153,6 +153,17 @@ bool dsm_position(const struct dentry *dentry, struct dsm_position *at)
 	return !error;
 }
 
+/* How many directories lead from the root of its file system down to this one, with both ends. */
+static noinline u32 count_levels(const struct dentry *directory)
+{
+	for (u32 levels = 1; levels <= DSM_MAX_DEPTH; levels++) {
+		directory = dsm_parent(directory);
+		if (!directory)
+			return levels;
+	}
+	return U32_MAX;
+}
+
 /*
  * How many directories, counted from the root of its file system, lead down to the last one above a file that not every
  * user may search. U32_MAX if not every user may read the file itself.
@@ -160,7 +171,6 @@ bool dsm_position(const struct dentry *dentry, struct dsm_position *at)
 u32 dsm_closed_levels(const struct dentry *dentry)
 {
 	const struct inode *inode = d_inode_rcu(dentry);
-	u32 levels = 0;
 
 	if (!inode || !(inode->i_mode & S_IROTH))
 		return U32_MAX;
@@ -168,11 +178,11 @@ u32 dsm_closed_levels(const struct dentry *dentry)
 		const struct dentry *parent = READ_ONCE(dentry->d_parent);
 
 		if (parent == dentry)
-			return levels;
+			return 0;
 		dentry = parent;
 		inode = d_inode_rcu(dentry);
-		if (unlikely(!inode || !(inode->i_mode & S_IXOTH) || levels))
-			levels++;
+		if (unlikely(!inode || !(inode->i_mode & S_IXOTH)))
+			return count_levels(dentry);
 	}
 	return U32_MAX;
 }
