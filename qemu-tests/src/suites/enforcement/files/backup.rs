@@ -65,26 +65,26 @@ pub fn deep_directory(cluster: &mut Cluster) -> TestResult {
         |levels: u32, step: &str| format!(r#"[({step}os.chdir("d")) for _ in range({levels})]"#);
     let dig = descend(2100, r#"os.mkdir("d"), "#);
     let plant = python(&format!(
-        r#"import shutil; os.chdir("web/lower"); {dig}; [shutil.copy("/usr/bin/id", it) for it in ("plain", "planted")]; os.chmod("planted", 0o4755)"#
+        r#"import shutil; os.chdir("web/inner"); {dig}; [shutil.copy("/usr/bin/id", it) for it in ("plain", "planted")]; os.chmod("planted", 0o4755)"#
     ));
     let bury = python(&format!(
-        r#"os.chdir("web/upper"); {dig}; os.rename("/srv/web/lower/d", "d")"#
+        r#"os.chdir("web/outer"); {dig}; os.rename("/srv/web/inner/d", "d")"#
     ));
     attempt(
         node,
         WEB,
-        &format!("ok: mkdir web/lower web/upper\nok: {plant}\nok: {bury}"),
+        &format!("ok: mkdir web/inner web/outer\nok: {plant}\nok: {bury}"),
     )?;
     let [plain, planted] = ["plain", "planted"].map(|name| {
         let down = descend(4200, "");
         python(&format!(
-            r#"os.chdir("web/upper"); {down}; os.setuid(33); os.execv("./{name}", ["id"])"#
+            r#"os.chdir("web/outer"); {down}; os.setuid(33); os.execv("./{name}", ["id"])"#
         ))
     });
     attempt(
         node,
         DEFAULT,
-        &format!("ok: {plain}\ndenied: {planted}\nok: rm -r web/lower web/upper"),
+        &format!("ok: {plain}\ndenied: {planted}\nok: rm -r web/inner web/outer"),
     )
 }
 
