@@ -111,10 +111,10 @@ impl<'a> Dentry<'a> {
         unsafe { bindings::dsm_closed_levels(self.0) }
     }
 
-    /// Whether it is in a process's directory `net` in /proc.
-    pub(crate) fn is_of_process_network(self, _held: &Held<'_>) -> bool {
+    /// Whether it is this entry of a process's directory in /proc, or is below it.
+    pub(crate) fn is_process_entry(self, entry: &core::ffi::CStr, _held: &Held<'_>) -> bool {
         // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its ancestors and their names.
-        unsafe { bindings::dsm_is_of_process_network(self.0) }
+        unsafe { bindings::dsm_is_process_entry(self.0, entry.as_ptr().cast()) }
     }
 
     /// The root of its file system.

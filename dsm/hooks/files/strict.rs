@@ -13,10 +13,10 @@ use crate::hooks::processes::process;
 use crate::hooks::{suppress_repeats, Refused, Verdict};
 use crate::state::{files, tasks};
 use crate::sys::files::{acting, Acting, Dentry, Pinned, Room};
-use crate::sys::mounts::Found;
+use crate::sys::mounts::{self, Found};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::task::{Program, TaskRef};
+use crate::sys::task::{self, Program, TaskRef};
 
 /// Returns a [`Check`] for a zone's file accesses, or `None` if the zone is not strict.
 #[inline(always)]
@@ -130,15 +130,25 @@ pub(crate) fn read_proc<'a>(
     };
     let (zone, refusal) = (check.zone, check.tree().refuse_strictly(check.zone));
     let may_trace = |owner| process::decide((zone, owner), ProcessPermission::Trace).is_by_right();
-    match process().map(|task| process::scid(task, held)) {
+    let task = process();
+    match task.map(|task| process::scid(task, held)) {
+        Some(_) if task.is_some_and(|task| is_own_mount_table(file, task, held)) => Ok(()),
         // `ps` tries every process, so log this once for each other zone, and without the PID.
         Some(owner) if owner != zone && !may_trace(owner) => {
             let decision = suppress_repeats(refusal.decision, &REPORTED, (zone, owner.0));
             check.report(decision, owner, "process", b"/proc")
         }
         // `/proc/PID/net` describes the traffic of all zones, and not only that of the process.
-        Some(_) if !file.is_of_process_network(held) => Ok(()),
+        Some(_) if !file.is_process_entry(c"net", held) => Ok(()),
         _ if writes || file.closed_levels(held) == 0 => Ok(()),
         _ => check.enforce_decision(refusal, file, Access::Read.name()),
     }
+}
+
+/// Whether a file lists the mounts of `task`, and both that task and the running process are in PID
+/// 1's mount namespace. Metrics exporters read PID 1's list, which then equals their own.
+fn is_own_mount_table(file: Dentry<'_>, task: TaskRef<'_>, held: &Held<'_>) -> bool {
+    (file.is_process_entry(c"mountinfo", held) || file.is_process_entry(c"mounts", held))
+        && !mounts::has_other_mounts(task)
+        && task::current().is_some_and(|own| !mounts::has_other_mounts(own))
 }

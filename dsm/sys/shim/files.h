@@ -99,7 +99,7 @@ int dsm_script_get(const struct linux_binprm *bprm, struct dsm_path *found);	/* 
 bool dsm_is_read_only(const struct dentry *dentry);
 
 /* system.c */
-bool dsm_is_of_process_network(const struct dentry *dentry);
+bool dsm_is_process_entry(const struct dentry *dentry, const char *entry);
 
 /* marks.c */
 int dsm_marks_init(void);

@@ -187,13 +187,13 @@ const struct task_struct *dsm_process_of_file(const struct file *file)
 	return task;
 }
 
-/* Whether a file in /proc is in a process's directory `net`, which describes a whole network namespace. Under rcu_read_lock. */
-bool dsm_is_of_process_network(const struct dentry *dentry)
+/* Whether a file in /proc is this entry of a process's or a thread's directory, or is below it. Under rcu_read_lock. */
+bool dsm_is_process_entry(const struct dentry *dentry, const char *entry)
 {
 	const char *name[DSM_TOP_NAMES];
 
 	dsm_top_names(dentry, name);
-	return !strcmp(name[strcmp(name[1], "task") ? 1 : 3], "net");
+	return !strcmp(name[strcmp(name[1], "task") ? 1 : 3], entry);
 }
 
 /* Whether a file is an open device that reaches other machines without sockets. A built-in driver goes unnoticed. */
