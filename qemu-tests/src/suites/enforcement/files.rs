@@ -7,6 +7,7 @@ mod machine;
 mod names;
 pub mod posix;
 mod shared;
+mod strict;
 
 use crate::support::enrol::{enrol, in_zone, load, status, tell, unload};
 use crate::support::policies::{Denial, kept};
@@ -16,7 +17,7 @@ use dsi_harness::fault::Failure;
 use dsi_harness::node::Node;
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Policy};
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -55,6 +56,13 @@ pub const SUITE: Suite = Suite {
         "ipc-of-another-zone-denied-own-ok" => shared::ipc,
         "older-file-of-another-user-denied-own-ok" => shared::older,
         "storage-of-another-container-denied-own-ok" => shared::containers,
+        "strict-read-of-an-unlisted-file-denied-public-and-listed-ok" => strict::reads,
+        "strict-read-through-a-mount-or-link-denied-public-ok" => strict::mounts,
+        "strict-process-of-another-zone-denied-own-ok" => strict::processes,
+        "strict-written-code-denied-installed-and-compiled-ok" => strict::code,
+        "strict-unlisted-program-denied-upgraded-one-ok" => strict::programs,
+        "strict-written-code-of-a-container-denied-its-image-ok" => strict::container,
+        "strict-audit-write-denied-read-and-execute-ok" => strict::audit,
         "after-a-replacement-another-zone-denied-creator-ok" => shared::replacement,
         "unload-under-mounts-and-opens-ok" => unloading,
     },
@@ -105,7 +113,7 @@ fn install_policy<'a>(
     let node = cluster.node("munster")?;
     let text =
         format!(r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" {attributes}>{elements}</DSP>"#);
-    let document = Document::parse("suite", text.as_bytes())
+    let document = Policy::parse("suite", text.as_bytes())
         .map_err(|errors| Failure::new(errors.to_string()))?;
     let input = CompileInput {
         cluster_uuid: cluster_uuid(),

@@ -5,6 +5,7 @@ use super::{
 };
 use dsi_harness::cluster::Cluster;
 use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
+use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
 
 /// All zones run as root, so only DSI keeps them apart. /var/tmp is on a disk, whose inodes the kernel drops.
@@ -134,22 +135,28 @@ pub fn older(cluster: &mut Cluster) -> TestResult {
     attempt(node, DB, &format!("denied: {}", append(33, "older")))
 }
 
-/// The mounts are as Docker makes them. The user 910 selects the zone `web`.
-pub fn containers(cluster: &mut Cluster) -> TestResult {
-    let node = confine(cluster)?;
-    node.sh("mkdir -p /srv/docker /var/lib/docker && mount --bind /srv/docker /var/lib/docker && cd /var/lib/docker &&
-             mkdir -p image/data image/host image/logs image/unlisted && cp /bin/busybox image/ && ln -s busybox image/sh &&
+/// Makes two containers' mounts as Docker does, unless they exist, and the script `/run/runtime`, which runs a command in the
+/// first. The user 910 selects the zone `web`.
+pub fn make_containers(node: &Node) -> TestResult {
+    node.sh("test ! -e /run/runtime || exit 0
+             mkdir -p /srv/docker /var/lib/docker && mount --bind /srv/docker /var/lib/docker && cd /var/lib/docker &&
+             mkdir -p image/data image/host image/logs image/unlisted && cp /bin/busybox image/ && ln -s busybox image/sh && chmod -R a+rwX image &&
              for name in own other; do
                mkdir -p overlay2/$name/diff overlay2/$name/work overlay2/$name/merged volumes/$name/_data && touch volumes/$name/_data/file &&
                mount -t overlay -o lowerdir=image,upperdir=overlay2/$name/diff,workdir=overlay2/$name/work none overlay2/$name/merged || exit
-             done && chmod -R a+rwX overlay2/*/merged volumes && install -d -m 777 /srv/log/container /srv/unlisted")?
+             done && chmod a+rwx overlay2/*/merged && chmod -R a+rwX volumes && install -d -m 777 /srv/log/container /srv/unlisted")?
         .ok()?;
     node.write(
         "/run/runtime",
         r#"cd /var/lib/docker/overlay2/own/merged && mount --bind ../../../volumes/own/_data data && mount --rbind / host &&
            mount --bind /srv/log/container logs && mount --bind /srv/unlisted unlisted && mount --rbind . . && cd "$PWD" && mount --move . / &&
            exec chroot --userspec=910:910 . /sh -c "$1""#,
-    )?;
+    )
+}
+
+pub fn containers(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster)?;
+    make_containers(node)?;
     let run = |script: &str| format!("unshare --mount sh /run/runtime '{script}'");
     let other = "/host/var/lib/docker";
     let lines = [
