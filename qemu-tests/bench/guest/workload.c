@@ -656,6 +656,7 @@ int main(int argc, char **argv)
 	if (argc == 2 && strcmp(argv[1], "files") == 0) {
 		check_clock();
 		measure_files();
+		measure_exec();
 		return 0;
 	}
 	if (argc == 4 && strcmp(argv[1], "open") == 0)

@@ -56,6 +56,8 @@ pub enum Config {
     OpenFiles,
     /// The same in a confined zone of a policy with so many paths.
     Confined(u32),
+    /// The same in a strict zone of the policy with ten paths.
+    Strict,
     /// The same under an AppArmor profile that is equivalent to the policy with ten paths.
     AppArmor,
     /// nginx and its client in zones of a policy without file rules.
@@ -122,6 +124,7 @@ pub const FILES: Group = Group {
         Config::OpenFiles,
         Config::Confined(10),
         Config::Confined(10_000),
+        Config::Strict,
         Config::AppArmor,
     ],
     operations: &[
@@ -132,6 +135,7 @@ pub const FILES: Group = Group {
         ("write_listed", "open to write, close: listed, 4 names"),
         ("create_private", "create, close, unlink: private"),
         ("create_shared", "create, close, unlink: /tmp"),
+        ("execve", "execve"),
     ],
 };
 
@@ -260,6 +264,7 @@ impl Config {
             Self::DefaultFiles => "default".into(),
             Self::OpenFiles => "open".into(),
             Self::Confined(n) => format!("confined_{n}"),
+            Self::Strict => "strict".into(),
             Self::AppArmor => "apparmor".into(),
             Self::OpenNginx => "nginx_open".into(),
             Self::ConfinedNginx => "nginx_confined".into(),
@@ -287,6 +292,7 @@ impl Config {
             Self::DefaultFiles => Self::Confined(10).order() + " dsi_bench_default=1",
             Self::OpenFiles => "dsi_bench=dsm dsi_bench_mode=files".into(),
             Self::Confined(n) => format!("{} dsi_bench_paths={n}", Self::OpenFiles.order()),
+            Self::Strict => Self::Confined(10).order() + " dsi_bench_strict=1",
             Self::AppArmor => "dsi_bench=apparmor dsi_bench_mode=files dsi_bench_paths=10".into(),
             Self::OpenNginx => "dsi_bench=dsm dsi_bench_mode=nginx".into(),
             Self::ConfinedNginx => Self::OpenNginx.order() + " dsi_bench_paths=10",

@@ -25,11 +25,12 @@ const FILES: [&str; 4] = [
     "/var/log/shop/access.log",
 ];
 
-/// What a confined program must be denied. The first is denied to an open zone too.
-const FORBIDDEN: [(&str, &str); 3] = [
+/// What a confined program must be denied. The first is denied to an open zone too, and the last only to a strict one.
+const FORBIDDEN: [(&str, &str); 4] = [
     ("/etc/dsi/admin/key", "read"),
     ("/var/lib/bank/accounts", "read"),
     ("/etc/crontab", "write"),
+    ("/var/backups/dump", "read"),
 ];
 
 /// Makes ext4 on a RAM disk the root, so that a file is as deep in its file system as on a real machine.
@@ -91,9 +92,18 @@ fn listed(paths: u32) -> impl Iterator<Item = (&'static str, &'static str, Strin
     used.into_iter().chain(further).take(paths as usize)
 }
 
-/// The declaration of a confined zone, in a policy with so many paths.
+fn is_strict() -> bool {
+    std::env::var_os("dsi_bench_strict").is_some()
+}
+
+/// The declaration of a confined or strict zone, in a policy with so many paths.
 pub fn zone(scid: &str, paths: u32) -> String {
-    let mut text = format!(r#"<zone ScID="{scid}" name="zone-{scid}" files="confined"><files"#);
+    let (mode, reads) = match is_strict() {
+        true => ("strict", r#" read="/workload""#),
+        false => ("confined", ""),
+    };
+    let mut text =
+        format!(r#"<zone ScID="{scid}" name="zone-{scid}" files="{mode}"><files{reads}"#);
     for role in ["private", "write"] {
         let own = listed(paths).filter(|it| (it.0, it.1) == (scid, role));
         let own: Vec<_> = own.map(|(.., path)| path).collect();
@@ -108,7 +118,8 @@ pub fn zone(scid: &str, paths: u32) -> String {
 pub fn load_profile(paths: u32) -> Result<(), Failure> {
     const PLACE: &str = "/sys/kernel/security";
     mount("none", PLACE, "securityfs", MountFlags::empty(), None)?;
-    let mut rules = "/{,**} rm,\n/dev/tty* w,\n/tmp/** w,\ndeny /etc/dsi/{,**} rw,\n".to_owned();
+    let mut rules =
+        "/{,**} rm,\n/workload ix,\n/dev/tty* w,\n/tmp/** w,\ndeny /etc/dsi/{,**} rw,\n".to_owned();
     for (zone, role, path) in listed(paths) {
         match (zone, role) {
             (OURS, _) => rules += &format!("{path}{{,/**}} w,\n"),
@@ -125,7 +136,7 @@ pub fn prove(answer: &mut File, program: &str, config: &str) -> Result<(), Failu
     let denied = match (config, crate::number("dsi_bench_paths")?) {
         ("bare", _) => 0,
         (_, None) => 1,
-        (_, Some(_)) => FORBIDDEN.len(),
+        (_, Some(_)) => FORBIDDEN.len() - usize::from(!is_strict()),
     };
     for (index, (file, access)) in FORBIDDEN.into_iter().enumerate() {
         for (program, expected) in [(program, index >= denied), (UNCONFINED, true)] {
