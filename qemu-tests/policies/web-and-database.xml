@@ -1,12 +1,12 @@
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confined" refusal="reject">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="strict" refusal="reject">
   <zone name="web" ScID="10">
     <workload unit="nginx.service"/>
     <workload unit="fcgiwrap.service"/>
-    <files private="/var/lib/nginx" write="/var/log/nginx /run/nginx.pid"/>
+    <files private="/var/lib/nginx" write="/var/log/nginx /run/nginx.pid" read="/var/www"/>
   </zone>
   <zone name="db" ScID="11">
     <workload unit="postgresql@*.service"/>
-    <files private="/var/lib/postgresql" write="/run/postgresql /var/log/postgresql"/>
+    <files private="/var/lib/postgresql" write="/run/postgresql /var/log/postgresql" read="/etc/postgresql /etc/ssl/private/ssl-cert-snakeoil.key"/>
   </zone>
   <allow from="outside default" to="web" tcp="80"/>
   <allow from="web" to="web" unix="/run/fcgiwrap.socket"/>

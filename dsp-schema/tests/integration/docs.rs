@@ -4,7 +4,7 @@
 
 use dsi_engine::image::Image;
 use dsp_schema::analysis::{Compiled, Verdict};
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Document, Policy};
 
 #[test]
 fn every_policy_of_the_documentation_compiles() {
@@ -12,6 +12,7 @@ fn every_policy_of_the_documentation_compiles() {
         include_str!("../../../docs/policy/long-form.md"),
         include_str!("../../../docs/policy/zones.md"),
         include_str!("../../../docs/policy/files.md"),
+        include_str!("../../../docs/policy/strict.md"),
         include_str!("../../../docs/policy/recipes.md"),
         include_str!("../../../docs/integrations/containers.md"),
         include_str!("../../../docs/integrations/spiffe.md"),
@@ -38,7 +39,7 @@ fn every_policy_of_the_documentation_compiles() {
                  <rules>{block}</rules></DSP>"
             )
         };
-        let document = Document::parse("the manual", text.as_bytes())
+        let document = Policy::parse("the manual", text.as_bytes())
             .unwrap_or_else(|faults| panic!("{faults}\nin\n{block}"));
         let input = CompileInput {
             cluster_uuid: [1; 16],

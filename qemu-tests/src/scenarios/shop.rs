@@ -108,12 +108,14 @@ fn files(munster: &Node, teller: Teller) -> TestResult {
     for script in [
         "echo '* * * * * root sh /tmp/x' >/etc/cron.d/way-out",
         "ls /etc/dsi/admin",
+        "ls /var/backups",
+        "cp /bin/true /var/lib/nginx/dropped && /var/lib/nginx/dropped",
     ] {
         as_web(script)?.says("Permission denied")?;
     }
     teller.seen(
-        "root in the web server's zone writes only its own paths",
-        "it wrote to its log, and could neither add a cron job nor read the signing key",
+        "root in the web server's zone reads and writes only its own paths",
+        "it wrote to its log, and could not add a cron job, read the signing key or the backups, or run a program that it had dropped",
     );
     Ok(())
 }
