@@ -61,6 +61,11 @@ impl TaskRef<'_> {
         unsafe { CredRef::from_raw(bindings::dsm_task_cred(self.0)) }
     }
 
+    /// Whether it is the machine's PID 1.
+    pub(crate) fn is_init(self) -> bool {
+        with_init(|init| init.0 == self.0)
+    }
+
     /// For the shim.
     pub(super) fn as_raw(self) -> *const bindings::task_struct {
         self.0

@@ -5,6 +5,8 @@
 //! `security_bprm_creds_from_file()`, `security_mmap_file()`, `security_file_mprotect()` and
 //! `security_file_open()`. What they may read elsewhere is decided like any other `open`.
 
+use core::ffi::CStr;
+
 use super::check::Check;
 use super::object::Use;
 use crate::engine::files::{Access, FileMode};
@@ -132,7 +134,7 @@ pub(crate) fn read_proc<'a>(
     let may_trace = |owner| process::decide((zone, owner), ProcessPermission::Trace).is_by_right();
     let task = process();
     match task.map(|task| process::scid(task, held)) {
-        Some(_) if task.is_some_and(|task| is_own_mount_table(file, task, held)) => Ok(()),
+        Some(_) if task.is_some_and(TaskRef::is_init) && is_public_of_init(file, held) => Ok(()),
         // `ps` tries every process, so log this once for each other zone, and without the PID.
         Some(owner) if owner != zone && !may_trace(owner) => {
             let decision = suppress_repeats(refusal.decision, &REPORTED, (zone, owner.0));
@@ -145,10 +147,12 @@ pub(crate) fn read_proc<'a>(
     }
 }
 
-/// Whether a file lists the mounts of `task`, and both that task and the running process are in PID
-/// 1's mount namespace. Metrics exporters read PID 1's list, which then equals their own.
-fn is_own_mount_table(file: Dentry<'_>, task: TaskRef<'_>, held: &Held<'_>) -> bool {
-    (file.is_process_entry(c"mountinfo", held) || file.is_process_entry(c"mounts", held))
-        && !mounts::has_other_mounts(task)
-        && task::current().is_some_and(|own| !mounts::has_other_mounts(own))
+/// Whether every strict zone may read this file of PID 1. Services check its name and cgroup to
+/// detect systemd or a container. Metrics exporters read its mounts, which are open only to a
+/// process that has the same ones.
+fn is_public_of_init(file: Dentry<'_>, held: &Held<'_>) -> bool {
+    let is_any = |entries: &[&CStr]| entries.iter().any(|it| file.is_process_entry(it, held));
+    is_any(&[c"cgroup", c"comm", c"stat"])
+        || is_any(&[c"mountinfo", c"mounts"])
+            && task::current().is_some_and(|own| !mounts::has_other_mounts(own))
 }

@@ -1,6 +1,7 @@
 <!-- keepalived, which moves addresses between machines with VRRP. -->
 <recipe>
   <note>Its check and notify scripts run in this zone, so cause a failover before you run `learn`.</note>
+  <note>A script that uses pidof, pgrep or killall sees no other zone's process. Check the service's port instead.</note>
   <note>For a virtual_server, list ip_vs in /etc/modules-load.d. Do not grant load_module, which is a way out of the zone.</note>
   <zone name="keepalived">
     <workload unit="keepalived.service"/>

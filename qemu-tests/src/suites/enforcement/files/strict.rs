@@ -109,6 +109,8 @@ pub fn processes(cluster: &mut Cluster) -> TestResult {
             ok: cat /proc/self/environ /proc/$$/cmdline /proc/meminfo /proc/sys/kernel/ostype /proc/net/dev >/dev/null
             ok: ps -e >/dev/null && ! ps -e | grep -q sleep
             ok: cmp /proc/1/mountinfo /proc/self/mountinfo
+            ok: cat /proc/1/comm /proc/1/stat /proc/1/cgroup
+            denied: cat /proc/{pid}/stat
             denied: cat /proc/1/mountstats
             denied: cat /proc/1/cmdline
             denied: {both}
