@@ -201,10 +201,16 @@ const struct dentry *dsm_file_system_root(const struct dentry *dentry)
 	return dentry->d_sb->s_magic == NFS_SUPER_MAGIC ? NULL : READ_ONCE(dentry->d_sb->s_root);
 }
 
-/* The generation tells reused numbers apart, and the subvolumes of btrfs, which share their numbers. */
+/*
+ * The generation tells reused numbers apart, and the subvolumes of btrfs, which share their numbers. An overlay has no
+ * generations, and may give a directory the number of another file, so its files' types tell them apart.
+ */
 static u64 id_of(const struct inode *inode)
 {
-	return inode->i_ino ^ ((u64)inode->i_sb->s_dev << 32 | inode->i_generation) * GOLDEN_RATIO_64;
+	const struct super_block *sb = inode->i_sb;
+	u32 generation = sb->s_magic == OVERLAYFS_SUPER_MAGIC ? !S_ISDIR(inode->i_mode) : inode->i_generation;
+
+	return inode->i_ino ^ ((u64)sb->s_dev << 32 | generation) * GOLDEN_RATIO_64;
 }
 
 /* Whether this machine's administrators have mounted its file system, and a look-up there cannot hang. */

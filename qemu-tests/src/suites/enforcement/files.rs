@@ -54,6 +54,7 @@ pub const SUITE: Suite = Suite {
         "copies-of-secrets-denied-own-credential-ok" => machine::copies_of_secrets,
         "file-of-another-zone-in-a-shared-place-denied-own-ok" => shared::files,
         "ipc-of-another-zone-denied-own-ok" => shared::ipc,
+        "file-with-the-number-of-an-own-directory-denied-directory-ok" => shared::overlay_numbers,
         "older-file-of-another-user-denied-own-ok" => shared::older,
         "storage-of-another-container-denied-own-ok" => shared::containers,
         "strict-read-of-an-unlisted-file-denied-public-and-listed-ok" => strict::reads,

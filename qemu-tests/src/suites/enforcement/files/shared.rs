@@ -135,6 +135,24 @@ pub fn older(cluster: &mut Cluster) -> TestResult {
     attempt(node, DB, &format!("denied: {}", append(33, "older")))
 }
 
+/// An overlay of two file systems numbers its directories by a counter, and its other files as their layers do.
+pub fn overlay_numbers(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster)?;
+    node.sh("mkdir -p /mnt/lower /mnt/upper && mount -t tmpfs none /mnt/lower && mount -t tmpfs none /mnt/upper &&
+             cd /mnt/upper && mkdir -m 1777 files && mkdir work &&
+             mount -t overlay -o xino=off,lowerdir=/mnt/lower,upperdir=files,workdir=work none /var/tmp &&
+             cd /var/tmp && umount /mnt/upper /mnt/lower && touch $(seq -f file%g 30)")?
+        .ok()?;
+    attempt(
+        node,
+        WEB,
+        "
+        ok: cd /var/tmp && mkdir $(seq -f own%g 30) && touch $(seq -f own%g/file 30)
+        denied: echo x >/var/tmp/file10",
+    )?;
+    node.sh("umount /var/tmp")?.ok().map(drop)
+}
+
 /// Makes two containers' mounts as Docker does, unless they exist, and the script `/run/runtime`, which runs a command in the
 /// first. The user 910 selects the zone `web`.
 pub fn make_containers(node: &Node) -> TestResult {
