@@ -19,7 +19,8 @@ fn a_service_gets_its_own_configuration_and_what_that_names() {
     system.service("webd", "StateDirectory=webd\n");
     system.service("db", "StateDirectory=db\n");
     let configuration = "key /etc/ssl/private/shop.key;\n# key /etc/ssl/private/old.key;\ncert \"/etc/ssl/shop.pem\";\n\
-                         include /srv/site/*.conf;\nlocation /home {}\nalias /var/lib/db/a;\nusers /etc/shadow;\nroot /srv/none;\n";
+                         include /srv/site/*.conf;\nlocation /home {}\nalias /var/lib/db/a;\nusers /etc/shadow;\nroot /srv/none;\n\
+                         key /etc/webd/key;\n";
     system.write("etc/webd/webd.conf", configuration);
     for path in [
         "etc/ssl/shop.pem",
@@ -34,13 +35,14 @@ fn a_service_gets_its_own_configuration_and_what_that_names() {
         "etc/webd/token",
         "etc/ssl/private/shop.key",
         "etc/ssl/private/old.key",
+        "etc/ssl/private/linked.key",
         "etc/shadow",
     ] {
         system.secret(path);
     }
+    std::os::unix::fs::symlink("../ssl/private/linked.key", system.path("etc/webd/key")).unwrap();
     let found = system.json();
-    let expected =
-        r#"<files private="/var/lib/webd" read="/etc/ssl/private/shop.key /etc/webd /srv/site"/>"#;
+    let expected = r#"<files private="/var/lib/webd" read="/etc/ssl/private/linked.key /etc/ssl/private/shop.key /etc/webd /srv/site"/>"#;
     assert_eq!(found["files"]["webd"], expected);
     assert_eq!(found["files"]["db"], r#"<files private="/var/lib/db"/>"#);
     let notes = found["file_notes"].to_string();

@@ -144,6 +144,11 @@ fn mentions(root: &Root, scan: &FileScan, top: &FilePath) -> Vec<FilePath> {
     };
     // If the walk stops early, `learn` finds the rest.
     let _ = real(scan, top).map(|top| scan.walk(&top, |file, _| search(file)));
+    // A rule for the directory does not cover where its links lead, such as a key in /etc/ssl/private.
+    let inside = found.iter().filter(|it| it.is_within(top));
+    let targets = inside.filter_map(|it| FilePath::parse(real(scan, it)?.to_str()?).ok());
+    let targets: Vec<FilePath> = targets.collect();
+    found.extend(targets);
     found
 }
 
