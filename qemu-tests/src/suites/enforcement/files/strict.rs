@@ -63,10 +63,10 @@ pub fn reads(cluster: &mut Cluster) -> TestResult {
 
 pub fn mounts(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
-    node.sh("mkdir -p /etc/mounts/open /etc/mounts/closed/below /etc/mounts/bound /srv/closed/source /srv/moved &&
+    node.sh("mkdir -p /etc/mounts/open /etc/mounts/closed/below /etc/mounts/bound /srv/closed/source /srv/snaps &&
              chmod 700 /etc/mounts/closed /srv/closed && cd /etc/mounts && mount -t tmpfs none open &&
-             mount -t tmpfs none closed/below && mount --bind /srv/closed/source bound && ln -s /srv/moved /snap &&
-             echo x | tee open/file closed/below/file bound/file /srv/moved/file /srv/moved/key && chmod 600 /snap/key")?
+             mount -t tmpfs none closed/below && mount --bind /srv/closed/source bound && ln -s /srv/snaps /snap &&
+             echo x | tee open/file closed/below/file bound/file /srv/snaps/file /srv/snaps/key && chmod 600 /snap/key")?
         .ok()?;
     install_policy(cluster, STRICT, ZONES)?;
     attempt(
