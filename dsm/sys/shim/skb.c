@@ -81,8 +81,10 @@ struct dsm_data dsm_skb_shrink(struct sk_buff *skb, bool ipv4)
 		options_moved(skb, -DSM_LABEL_LEN);
 	}
 	/* A bridge sends the link's header that precedes the packet. */
+#if IS_ENABLED(CONFIG_BRIDGE_NETFILTER)
 	if (nf_bridge_info_exists(skb))
 		skb_mac_header_rebuild(skb);
+#endif
 	return dsm_data_of(skb);
 }
 
