@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `containers`. The suite replaces its two digests with the ID and the manifest digest of `pinned`. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="confined" refusal="reject">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="strict" refusal="reject">
   <!-- Two tenants with one image. The longer pattern wins. -->
   <zone name="north" ScID="10">
     <workload container="north-*" image="registry.example/team/shop"/>
@@ -24,9 +24,9 @@
     <workload image="sha256:1111111111111111111111111111111111111111111111111111111111111111"/>
   </zone>
 
-  <!-- The image `claims` tries to enter these. -->
-  <zone name="by-user" ScID="40"><workload user="4000"/></zone>
-  <zone name="by-label" ScID="41"/>
+  <!-- The image `claims` tries to enter these. The node runs its files in the first two. -->
+  <zone name="by-user" ScID="40" files="confined"><workload user="4000"/></zone>
+  <zone name="by-label" ScID="41" files="confined"/>
   <zone name="by-namespace" ScID="42"><workload k8s_namespace="north"/></zone>
   <rules>
     <transition><parent_ScID>default</parent_ScID><binary_ScID>41</binary_ScID><new_ScID>by-label</new_ScID></transition>

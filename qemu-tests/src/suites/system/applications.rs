@@ -128,7 +128,7 @@ fn infer(cluster: &mut Cluster) -> TestResult {
     exercise(cluster)?;
     colby.write(POLICY, munster.sh("dsictl policy infer")?.ok()?.stdout)?;
     let both = colby.sh(&format!("dsictl policy infer --existing {POLICY}"))?;
-    munster.write(POLICY, both.ok()?.says(r#"files="confined""#)?.stdout)?;
+    munster.write(POLICY, both.ok()?.says(r#"files="strict""#)?.stdout)?;
     apply(munster, POLICY)?;
     let compose = "docker compose --project-directory /srv/shop restart";
     in_parallel(&[

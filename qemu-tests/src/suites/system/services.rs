@@ -34,6 +34,7 @@ pub const SUITE: Suite = Suite {
     tests: tests! {
         "services-older-than-the-policy-are-moved-or-named-ok" => lifecycle::older_than_the_policy,
         "file-rules-from-infer-and-one-learn-ok" => |c| audited(c, files::infer_and_learn),
+        "strict-zones-from-infer-and-one-learn-ok" => |c| audited(c, files::make_strict),
         "nfs-mount-older-than-the-module-serves-a-zone-ok" => |c| audited(c, system::older_mount),
         "debian-services-serve-an-allowed-zone-ok" => |c| audited(c, |c| catalogue::serve(c, DEBIAN)),
         "debian-services-to-another-zone-denied" => |c| audited(c, |c| catalogue::refuse(c, DEBIAN)),
@@ -57,6 +58,7 @@ pub const SUITE: Suite = Suite {
         "policy-with-sshd-in-a-zone-refused" => |c| audited(c, system::login_service),
         "log-rotation-ok" => |c| audited(c, files::rotation),
         "escape-through-files-denied-in-an-open-zone-ok" => |c| audited(c, files::escapes),
+        "strict-read-and-dropped-program-denied-what-exposure-lists-ok" => |c| audited_except(c, files::TRIED, files::exposure),
         "escape-by-a-link-for-logrotate-denied-directory-ok" => |c| audited_except(c, files::PLANTED, files::planted_link),
         "workloads-with-other-names-of-units-are-reported-ok" => lifecycle::other_names,
         "after-a-reinstall-another-zone-denied-an-allowed-one-ok" => |c| audited(c, lifecycle::reinstall),

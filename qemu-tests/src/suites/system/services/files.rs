@@ -5,6 +5,7 @@ use super::{CLIENT, INTRUDER, POLICY, in_zone, machines};
 use crate::support::machines::{apply, in_parallel};
 use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
+use dsi_harness::images::GUEST_SERVICES;
 use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
 use dsi_harness::{check, check_eq};
@@ -26,10 +27,46 @@ fn exercise(cluster: &Cluster) -> TestResult {
     catalogue::serve(cluster, OWN)
 }
 
-/// The suite's policy starts with `files="audit"` and no service's paths. All later tests run under the result of this.
+/// The suite's policy starts with `files="audit"` and no service's paths.
 pub fn infer_and_learn(cluster: &mut Cluster) -> TestResult {
+    let policy = cluster.node("munster")?.run(&["cat", POLICY])?.ok()?.stdout;
+    tighten(cluster, policy, ["audit", "confined"], |name| {
+        format!("mkdir /srv/last-of-{name}")
+    })
+}
+
+/// All later tests run under the result of this. The zone `report` stays confined, because it runs the tests' own scripts.
+pub fn make_strict(cluster: &mut Cluster) -> TestResult {
+    let policy = cluster.node("munster")?.run(&["cat", POLICY])?.ok()?.stdout;
+    let policy = policy.replacen(r#"files="confined""#, r#"files="strict-audit""#, 1);
+    for node in machines(cluster)? {
+        node.sh(&format!("mkdir /srv/last-read-of-{}", node.name))?
+            .ok()?;
+    }
+    tighten(cluster, policy, ["strict-audit", "strict"], |name| {
+        format!("ls /srv/last-read-of-{name}")
+    })?;
+    let munster = cluster.node("munster")?;
+    let policy = munster.run(&["cat", POLICY])?.ok()?.stdout;
+    munster.write(
+        POLICY,
+        policy.replace(
+            r#"<zone name="report""#,
+            r#"<zone files="confined" name="report""#,
+        ),
+    )?;
+    apply(munster, POLICY).map(drop)
+}
+
+/// Takes a policy from a mode that logs to the one that enforces. `last` gives a command for a node that causes one more event,
+/// and whose last word is the event's path.
+fn tighten(
+    cluster: &Cluster,
+    mut policy: String,
+    modes: [&str; 2],
+    last: fn(&str) -> String,
+) -> TestResult {
     let [munster, colby] = machines(cluster)?;
-    let mut policy = munster.run(&["cat", POLICY])?.ok()?.stdout;
     for node in [colby, munster] {
         node.write(POLICY, policy.as_str())?;
         let infer = ["dsictl", "policy", "infer", "--existing", POLICY];
@@ -43,7 +80,7 @@ pub fn infer_and_learn(cluster: &mut Cluster) -> TestResult {
     exercise(cluster)?;
     // A node's events arrive in order, so all are there when these two are.
     for node in [munster, colby] {
-        in_zone(node, REPORT, &format!("mkdir /srv/last-of-{}", node.name))?.ok()?;
+        in_zone(node, REPORT, &last(&node.name))?.ok()?;
     }
     let learn = [
         "dsictl",
@@ -55,11 +92,32 @@ pub fn infer_and_learn(cluster: &mut Cluster) -> TestResult {
     ];
     until("both nodes' events", || {
         policy = munster.run(&learn)?.ok()?.stdout;
-        Ok(policy.contains("last-of-munster") && policy.contains("last-of-colby"))
+        let is_learned = |name| {
+            last(name)
+                .rsplit(' ')
+                .next()
+                .is_some_and(|it| policy.contains(it))
+        };
+        Ok(is_learned("munster") && is_learned("colby"))
     })?;
-    let confined = policy.replace(r#"files="audit""#, r#"files="confined""#);
-    munster.write(POLICY, confined)?;
+    let [logging, enforcing] = modes.map(|it| format!(r#"files="{it}""#));
+    munster.write(POLICY, policy.replace(&logging, &enforcing))?;
     apply(munster, POLICY)?.says_not("warning").map(drop)
+}
+
+/// The denials that [`exposure`] causes.
+pub const TRIED: &[&[&str]] = &[&[" class=file ", "sscid=20 "]];
+
+/// Root in the web server's zone tries every file of the machine, and drops a program wherever it can write.
+pub fn exposure(cluster: &mut Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let prepare = "echo PASSWORD=hunter22 | tee /etc/app.env /var/backups/app.env && chmod 600 /etc/app.env &&
+                   dsictl --json policy exposure web >/run/exposure.json";
+    munster.sh(prepare)?.ok()?;
+    let result = munster.sh(&format!(
+        "python3 -I {GUEST_SERVICES}/try-files.py {WEB} /run/exposure.json"
+    ))?;
+    result.ok()?.says("0 differences").map(drop)
 }
 
 /// logrotate renames the logs, and has the services open new ones.
