@@ -99,8 +99,8 @@ check-fleet: suites = fleet images
 
 check-programs: ## run unmodified Redis, nginx and PostgreSQL under load, each in its own zone
 check-services: ## run Debian's services with their stock units on full machines, confined by one short policy
-check-first-month: ## take a mail server, a PHP site, keepalived and Compose from infer to enforcing, and replay known surprises
-check-first-month: suites = applications surprises
+check-first-month: ## take a mail server, Compose, keepalived, and PHP, Java, Node.js and Python services from infer to enforcing, and replay known surprises
+check-first-month: suites = applications runtimes surprises
 check-confinement: ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
 check-resolvers: ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
 check-containers: ## run Docker, podman and containerd on full machines, with zones by container name and image

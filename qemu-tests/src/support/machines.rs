@@ -67,7 +67,7 @@ pub fn provisioning(scripts: &str) -> String {
 }
 
 /// Makes a cluster of these nodes. The first one runs the server, which the managers reach by `server_name`.
-pub fn form_cluster(nodes: [&Node; 2], server_name: &str) -> TestResult {
+pub fn form_cluster<const N: usize>(nodes: [&Node; N], server_name: &str) -> TestResult {
     let first = nodes[0];
     let address = format!("{server_name}:{PORT}");
     first

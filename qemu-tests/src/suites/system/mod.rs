@@ -18,6 +18,7 @@ mod nginx_token;
 pub mod programs;
 pub mod replacement;
 pub mod resolvers;
+pub mod runtimes;
 pub mod selftests;
 pub mod services;
 pub mod soak;
