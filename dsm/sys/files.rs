@@ -114,6 +114,7 @@ impl<'a> Dentry<'a> {
     /// Whether it is this entry of a process's directory in /proc, or is below it.
     pub(crate) fn is_process_entry(self, entry: &core::ffi::CStr, _held: &Held<'_>) -> bool {
         // SAFETY: the dentry is kept, by the type's promise, and the RCU read lock keeps its ancestors and their names.
+        // `entry` ends with a zero byte, and is only read during the call.
         unsafe { bindings::dsm_is_process_entry(self.0, entry.as_ptr().cast()) }
     }
 
