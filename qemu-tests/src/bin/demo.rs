@@ -51,7 +51,7 @@ fn tell() -> Result<(), Failure> {
         "(f) without a policy, any process can read the database",
         "(g) a short policy puts Debian's nginx and PostgreSQL in zones, unchanged, and the site still works",
         "(h) a shell's connection to the database is denied, and `dsictl explain` says why",
-        "(i) root in the web server's zone reads and writes only its own paths",
+        "(i) root in the web server's zone writes only its own paths, and reads only those and public system files",
     ] {
         println!("   {line}: as expected");
     }

@@ -114,7 +114,7 @@ fn files(munster: &Node, teller: Teller) -> TestResult {
         as_web(script)?.says("Permission denied")?;
     }
     teller.seen(
-        "root in the web server's zone reads and writes only its own paths",
+        "root in the web server's zone writes only its own paths, and reads only those and public system files",
         "it wrote to its log, and could not add a cron job, read the signing key or the backups, or run a program that it had dropped",
     );
     Ok(())
