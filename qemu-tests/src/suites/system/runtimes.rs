@@ -68,6 +68,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     form_cluster([munster], "munster")
 }
 
+/// Polls each service until it answers. The deadline is that of [`run`], because Tomcat can outlast that of `Node::poll`.
 fn serve(munster: &Node) -> TestResult {
     SERVICES.iter().try_for_each(|service| {
         let [arguments, answer] = service.request;
