@@ -40,8 +40,10 @@ pub fn swapped(cluster: &mut Cluster) -> TestResult {
         ))?
         .ok()
     };
-    // A service that is running is never denied.
-    let script = "echo writing; until [ -e /srv/shop/releases/2/var/a ]; do echo x >/srv/shop/current/var/a || exit; done; echo moved";
+    // A service that is running is never denied at the new target. An `open` that has already
+    // followed the old link may be checked after the rule has moved, so that one may fail.
+    let mark = node.kernel_mark();
+    let script = "echo writing; until [ -e /srv/shop/releases/2/var/a ]; do echo x >/srv/shop/current/var/a; done; echo moved";
     let service = node.spawn("service", &["sh", "-c", &in_zone(WEB, script)])?;
     service.wait_line("writing")?;
     deploy("releases/1/../2")?;
@@ -51,6 +53,9 @@ pub fn swapped(cluster: &mut Cluster) -> TestResult {
         DB,
         "denied: cat shop/releases/2/var/a\nok: cat shop/releases/1/var/a",
     )?;
+    // The first denial there is the other zone's.
+    let (target, reader) = ("/srv/shop/releases/2/var/a", DB.to_string());
+    logged_as(node, mark, target, "denied", &[("sscid", &reader)])?;
     reports(node, "")?;
 
     deploy("releases/3")?;
