@@ -174,6 +174,8 @@ u32 dsm_closed_levels(const struct dentry *dentry)
 
 	if (!inode || !(inode->i_mode & S_IROTH))
 		return U32_MAX;
+	/* Counting the levels one by one would be a quarter of the loop's instructions. */
+#pragma GCC unroll 8
 	for (unsigned int left = DSM_MAX_DEPTH; left; left--) {
 		const struct dentry *parent = READ_ONCE(dentry->d_parent);
 
