@@ -291,6 +291,10 @@ impl Object for File<'_> {
     fn adopt(&self, zone: ScId) -> bool {
         adopt(self.inode.id, self.inode.user, zone)
     }
+
+    fn is_adoptable(&self) -> bool {
+        is_adoptable(self.inode.user)
+    }
 }
 
 /// A System V message queue, semaphore set or shared memory segment.
@@ -320,8 +324,13 @@ impl Object for Ipc<'_> {
 
 /// Lets a zone claim an IPC object, or a file in a shared directory such as `/tmp`, whose creator
 /// is unknown. If the process's user owns the object, records the zone as its creator and returns
-/// true. Root's files and objects cannot be claimed, because the system may still use or execute
-/// them.
+/// true.
 fn adopt(id: u64, user: u32, zone: ScId) -> bool {
-    user != 0 && user == acting_user() && objects::set_creator(id, zone, user)
+    is_adoptable(user) && objects::set_creator(id, zone, user)
+}
+
+/// Whether the running process may claim the files and objects of this owner. Root's cannot be
+/// claimed, because the system may still use or execute them.
+fn is_adoptable(user: u32) -> bool {
+    user != 0 && user == acting_user()
 }

@@ -14,7 +14,7 @@ use crate::support::policies::{Denial, kept};
 use crate::support::signer::{Signer, anchor_request, cluster_uuid, install};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
-use dsi_harness::node::Node;
+use dsi_harness::node::{Node, PATIENCE};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
 use dsp_schema::{CompileInput, Policy};
@@ -58,6 +58,7 @@ pub const SUITE: Suite = Suite {
         "older-file-of-another-user-denied-own-ok" => shared::older,
         "storage-of-another-container-denied-own-ok" => shared::containers,
         "strict-read-of-an-unlisted-file-denied-public-and-listed-ok" => strict::reads,
+        "strict-older-file-of-another-user-denied-own-ok" => strict::older,
         "strict-read-through-a-mount-or-link-denied-public-ok" => strict::mounts,
         "strict-process-of-another-zone-denied-own-ok" => strict::processes,
         "strict-written-code-denied-installed-and-compiled-ok" => strict::code,
@@ -152,7 +153,9 @@ fn attempt(node: &Node, zone: u32, lines: &str) -> TestResult {
         "{{ set -f; cd /srv\n{} }}",
         cases.iter().map(run).collect::<String>()
     );
-    let output = node.sh(&in_zone(zone, &script))?.ok()?;
+    // The debug kernel needs minutes for a tree that is thousands of directories deep.
+    let command = node.command(&["bash", "-c", &in_zone(zone, &script)]);
+    let output = command.timeout(PATIENCE * 10).run()?.ok()?;
     check_eq!(
         output.stdout.lines().count(),
         cases.len(),

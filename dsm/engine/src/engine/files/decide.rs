@@ -100,6 +100,10 @@ pub trait Object {
     fn creator(&self) -> Creator;
     /// Makes a zone its creator if it belongs to the user of the running process, who is not root.
     fn adopt(&self, zone: ScId) -> bool;
+    /// Whether [`Object::adopt`] would accept its owner.
+    fn is_adoptable(&self) -> bool {
+        false
+    }
     /// How it is closed to confined zones, wherever it lies.
     fn closure(&self) -> Closure {
         Closure::None

@@ -62,7 +62,11 @@ impl<M: Memory> Tree<M> {
     ) -> bool {
         let mut is_public = false;
         at.each_name(|name| is_public = is_public || self.is_public(name, object));
-        let is_creator = || [Creator::Nobody, Creator::Zone(zone)].contains(&object.creator());
+        // Creators are forgotten at a reboot, and then a file's owner stands in, as it does for a write.
+        let is_creator = || match object.creator() {
+            Creator::Unknown => object.is_adoptable(),
+            creator => [Creator::Nobody, Creator::Zone(zone)].contains(&creator),
+        };
         is_public
             || object.is_always_readable()
             || object.is_given_to(zone)

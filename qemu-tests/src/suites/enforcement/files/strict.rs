@@ -61,6 +61,22 @@ pub fn reads(cluster: &mut Cluster) -> TestResult {
     )
 }
 
+/// The module knows no creator of these files, as after a reboot.
+pub fn older(cluster: &mut Cluster) -> TestResult {
+    let node = install_policy(cluster, r#"mode="enforcing""#, ZONES)?;
+    node.sh("cd /var/tmp && touch of-user of-root && chown 33 of-user")?
+        .ok()?;
+    install_policy(cluster, STRICT, ZONES)?;
+    attempt(
+        node,
+        WEB,
+        "
+        ok: setpriv --reuid 33 cat /var/tmp/of-user
+        denied: setpriv --reuid 34 cat /var/tmp/of-user
+        denied: cat /var/tmp/of-root",
+    )
+}
+
 pub fn mounts(cluster: &mut Cluster) -> TestResult {
     let node = cluster.node("munster")?;
     node.sh("mkdir -p /etc/mounts/open /etc/mounts/closed/below /etc/mounts/bound /srv/closed/source /srv/snaps &&
