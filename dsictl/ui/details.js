@@ -108,6 +108,7 @@ function details() {
   return [
     h("div.title", h("h2", isZone ? names.zone(selection.zone) : arrow(selection)), close),
     isZone && ![OUTSIDE, null].includes(selection.zone) && h("p.muted", `Zone with ScID ${selection.zone}`),
+    isZone && names.fileMode(selection.zone) && h("p.muted", `Access to files: ${names.fileMode(selection.zone)}`),
     h("div.actions", zones.map((zone) => button("button", () => view.focus(zone), `Focus on ${names.zone(zone)}`))),
     problem && h("p.notice.bad", sentence(problem)),
     h("h3", "Flows"),

@@ -71,7 +71,9 @@ export function namesOf(overview) {
     ...(overview.zones ?? []),
   ]);
   const nodes = new Map(overview.nodes.map((node) => [node.snid, node.name]));
+  const fileModes = new Map(overview.file_modes ?? []);
   return {
+    fileMode: (scid) => fileModes.get(scid),
     zone: (scid) => zones.get(scid) ?? `ScID ${scid}`,
     node: (snid) => nodes.get(snid) ?? `SnID ${snid}`,
   };

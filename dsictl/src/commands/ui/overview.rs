@@ -2,6 +2,7 @@
 //! What the web page refreshes: the flow map, and the lists of nodes, alarms and policies.
 
 use dsi_api::v1;
+use dsi_engine::ScId;
 use serde_json::{Value, json};
 
 use super::{Problem, flows, policies::Policies};
@@ -42,6 +43,7 @@ pub async fn overview(
         "policy_version": status.policy_version,
         "mode": status.mode,
         "zones": zones,
+        "file_modes": file_modes(cache),
         "map": map,
         "nodes": nodes.map(|node| NodeReport::new(node, active)).collect::<Vec<_>>(),
         "alarms": alarms,
@@ -55,6 +57,16 @@ fn zones(cache: &Policies) -> Value {
     let active = cache.context().newest.iter();
     let zones = active.flat_map(|active| active.policy.names().contexts());
     zones.map(|zone| json!(zone)).collect()
+}
+
+/// The ScIDs of the active policy's zones, each with its value of `files`.
+fn file_modes(cache: &Policies) -> Value {
+    let active = cache.context().newest.iter();
+    let modes = active.flat_map(|active| {
+        let zones = active.policy.names().contexts();
+        zones.map(|(scid, _)| (scid, active.policy.model().file_mode_of(ScId(scid)).name()))
+    });
+    modes.map(|mode| json!(mode)).collect()
 }
 
 fn policy(info: v1::PolicyInfo) -> Value {
