@@ -2,7 +2,8 @@
 //! Compares the file rules of two policies.
 //!
 //! Beyond the modes, a decision can differ only at or below a path whose rules differ: for the zones of those rules, and
-//! for all zones if the path is private. Zones without a rule for a path are compared through one zone of each mode.
+//! for all zones if the path is private, or if its writers decide what strict zones run. Zones without a rule for a path are
+//! compared through one zone of each mode.
 
 use super::answer::{FileAnalysis, FileQuestion, always, periods};
 use crate::analysis::partition::Parts;
@@ -51,12 +52,12 @@ pub struct FileChange {
     pub outcomes: Option<[Outcome; 2]>,
     /// The phases and times at which the access changes.
     pub space: Space,
-    /// All phases and times, of which `space` is a part.
-    pub whole: Space,
     /// The deciding rules of the old and of the new policy.
     pub rules: [BTreeSet<u32>; 2],
     /// The paths, sorted. None stands for the programs that a zone does not list.
     pub paths: Vec<FilePath>,
+    /// All phases and times, of which `space` is a part.
+    pub whole: Space,
 }
 
 /// What one zone's rules say about one path in each policy, with the rules' numbers.
@@ -68,11 +69,14 @@ struct Listing {
     zones: BTreeMap<ScId, Marks>,
     /// The zones whose rules differ.
     changed: BTreeSet<ScId>,
-    /// Whether it differs to whom, or when, the path is private.
+    /// Whether it differs to whom, or when, the path is private, or whether a confined zone can write it.
     affects_all: bool,
 }
 
-fn listings(policies: [&Compiled; 2]) -> BTreeMap<&FilePath, Listing> {
+fn listings<'p>(
+    policies: [&'p Compiled; 2],
+    sides: &[FileAnalysis<'_>; 2],
+) -> BTreeMap<&'p FilePath, Listing> {
     let mut all: BTreeMap<_, Listing> = BTreeMap::new();
     for (side, policy) in policies.into_iter().enumerate() {
         for (rule, zone, listed) in policy.model.paths() {
@@ -84,7 +88,15 @@ fn listings(policies: [&Compiled; 2]) -> BTreeMap<&FilePath, Listing> {
         }
     }
     let is_private = |mark: &&(FileRole, Condition)| mark.0 == FileRole::Private;
+    let has_strict_zones = sides.iter().any(|it| it.tree.has_strict_zones());
     for listing in all.values_mut() {
+        let is_written = |side: usize| {
+            listing.zones.iter().any(|(zone, marks)| {
+                sides[side].tree.mode(*zone) != FileMode::Open
+                    && marks[side].keys().any(|(role, _)| role.grants_write())
+            })
+        };
+        listing.affects_all = has_strict_zones && is_written(0) != is_written(1);
         for (zone, [old, new]) in &listing.zones {
             if !old.keys().eq(new.keys()) {
                 listing.changed.insert(*zone);
@@ -126,7 +138,7 @@ pub(crate) fn compare(before: &Compiled, after: &Compiled, found: &mut PolicyDif
             })]);
         }
     }
-    let listings = listings(policies);
+    let listings = listings(policies, &comparison.sides);
     for (path, listing) in &listings {
         let above = Vec::from_iter(path.ancestors().filter_map(|it| listings.get(&it)));
         let affects_all = above.iter().any(|it| it.affects_all);
