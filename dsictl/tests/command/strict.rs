@@ -108,6 +108,27 @@ fn diff_reports_every_loosening() {
 }
 
 #[test]
+fn diff_reports_what_a_zone_may_run_once_no_confined_zone_writes_it() {
+    let directory = Directory::new();
+    let with = |name, zone: &str| {
+        directory.write(name, &POLICY.replace("</DSP>", &format!("{zone}</DSP>")))
+    };
+    let zone = r#"<zone name="deploy" ScID="12" files="confined"><files write="/srv/www"/></zone>"#;
+    let old = with("old.xml", zone);
+    for (from, to) in [("write=", "read="), ("confined", "open")] {
+        let new = with("new.xml", &zone.replace(from, to));
+        shows(
+            &dsictl(&["policy", "diff", &old, &new]).ends(1),
+            &["+ web may now execute /srv/www"],
+        );
+        shows(
+            &dsictl(&["policy", "diff", &new, &old]).ends(1),
+            &["- web may no longer execute /srv/www"],
+        );
+    }
+}
+
+#[test]
 fn learn_proposes_a_directory_only_where_that_is_safe() {
     let directory = Directory::new();
     let policy = directory.write("policy.xml", POLICY);
@@ -126,6 +147,11 @@ fn learn_proposes_a_directory_only_where_that_is_safe() {
         ("read", "/var/backups/a.sql"),
         ("read", "/home/anna/notes"),
         ("read", "/home/anna/.aws/credentials"),
+        ("read", "/home/bert"),
+        ("read", "/etc/letsencrypt/archive/shop/privkey3.pem"),
+        ("read", "/run/secrets/database"),
+        ("read", "/srv/keys/web.key"),
+        ("execute", "/var/lib/web/.cache/JNA/jna123456.tmp"),
         ("read", "/home"),
         ("execute", "/data/tools/bin/a"),
         ("execute", "/var/lib/web/plugin.so"),
@@ -135,13 +161,16 @@ fn learn_proposes_a_directory_only_where_that_is_safe() {
     ];
     let events = directory.write("events.jsonl", &String::from_iter(events.map(event)));
     let run = dsictl(&["policy", "learn", "--policy", &policy, &events]).ends(0);
-    let read = "read=\"/data/tools/bin /etc/app.env /etc/ssl/private/web.key /etc/web /home/anna/.aws/credentials \
-                /home/anna/notes /var/backups/a.sql /var/www/shop\"";
+    let read = "read=\"/data/tools/bin /etc/app.env /etc/letsencrypt/archive/shop /etc/ssl/private/web.key /etc/web \
+                /home/anna/.aws/credentials /home/anna/notes /run/secrets/database /srv/keys/web.key \
+                /var/backups/a.sql /var/www/shop\"";
     shows(
         &run,
         &[
             read,
             r#"<files execute="/var/lib/web/plugin.so" comment="WARNING"#,
+            r#"<files execute="/var/lib/web/.cache/JNA" comment="WARNING"#,
+            r#"<files read="/home/bert" comment="WARNING"#,
         ],
     );
     for advice in [

@@ -13,11 +13,14 @@ const HOMES: &str = "/opt /run /run/lock /run/private /srv /var/cache /var/cache
 
 /// The other directories that are not one service's.
 const SHARED: &str = "/ /dev /dev/mqueue /dev/shm /etc /etc/opt /etc/ssl /etc/ssl/certs /etc/ssl/private /home /media /mnt \
-    /root /run/user /tmp /usr /usr/local /usr/local/etc /usr/local/share /usr/share /var /var/backups /var/lib/misc \
+    /root /run/secrets /run/systemd /run/user /tmp /usr /usr/local /usr/local/etc /usr/local/share /usr/share /var /var/backups /var/lib/misc \
     /var/lib/systemd /var/local /var/log/journal /var/mail /var/spool/mail /var/tmp /var/www";
 
 /// How the names in /dev of disks and of memory begin.
 const RAW_DEVICES: &str = "dm- kmem loop md mem mmcblk nbd nvme port sd sg vd xvd";
+
+/// The last words in the names of files that hold keys or passwords.
+const SECRET_ENDINGS: &str = "env jks key keytab p12 passwd password pem pfx secret token";
 
 fn is_among(path: &FilePath, list: &str) -> bool {
     list.split(' ').any(|it| it.as_bytes() == path.as_bytes())
@@ -39,6 +42,11 @@ pub fn own_directory(path: &FilePath) -> Option<FilePath> {
     own.filter(|it| !is_shared(it))
 }
 
+/// Whether a path is a user's home directory itself.
+pub(crate) fn is_home_directory(path: &FilePath) -> bool {
+    path.parent().is_some_and(|it| it.as_bytes() == b"/home")
+}
+
 /// The directory of a user's home that holds their mail, if a path is in it. Its folders and indexes come and go.
 pub fn mail_directory(path: &FilePath) -> Option<FilePath> {
     path.ancestors().find(|it| {
@@ -47,16 +55,34 @@ pub fn mail_directory(path: &FilePath) -> Option<FilePath> {
     })
 }
 
+/// The directory of one of certbot's certificates, if a path is in it. Each renewal adds files with new names.
+pub(crate) fn certificate_directory(path: &FilePath) -> Option<FilePath> {
+    let above = path.parent()?.parent()?;
+    path.parent()
+        .filter(|_| above.as_bytes() == b"/etc/letsencrypt/archive")
+}
+
+/// Whether a file's name suggests a key or a password. Those of other services may lie beside it.
+pub(crate) fn is_named_like_a_secret(path: &FilePath) -> bool {
+    let name = file_name(path).to_ascii_lowercase();
+    let mut words = name.split(|c: char| !c.is_ascii_alphanumeric());
+    words
+        .next_back()
+        .is_some_and(|last| SECRET_ENDINGS.split(' ').any(|it| it == last))
+}
+
 /// The directory that a strict zone can safely get for a file that it reads: a site in /var/www, its own directory in /etc,
 /// or else the file's directory, unless others keep their files there too.
 pub fn readable_directory(path: &FilePath, zone: &str) -> Option<FilePath> {
     let names: Vec<&[u8]> = components(path.as_bytes()).collect();
     let is_zones = |name: &[u8]| zone.split(['-', '_']).next().map(str::as_bytes) == Some(name);
     let depth = match names[..] {
+        _ if certificate_directory(path).is_some() => 4,
         [b"var", b"www", _, _, ..] => 3,
         [b"etc", name, _, ..] if is_zones(name) => 2,
         [b"boot" | b"dev" | b"etc" | b"root" | b"sys", ..] => return None,
         _ if names.iter().any(|name| name.starts_with(b".")) => return None,
+        _ if is_named_like_a_secret(path) => return None,
         [_, _, _, ..] => names.len() - 1,
         _ => return None,
     };

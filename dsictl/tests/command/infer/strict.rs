@@ -59,6 +59,23 @@ fn a_service_gets_its_own_configuration_and_what_that_names() {
 }
 
 #[test]
+fn a_key_gets_a_rule_that_survives_renewal_and_covers_no_other_key() {
+    let system = System::new();
+    system.service("webd", "Environment=SIGNING=/srv/keys/web.key\n");
+    system.write("etc/webd/webd.conf", "key /etc/webd/key;\n");
+    system.secret("srv/keys/web.key");
+    system.secret("etc/letsencrypt/archive/shop/privkey3.pem");
+    std::os::unix::fs::symlink(
+        "../letsencrypt/archive/shop/privkey3.pem",
+        system.path("etc/webd/key"),
+    )
+    .unwrap();
+    let expected =
+        r#"<files read="/etc/letsencrypt/archive/shop /etc/webd/key /srv/keys/web.key"/>"#;
+    assert_eq!(system.json()["files"]["webd"], expected);
+}
+
+#[test]
 fn an_application_gets_its_directory_and_may_run_the_libraries_that_it_unpacks() {
     let system = System::new();
     system.service(

@@ -18,7 +18,9 @@ use super::{
     units::Service,
 };
 use crate::{
-    directories::{area, hazard, is_shared, own_directory},
+    directories::{
+        area, certificate_directory, hazard, is_named_like_a_secret, is_shared, own_directory,
+    },
     file_scan::{FileScan, path_of},
 };
 
@@ -73,7 +75,7 @@ pub fn find(
         let wider = own_directory(path)
             .into_iter()
             .chain(parent)
-            .find(is_plausible);
+            .find(|it| is_plausible(it) && !is_named_like_a_secret(path));
         wider.unwrap_or_else(|| path.clone())
     }));
 
@@ -147,7 +149,9 @@ fn mentions(root: &Root, scan: &FileScan, top: &FilePath) -> Vec<FilePath> {
     // A rule for the directory does not cover where its links lead, such as a key in /etc/ssl/private.
     let inside = found.iter().filter(|it| it.is_within(top));
     let targets = inside.filter_map(|it| FilePath::parse(real(scan, it)?.to_str()?).ok());
-    let targets: Vec<FilePath> = targets.collect();
+    let targets: Vec<FilePath> = targets
+        .map(|it| certificate_directory(&it).unwrap_or(it))
+        .collect();
     found.extend(targets);
     found
 }

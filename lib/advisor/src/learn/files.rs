@@ -12,7 +12,10 @@ use dsp_schema::{
 };
 
 use crate::{
-    directories::{area, hazard, is_shared, mail_directory, own_directory, readable_directory},
+    directories::{
+        area, hazard, is_home_directory, is_named_like_a_secret, is_shared, mail_directory,
+        own_directory, readable_directory,
+    },
     event::{denial::Denial, file::closure},
     time,
 };
@@ -21,8 +24,10 @@ const PRIVATE: &str = "it is private to another zone";
 const READ_ONLY: &str = "the zone's own rule lets it only read there";
 const WRITABLE: &str = "a confined zone can write there, and so choose what this zone runs";
 const OWN_CODE: &str = "the zone runs what it has written itself; if the service needs that, add execute=\"/tmp\", or for a \
-                        container the engine's directory, such as execute=\"/var/lib/docker\"";
+                        Docker container execute=\"/var/lib/docker\", or for a pod \
+                        execute=\"/run/containerd /var/lib/containerd /var/lib/kubelet\"";
 const STORAGE: &str = "it is in a container engine's storage, which holds the data of other zones";
+const HOME: &str = "it is a user's whole home directory, with their keys";
 
 /// The hooks that add a name to a directory, or remove one.
 const ENTRY_HOOKS: &str = "create link mkdir mknod rename rmdir symlink unlink";
@@ -193,7 +198,8 @@ impl FileAccess {
         let private = private.map(|it| it.2).max_by_key(depth);
         let warning = hazard(path, role)
             .or((area(path) == Some(Area::Engine)).then_some(STORAGE))
-            .or((role == FileRole::Execute).then_some(WRITABLE));
+            .or((role == FileRole::Execute).then_some(WRITABLE))
+            .or(is_home_directory(path).then_some(HOME));
         // The longest path decides, so a shorter one than the zone has would change nothing.
         let is_usable =
             |it: &FilePath| own.is_none_or(|own| it.is_within(own.2)) && hazard(it, role).is_none();
@@ -202,6 +208,10 @@ impl FileAccess {
                 .any(|it| it.0 != zone && (it.2.is_within(directory) || directory.is_within(it.2)))
         };
         let wider = match (warning, private) {
+            // A library that a program unpacks gets a new name at each start.
+            (Some(WRITABLE), _) => path
+                .parent()
+                .filter(|it| own.is_some_and(|own| it != own.2) && is_usable(it)),
             (Some(_), _) => None,
             (None, Some(private)) => [Some(private), own.map(|it| it.2)]
                 .into_iter()
@@ -215,6 +225,7 @@ impl FileAccess {
                 let readable = readable_directory(path, &policy.names().spell_context(zone.0))
                     .filter(|_| role == FileRole::Read && tree.is_strict(zone));
                 own_directory(path)
+                    .filter(|_| role != FileRole::Read || !is_named_like_a_secret(path))
                     .into_iter()
                     .chain(readable)
                     .filter(|it| !is_others(it))

@@ -153,8 +153,10 @@ fn learn(cluster: &mut Cluster) -> TestResult {
         policy = munster.sh(&learn)?.ok()?.stdout;
         Ok(policy.contains("last-of-munster") && policy.contains("last-of-colby"))
     })?;
-    // Dovecot checks the passwords of system accounts.
-    let is_needless = |line: &&str| line.contains("WARNING") && !line.contains("/etc/shadow");
+    // Dovecot checks the passwords of system accounts, and opens their home directories.
+    let needed = [r#"read="/etc/shadow""#, r#"read="/home/anne""#];
+    let is_needless =
+        |line: &&str| line.contains("WARNING") && !needed.iter().any(|it| line.contains(it));
     check_eq!(policy.lines().find(is_needless), None, "a way out");
     for unwanted in ["<grant>create_unmediated", "<grant>sys_admin"] {
         check!(!policy.contains(unwanted), "{unwanted} in:\n{policy}");
