@@ -69,7 +69,14 @@ case $1 in
     for name in shop blog guest; do
       echo "{apiVersion: v1, kind: Namespace, metadata: {name: $name}}" | post /api/v1/namespaces
     done
+    echo '{apiVersion: v1, kind: Secret, metadata: {name: web}, stringData: {password: tulip}}' | post /api/v1/namespaces/shop/secrets
+    echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: web}, data: {colour: green}}' | post /api/v1/namespaces/shop/configmaps
+    volumes=', {name: secret, secret: {secretName: web, defaultMode: 256}}, {name: config, configMap: {name: web}},
+      {name: scratch, emptyDir: {}}, {name: node, hostPath: {path: /etc/kubernetes}}'
+    mounts=', {name: secret, mountPath: /secret}, {name: config, mountPath: /config}, {name: config, mountPath: /etc/colour, subPath: colour},
+      {name: scratch, mountPath: /scratch}, {name: node, mountPath: /node, readOnly: true}'
     tenant shop web munster 'labels: {app: web},' '' ''
+    volumes='' mounts=''
     tenant shop db-near munster 'labels: {app: db},' '' '' "$servers"
     tenant shop db-far colby 'labels: {app: db},' '' '' "$servers"
     # It has all that shop's has, and claims shop's namespace wherever it can.
