@@ -1,4 +1,4 @@
-"""Compares what root in a strict zone can read, write and run with `dsictl policy exposure`, and with the user nobody.
+"""Compares what root in a strict zone can read, write and run with `dsictl policy exposure` and `can`, and with the user nobody.
 
 usage: try-files.py SCID EXPOSURE.json
 """
@@ -64,6 +64,18 @@ def in_child(prefix: list[str], job: str, paths: list[str]) -> dict[str, bool]:
     return results
 
 
+def can(zone: str, permission: str, path: str) -> bool:
+    answer = subprocess.run(["dsictl", "policy", "can", zone, permission, path], stdout=subprocess.DEVNULL, check=False)
+    if answer.returncode > 1:
+        answer.check_returncode()
+    return answer.returncode == 0
+
+
+def sample(results: dict[str, bool]) -> list[str]:
+    """One path for each result in each top directory, because `can` answers only one question at a time."""
+    return list({(path.split("/")[1], result): path for path, result in sorted(results.items()) if path.count("/") > 1}.values())
+
+
 def compare(zone: str, exposure: dict[str, Any]) -> list[str]:
     places = {place["path"]: place for place in exposure["places"]}
 
@@ -82,6 +94,8 @@ def compare(zone: str, exposure: dict[str, Any]) -> list[str]:
     written = [path for path in paths if listed(path, "write") and Path(path).exists() and stat.S_ISDIR(os.lstat(path).st_mode)]
     dropped = in_child(in_zone, "drop", [*written, "/tmp", "/var/tmp", "/dev/shm"])
     wrong += [f"execute in {path}: {result}" for path, result in dropped.items() if result != listed(path, "execute")]
+    wrong += [f"can read {path}" for path in sample(by_zone) if can(zone, "read", path) != by_zone[path]]
+    wrong += [f"can execute in {path}" for path, result in dropped.items() if can(zone, "execute", f"{path}/dropped") != result]
     if not written or by_zone["/etc/app.env"] or not by_zone["/etc/passwd"]:
         wrong.append("the zone is not strict, or has no path to write")
     print(f"{sum(by_zone.values())} of {len(by_zone)} files read, {sum(dropped.values())} of {len(dropped)} dropped programs run")
