@@ -340,11 +340,9 @@ fn activate(
         transit::prepare_encryption().map_err(|_| Refusal::NoMemory)?;
     }
     let stays = !meta.unload() && !params::unload();
-    if stays && stay.is_none() {
-        // Take a module reference to prevent unloading. This yields `None` if the module is already
-        // being unloaded, which cannot be stopped.
-        *stay = Stay::new();
-    }
+    // Take a module reference to prevent unloading. This yields `None` if the module is already
+    // being unloaded, which cannot be stopped. A failure below drops the reference again.
+    let reference = stays.then(Stay::new).flatten();
     // INVARIANT: `meta` is the result of validating `image`, and `image` is never changed
     // afterwards.
     let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
@@ -364,9 +362,7 @@ fn activate(
     transit::set_encrypting(meta.encrypts());
     KERNEL_AS_DEFAULT.store(meta.kernel_as_default(), Ordering::Relaxed);
     super::changed();
-    if !stays {
-        *stay = None;
-    }
+    *stay = reference;
     pr_notice!(
         "policy {} is active, {}, {} rules, epoch {}\n",
         meta.version(),
