@@ -72,7 +72,8 @@ fn index(record: &Record<'_>) -> Option<usize> {
 /// Counts a record of a trial run of the predecessor's [`export_objects`].
 pub(crate) fn count(record: &Record<'_>) {
     if let Some(count) = index(record).and_then(|index| CENSUS.get(index)) {
-        count.fetch_add(1, Ordering::Relaxed);
+        let second = objects::for_overlay_file(record);
+        count.fetch_add(1 + u64::from(second.is_some()), Ordering::Relaxed);
     }
 }
 
@@ -87,6 +88,9 @@ pub(crate) fn reserve() -> Result {
 
 /// Takes a record of the predecessor.
 pub(crate) fn import(record: &Record<'_>) -> Result {
+    if let Some(words) = &objects::for_overlay_file(record) {
+        objects::TABLE.import(&Record { words, ..*record })?;
+    }
     match record.kind {
         kind::IDENTITY..=kind::NETWORKS => {
             nodes::handover::import(record).map_err(|it| it.errno())?

@@ -210,9 +210,9 @@ const struct dentry *dsm_file_system_root(const struct dentry *dentry)
 static u64 id_of(const struct inode *inode)
 {
 	const struct super_block *sb = inode->i_sb;
-	u32 generation = sb->s_magic == OVERLAYFS_SUPER_MAGIC ? !S_ISDIR(inode->i_mode) : inode->i_generation;
+	u64 id = inode->i_ino ^ ((u64)sb->s_dev << 32 | inode->i_generation) * GOLDEN_RATIO_64;
 
-	return inode->i_ino ^ ((u64)sb->s_dev << 32 | generation) * GOLDEN_RATIO_64;
+	return sb->s_magic == OVERLAYFS_SUPER_MAGIC && !S_ISDIR(inode->i_mode) ? id ^ DSM_OVERLAY_FILE : id;
 }
 
 /* Whether this machine's administrators have mounted its file system, and a look-up there cannot hang. */

@@ -35,6 +35,9 @@ struct dsm_position {
 /* Is added to the device of a position on NFS, whose words begin with the server's name and the path on it. */
 #define DSM_NFS_DEVICE 0xFFF00000U
 
+/* The bits in which the id of an overlay's directory differs from that of another file with the same number. */
+#define DSM_OVERLAY_FILE 0x6A09E667F3BCC909ULL
+
 struct dsm_inode {
 	u64 id;			/* the same while the file exists, also after the kernel has dropped it from its cache */
 	u64 magic;

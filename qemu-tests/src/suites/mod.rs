@@ -165,6 +165,7 @@ pub const LONG: &[Suite] = &[
     join_burst::SUITE,
     kubernetes::SUITE,
     large_map::SUITE,
+    files::handover::SUITE,
     files::posix::SUITE,
     fleet::SUITE,
     programs::SUITE,

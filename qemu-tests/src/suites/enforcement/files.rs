@@ -2,6 +2,7 @@
 //! runs pjdfstest in a zone.
 
 mod backup;
+pub mod handover;
 mod lapses;
 mod machine;
 mod names;
@@ -86,11 +87,16 @@ const ZONES: &str = r#"
 
 /// Loads the module, and has it trust a new signer.
 fn start(cluster: &mut Cluster) -> TestResult {
+    load(cluster.node("munster")?, &["log_lines=100000"])?;
+    trust(cluster)
+}
+
+/// Has the loaded module trust a new signer.
+fn trust(cluster: &mut Cluster) -> TestResult {
     let (signer, node) = (
         Signer::new(cluster.dir(), "policy")?,
         cluster.node("munster")?,
     );
-    load(node, &["log_lines=100000"])?;
     enrol(cluster, &["munster"], 1)?;
     tell(node, &[anchor_request(&signer)?])?.ok()?;
     cluster.kept = Some(Box::new(signer));
