@@ -72,6 +72,9 @@ check-semver: setup ## compare the interface of the library crates (or CRATES) w
 check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
 	@scripts/check-kernels
 
+check-custom-kernel: setup ## build a small kernel from the source tree SOURCE and the configuration CONFIG, and run the QEMU suites on it (FILTER)
+	@kernel=$$(scripts/custom-kernel "$$SOURCE" "$$CONFIG") && KERNEL=$$kernel scripts/check qemu
+
 check-arm64: setup ## run the module's suites on arm64, some also with 32-bit programs, and the tutorial in a mixed cluster
 	@scripts/check-arm64
 
