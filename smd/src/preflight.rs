@@ -18,7 +18,7 @@ use self::host::Host;
 use self::module::Module;
 pub use self::report::{Finding, Report, Severity};
 
-/// The first kernel whose LSM hooks are static calls.
+/// The first mainline kernel whose LSM hooks are static calls.
 const OLDEST_KERNEL: (u32, u32) = (6, 12);
 
 /// Checks the machine whose root directory is `root`.
@@ -71,7 +71,17 @@ fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {
         return false;
     }
     let (major, minor) = OLDEST_KERNEL;
-    let fix = format!("boot Linux {major}.{minor} or later");
+    let fix = format!("boot Linux {major}.{minor} or later, or Enterprise Linux 9.6 or later");
+    match has_static_calls(host) {
+        Some(true) => return true,
+        Some(false) => {
+            let message = format!("Linux {release} is too old: its LSM hooks are not static calls");
+            report.obstacle("kernel-version", message, fix);
+            return false;
+        }
+        // Only the version is left to judge by.
+        None => {}
+    }
     let mut numbers = release.split(|it: char| !it.is_ascii_digit());
     let mut number = || numbers.next()?.parse::<u32>().ok();
     match number().zip(number()) {
@@ -87,4 +97,12 @@ fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {
         ),
     }
     true
+}
+
+/// Whether the kernel's LSM hooks are static calls, which vendors have also added to older kernels. `None` if the kernel
+/// shows no symbols of data.
+fn has_static_calls(host: &Host<'_>) -> Option<bool> {
+    let symbols = host.read("proc/kallsyms").ok()?;
+    let has = |name| symbols.split_ascii_whitespace().any(|it| it == name);
+    has("init_task").then(|| has("static_calls_table"))
 }

@@ -159,6 +159,21 @@ fn kernel_before_6_12_is_an_obstacle() {
 }
 
 #[test]
+fn static_calls_count_and_not_the_version() {
+    let machine = Machine::new();
+    let symbols = |table| format!("0 T _text\n0 D init_task\n0 D {table}\n0 t probe\t[tun]\n");
+    machine
+        .write("proc/kallsyms", symbols("security_hook_heads"))
+        .finds(&["Obstacle kernel-version"], "not static calls");
+    machine
+        .write("proc/kallsyms", symbols("static_calls_table"))
+        .write("proc/sys/kernel/osrelease", "5.14.0-570.el9_6.x86_64");
+    let report = preflight::check(machine.0.path());
+    let mut codes = report.findings.iter().map(|it| it.code);
+    assert!(codes.all(|it| it != "kernel-version"), "{report}");
+}
+
+#[test]
 fn required_options_are_obstacles_and_a_loaded_module_settles_those_for_loading() {
     for option in TO_LOAD.split(' ') {
         let machine = Machine::new();
