@@ -20,7 +20,7 @@ quiet_cmd_dsm_probe = PROBE   $@
       cmd_dsm_probe = for name in $$(sed -n 's/^.ifdef PROBE_//p' $<); do \
 	if $(CC) $(NOSTDINC_FLAGS) $(LINUXINCLUDE) $(KBUILD_CPPFLAGS) $(KBUILD_CFLAGS) $(KBUILD_CFLAGS_MODULE) \
 		-include $(srctree)/include/linux/compiler_types.h -DKBUILD_MODNAME='"dsm"' -DPROBE_$$name -fsyntax-only $< 2>/dev/null; \
-	then echo "$(pound)define DSM_HAVE_$$name"; fi; done >$@
+	then echo "$(pound)define DSM_HAVE_$$name 1"; fi; done >$@
 
 $(obj)/$(dsm-shim)/probed.h: $(src)/$(dsm-shim)/probes.c $(objtree)/include/generated/utsrelease.h FORCE
 	$(call if_changed,dsm_probe)

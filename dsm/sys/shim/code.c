@@ -50,9 +50,16 @@ int dsm_script_get(const struct linux_binprm *bprm, struct dsm_path *found)
 	struct path path;
 	const int error = kern_path(bprm->filename, LOOKUP_FOLLOW, &path);
 
-	if (!error)
-		*found = (struct dsm_path){ path.mnt, path.dentry };
-	return error;
+	if (error)
+		return error;
+	/* An overlay may have to look for the file's layer, and dsm_is_read_only() must not sleep. */
+	if (path.dentry->d_sb->s_magic == OVERLAYFS_SUPER_MAGIC && d_is_reg(path.dentry) &&
+	    d_real(path.dentry, D_REAL_METADATA) == path.dentry) {
+		path_put(&path);
+		return -EIO;
+	}
+	*found = (struct dsm_path){ path.mnt, path.dentry };
+	return 0;
 }
 
 /*

@@ -19,7 +19,6 @@
 #include <linux/sched/task.h>
 #include <linux/seqlock.h>
 #include <linux/termios.h>
-#include <linux/unaligned.h>
 
 #include <asm/unistd.h>
 #include <asm/word-at-a-time.h>
@@ -232,7 +231,7 @@ bool dsm_inode(const struct dentry *dentry, struct dsm_inode *out)
 	*out = (struct dsm_inode){
 		.id = id_of(inode),
 		.magic = sb->s_magic,
-		.changed = (u64)inode_get_ctime_sec(inode) << 32 | inode_get_ctime_nsec(inode),
+		.changed = (u64)inode_get_ctime(inode).tv_sec << 32 | inode_get_ctime(inode).tv_nsec,
 		.device = sb->s_dev,
 		.major = S_ISCHR(inode->i_mode) ? imajor(inode) : 0,
 		.minor = iminor(inode),
@@ -294,7 +293,7 @@ u64 dsm_call_signature(void)
 
 const struct dentry *dsm_file_dentry(const struct file *file)
 {
-	return file->f_path.dentry;
+	return DSM_OPENED(file);
 }
 
 /* The credentials that the running task acts with, if they are not its own. */

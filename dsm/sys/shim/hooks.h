@@ -68,12 +68,12 @@ struct vm_area_struct;
 	H(inode_follow_link)					\
 	H(inode_set_acl)					\
 	H(inode_remove_acl)					\
-	DSM_NEWER_HOOKS(H)					\
+	DSM_FILE_SETATTR_HOOK(H)				\
 	H(inode_setattr)					\
 	H(inode_rename)						\
 	H(inode_setxattr)					\
 	H(inode_removexattr)					\
-	H(inode_xattr_skipcap)					\
+	DSM_XATTR_SKIPCAP_HOOK(H)				\
 	H(file_free_security)					\
 	H(file_set_fowner)					\
 	H(file_send_sigiotask)					\

@@ -8,7 +8,6 @@
 #include <linux/sched.h>
 #include <linux/tcp.h>
 #include <linux/udp.h>
-#include <linux/unaligned.h>
 #include <net/ipv6.h>
 #include <net/sock.h>
 

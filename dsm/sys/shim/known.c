@@ -4,6 +4,7 @@
  * before, in all that the verdict depends on: then one question to Rust is enough, whose arguments are
  * read here and fit into registers. Any other is asked in full.
  */
+#include <linux/compat.h>
 #include <linux/in.h>
 #include <linux/ip.h>
 #include <linux/net.h>
@@ -25,6 +26,7 @@
 #include "commands.h"
 #include "count.h"
 #include "inet.h"
+#include "probes.h"
 #include "shim.h"
 
 /* Keeps the state of sockets and tasks from being freed. On the rt flavour, allocating a flow needs preemption. */
@@ -181,7 +183,21 @@ int dsm_hook_socket_recvmsg(struct socket *sock, struct msghdr *msg, int size, i
 	return receives(sock) ? 0 : dsm_on_recvmsg(sock, false);
 }
 
-/* Splice and its like read a socket without the hook above. */
+/*
+ * On kernels with sendpage, splice and its like also write to a socket without its hook. They cork a datagram, whose size is
+ * not known yet. Every call counts as one of them, except the two usual ones that are known to reach the hook.
+ */
+static noinline int splices_to(struct socket *sock)
+{
+	struct msghdr msg = { .msg_flags = MSG_MORE };
+	const u32 call = dsm_system_call();
+
+	if (!sock || (!in_compat_syscall() && (call == __NR_write || call == __NR_writev)))
+		return 0;
+	return dsm_hook_socket_sendmsg(sock, &msg, 0);
+}
+
+/* Splice and its like read a socket without socket_recvmsg. */
 int dsm_hook_file_permission(struct file *file, int mask)
 {
 	const umode_t mode = file_inode(file)->i_mode;
@@ -190,6 +206,8 @@ int dsm_hook_file_permission(struct file *file, int mask)
 	/* A device's file that the driver makes itself has no type (anon_inode_getfile). */
 	if ((S_ISCHR(mode) || !(mode & S_IFMT)) && unlikely(dsm_is_past_sockets(file)))
 		return dsm_on_device(file);
+	if (__is_defined(DSM_HAVE_SENDPAGE) && mask & MAY_WRITE && S_ISSOCK(mode))
+		return splices_to(sock_from_file(file));
 	if (!(mask & MAY_READ) || !S_ISSOCK(mode))
 		return 0;
 	sock = sock_from_file(file);

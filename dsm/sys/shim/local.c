@@ -66,7 +66,7 @@ struct sock *dsm_unix_peer(const struct sock *csk)
 	if (sk->sk_family != AF_UNIX || sk->sk_type == SOCK_DGRAM)
 		return NULL;
 	unix_state_lock(sk);
-	peer = unix_peer(sk);
+	peer = unix_sk(sk)->peer;
 	if (peer)
 		sock_hold(peer);
 	unix_state_unlock(sk);

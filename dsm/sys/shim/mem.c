@@ -18,6 +18,7 @@
 
 #include "count.h"
 #include "gate.h"
+#include "probes.h"
 #include "shim.h"
 
 /* By how many entries a processor's part of a size may differ from zero. */
@@ -39,12 +40,16 @@ static DEFINE_PER_CPU(u64, last_id);
 
 static struct kmem_cache *create_cache(const char *kind, unsigned int size)
 {
-	/* Its free list takes the place of an entry's rcu_head. */
-	struct kmem_cache_args args = { .use_freeptr_offset = true };
+	const slab_flags_t flags = SLAB_TYPESAFE_BY_RCU | SLAB_HWCACHE_ALIGN;
 	char name[MODULE_NAME_LEN + 8];
 
 	snprintf(name, sizeof(name), "%s_%s", THIS_MODULE->name, kind);
-	return kmem_cache_create(name, size, &args, SLAB_TYPESAFE_BY_RCU | SLAB_HWCACHE_ALIGN);
+#ifdef DSM_HAVE_FREE_POINTER_OFFSET
+	/* Its free list takes the place of an entry's rcu_head. */
+	return kmem_cache_create(name, size, &(struct kmem_cache_args){ .use_freeptr_offset = true }, flags);
+#else
+	return kmem_cache_create(name, size, 0, flags, NULL);
+#endif
 }
 
 int dsm_mem_init(void)

@@ -29,3 +29,48 @@ static_assert(sizeof_field(union security_list_options, inode_file_setattr));
 #include <linux/fs.h>
 typeof(inode_state_read_once(NULL)) probe;
 #endif
+
+#ifdef PROBE_XATTR_SKIPCAP
+#include <linux/lsm_hooks.h>
+static_assert(sizeof_field(union security_list_options, inode_xattr_skipcap));
+#endif
+
+#ifdef PROBE_FILE_USER_PATH
+#include <linux/fs.h>
+typeof(&file_user_path) probe;
+#endif
+
+#ifdef PROBE_D_REAL_TYPE
+#include <linux/dcache.h>
+int probe = D_REAL_METADATA;
+#endif
+
+#ifdef PROBE_FILE_OF_OWNER
+#include <linux/fs.h>
+static_assert(sizeof_field(struct fown_struct, file));
+#endif
+
+#ifdef PROBE_FREE_POINTER_OFFSET
+#include <linux/slab.h>
+static_assert(sizeof_field(struct kmem_cache_args, use_freeptr_offset));
+#endif
+
+#ifdef PROBE_SKB_DST_DEV
+#include <net/dst.h>
+typeof(&skb_dst_dev) probe;
+#endif
+
+#ifdef PROBE_COOKIE_ARGUMENT
+#include <net/tcp.h>
+typeof(__cookie_v4_check(NULL, NULL, 0)) probe;
+#endif
+
+#ifdef PROBE_DEFRAG_HOOK
+#include <linux/netfilter.h>
+typeof(nf_defrag_v6_hook) probe;
+#endif
+
+#ifdef PROBE_SENDPAGE
+#include <linux/net.h>
+static_assert(sizeof_field(struct proto_ops, sendpage));
+#endif

@@ -5,6 +5,8 @@
  */
 #define pr_fmt(format) "dsm: " format
 
+#include "older.h"
+
 /* The files below use static functions of these two. */
 #include "deputies.c"
 #include "marks.c"

@@ -76,6 +76,25 @@ static int older_perf_event_open(struct perf_event_attr *attr, int type)
 }
 #define dsm_hook_perf_event_open ADAPTED(perf_event_open, dsm_hook_perf_event_open)
 
+static int older_bprm_creds_from_file(struct linux_binprm *bprm, struct file *file)
+{
+	return dsm_hook_bprm_creds_from_file(bprm, file);
+}
+#define dsm_hook_bprm_creds_from_file ADAPTED(bprm_creds_from_file, dsm_hook_bprm_creds_from_file)
+
+static void older_bprm_committed_creds(struct linux_binprm *bprm)
+{
+	dsm_hook_bprm_committed_creds(bprm);
+}
+#define dsm_hook_bprm_committed_creds ADAPTED(bprm_committed_creds, dsm_hook_bprm_committed_creds)
+
+/* The hook does not use the mount's id mapping. */
+static int older_inode_setattr(struct dentry *dentry, struct iattr *attr)
+{
+	return dsm_hook_inode_setattr(NULL, dentry, attr);
+}
+#define dsm_hook_inode_setattr ADAPTED(inode_setattr, dsm_hook_inode_setattr)
+
 #define DSM_SLOT(NAME)							\
 	{								\
 		.name = #NAME,						\

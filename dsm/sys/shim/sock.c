@@ -74,7 +74,7 @@ void dsm_sock_arguments(const struct sock *sk, int *arguments)
 /* Whether the errors that a socket of IP's keeps may be such as quote what somebody else wrote. */
 bool dsm_sock_quotes(const struct sock *sk)
 {
-	return inet_test_bit(RECVERR, sk) || inet_test_bit(RECVERR6, sk);
+	return inet_test_bit(RECVERR, sk) || inet6_test_bit(RECVERR6, sk);
 }
 
 /*
@@ -162,10 +162,10 @@ static bool is_strict(const struct sock *sk, const struct msghdr *msg)
 {
 	struct cmsghdr *cmsg;
 
-	if (READ_ONCE(inet_sk(sk)->pmtudisc) >= IP_PMTUDISC_DO || READ_ONCE(udp_sk(sk)->gso_size))
+	if (data_race(inet_sk(sk)->pmtudisc >= IP_PMTUDISC_DO) || READ_ONCE(udp_sk(sk)->gso_size))
 		return true;
 	if (sk->sk_family == AF_INET6 &&
-	    (READ_ONCE(inet6_sk(sk)->pmtudisc) >= IPV6_PMTUDISC_DO || inet6_test_bit(DONTFRAG, sk)))
+	    (data_race(inet6_sk(sk)->pmtudisc >= IPV6_PMTUDISC_DO) || inet6_test_bit(DONTFRAG, sk)))
 		return true;
 	if (likely(!msg->msg_controllen) || msg->msg_control_is_user)
 		return false;

@@ -36,7 +36,7 @@ void dsm_request_starts(const struct request_sock *req, u32 *theirs, u32 *ours)
 static struct sock *known(const struct sock *sk, const struct sk_buff *skb)
 {
 	const struct tcphdr *th = tcp_hdr(skb);
-	const struct net *net = sock_net(sk);
+	struct net *net = sock_net(sk);
 
 	if (skb->protocol == htons(ETH_P_IP)) {
 		const struct iphdr *iph = ip_hdr(skb);
@@ -74,8 +74,8 @@ static bool has_cookie(const struct sk_buff *skb)
 	if (!IS_ENABLED(CONFIG_SYN_COOKIES))
 		return false;
 	if (skb->protocol == htons(ETH_P_IP))
-		return __cookie_v4_check(ip_hdr(skb), tcp_hdr(skb));
-	return IS_ENABLED(CONFIG_IPV6) && __cookie_v6_check(ipv6_hdr(skb), tcp_hdr(skb));
+		return __cookie_v4_check(ip_hdr(skb), DSM_COOKIE(skb));
+	return IS_ENABLED(CONFIG_IPV6) && __cookie_v6_check(ipv6_hdr(skb), DSM_COOKIE(skb));
 }
 
 /*

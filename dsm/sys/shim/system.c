@@ -239,7 +239,7 @@ void dsm_opened_file(const struct file *file, struct dsm_file *out)
 	const struct inode *inode = file_inode(file);
 
 	*out = (struct dsm_file){
-		.dentry = file->f_path.dentry,
+		.dentry = DSM_OPENED(file),
 		.major = imajor(inode),
 		.minor = iminor(inode),
 		.is_block_device = S_ISBLK(inode->i_mode),

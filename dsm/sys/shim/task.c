@@ -32,6 +32,7 @@
 #include <asm/syscall.h>
 
 #include "inet.h"
+#include "probes.h"
 #include "shim.h"
 #include "syscalls.h"
 
@@ -361,7 +362,11 @@ bool dsm_is_init(void)
 /* The file whose owner it is. */
 const struct file *dsm_owned_file(const struct fown_struct *fown)
 {
+#ifdef DSM_HAVE_FILE_OF_OWNER
 	return fown->file;
+#else
+	return container_of(fown, struct file, f_owner);
+#endif
 }
 
 /* Whether it is one of the kernel's own. */

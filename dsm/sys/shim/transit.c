@@ -19,6 +19,7 @@
 
 #include "gate.h"
 #include "inet.h"
+#include "probes.h"
 #include "shim.h"
 
 /* In dsm/sys/transit.rs. */
@@ -272,7 +273,7 @@ static int follow_modules(void)
 	ipvs = READ_ONCE(init_net.ipvs);
 #endif
 	nat = ipvs || rcu_access_pointer(nf_nat_hook);
-	if (rcu_access_pointer(nf_defrag_v6_hook))
+	if (DSM_MAY_REASSEMBLE)
 		ret = enable(&defrag_hooks);
 	if (!ret && nat)
 		ret = enable(&late_hooks);
