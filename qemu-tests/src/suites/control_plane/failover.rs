@@ -575,13 +575,15 @@ impl Life {
         })?;
         let policies = history["policies"].as_array().into_iter().flatten();
         let stored: BTreeMap<&str, u64> = policies
+            .clone()
             .filter_map(|policy| Some((policy["comment"].as_str()?, policy["version"].as_u64()?)))
             .collect();
         for (name, version) in &kept.acknowledged {
             let stored = stored.get(name.as_str());
             check_eq!(stored, Some(version), "version of {name}");
         }
-        let newest = stored.values().copied().max().unwrap_or_default();
+        let versions = policies.filter_map(|policy| policy["version"].as_u64());
+        let newest = versions.max().unwrap_or_default();
         // A manager tells of a policy when it is on its disk.
         until(&format!("all managers to tell of policy {newest}"), || {
             let list = ask(at, &["node", "list"])?;
@@ -818,8 +820,9 @@ fn apply_short_form(node: &Node, attributes: &str) -> Result<Output, Failure> {
     Ok(node.sh(&apply)?)
 }
 
-/// A policy with file rules needs modules that read image format 10, as those of 1.0.0 do.
+/// A policy with file rules needs modules that read image format 10, as those of 1.0.0 do. A strict zone needs newer ones.
 fn short_form_refused(cluster: &mut Cluster) -> TestResult {
+    const REFUSED: &str = "these nodes cannot enforce it: munster, colby;";
     let life = led_by_limerick(cluster)?;
     let node = cluster.node(life.at)?;
     let listed = ask(node, &["node", "list"])?;
@@ -830,10 +833,11 @@ fn short_form_refused(cluster: &mut Cluster) -> TestResult {
         let restore = format!("dsictl policy apply --timeout 170s {POLICY}");
         node.sh(&restore)?.ok()?;
     } else {
-        applied
-            .exits_with(1)?
-            .says("these nodes cannot enforce it: munster, colby;")?;
+        applied.exits_with(1)?.says(REFUSED)?;
     }
+    apply_short_form(node, r#"files="strict""#)?
+        .exits_with(1)?
+        .says(REFUSED)?;
     life.lost_nothing(cluster)
 }
 
