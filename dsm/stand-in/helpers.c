@@ -3,7 +3,6 @@
  * What the stand-in needs of the kernel's macros, inline functions and structures. The Rust object is built once for all
  * kernels, so this file also checks what that object assumes about this one.
  */
-#include <linux/bug.h>
 #include <linux/module.h>
 #include <linux/mutex.h>
 #include <linux/printk.h>
@@ -35,7 +34,6 @@ void stand_in_mutex_init(struct stand_in_mutex *lock, const char *name);
 void stand_in_mutex_lock(struct stand_in_mutex *lock);
 void stand_in_mutex_unlock(struct stand_in_mutex *lock);
 void stand_in_print(int level, const char *text, size_t len);
-void __noreturn rust_helper_BUG(void);
 
 /* Defined by the macro module!. */
 int stand_in_load(void);
@@ -75,11 +73,6 @@ void stand_in_mutex_unlock(struct stand_in_mutex *lock)
 void stand_in_print(int level, const char *text, size_t len)
 {
 	printk(KERN_SOH "%c%.*s\n", '0' + level, (int)len, text);
-}
-
-void __noreturn rust_helper_BUG(void)
-{
-	BUG();
 }
 
 static int __init stand_in_init(void)

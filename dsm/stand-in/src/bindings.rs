@@ -40,7 +40,4 @@ extern "C" {
     pub(crate) fn stand_in_mutex_lock(mutex: *mut stand_in_mutex);
     pub(crate) fn stand_in_mutex_unlock(mutex: *mut stand_in_mutex);
     pub(crate) fn stand_in_print(level: c_int, text: *const u8, len: usize);
-    /// objtool knows by this name that it does not return.
-    #[cfg(MODULE)]
-    pub(crate) fn rust_helper_BUG() -> !;
 }

@@ -8,6 +8,7 @@
 //! One build must run on every supported kernel. So nothing here depends on a kernel's configuration, its inline functions or
 //! the layout of its structures. All of that stays in `helpers.c`, which is compiled for each kernel.
 #![no_std]
+#![cfg_attr(MODULE, feature(core_intrinsics), allow(internal_features))]
 
 pub mod alloc;
 pub mod bindings;
@@ -45,6 +46,6 @@ pub mod prelude {
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     print::print(print::Level::Emergency, format_args!("dsm: {info}\n"));
-    // SAFETY: it may be called in any context.
-    unsafe { bindings::rust_helper_BUG() }
+    // The trap is an oops, like BUG(). A call to that would not do, because an older objtool takes it for one that returns.
+    core::intrinsics::abort()
 }

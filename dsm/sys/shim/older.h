@@ -8,6 +8,7 @@
 #include <linux/magic.h>
 #include <linux/namei.h>
 #include <linux/sched.h>
+#include <linux/siphash.h>
 #include <net/dst.h>
 #include <net/ipv6.h>
 #include <net/udp.h>
@@ -62,6 +63,15 @@ static inline struct file *dsm_get_file_rcu(struct file __rcu **place)
 
 #ifndef DSM_HAVE_SKB_DST_DEV
 #define skb_dst_dev(skb) READ_ONCE(skb_dst(skb)->dev)
+#endif
+
+/* Rust calls it, with whole words. */
+#ifndef DSM_HAVE_UNALIGNED_SIPHASH
+u64 __siphash_unaligned(const void *data, size_t len, const siphash_key_t *key);
+u64 __siphash_unaligned(const void *data, size_t len, const siphash_key_t *key)
+{
+	return siphash(data, len, key);
+}
 #endif
 
 /* The flags of sockets are fields of their own. */

@@ -74,3 +74,8 @@ typeof(nf_defrag_v6_hook) probe;
 #include <linux/net.h>
 static_assert(sizeof_field(struct proto_ops, sendpage));
 #endif
+
+#ifdef PROBE_UNALIGNED_SIPHASH
+#include <linux/siphash.h>
+typeof(&__siphash_unaligned) probe;
+#endif
