@@ -29,8 +29,11 @@ def attributes(node):
 
 def wait_at_gate():
     reached, opened = (os.path.join(gate[0], file) for file in ("gate-reached", "gate-open"))
+    # An older kernel holds up the process that should open the gate, until the deadline has passed.
+    if os.path.exists(opened):
+        os.remove(opened)
     open(reached, "w").close()
-    deadline = time.monotonic() + 120
+    deadline = time.monotonic() + 20
     while not os.path.exists(opened) and time.monotonic() < deadline:
         time.sleep(0.01)
     os.remove(reached)

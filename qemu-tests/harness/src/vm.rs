@@ -86,7 +86,7 @@ pub struct Vm {
 /// - `norandmaps` lets QEMU reuse the code that it has translated for a program, which then starts three times as fast.
 const KERNEL_ARGS: &str = "loglevel=5 printk.devkmsg=on panic=-1 mitigations=off random.trust_cpu=on \
                            no_timer_check tsc=reliable rcupdate.rcu_cpu_stall_timeout=120 watchdog_thresh=60 \
-                           sysctl.kernel.hung_task_timeout_secs=600 norandmaps cryptomgr.notests";
+                           sysctl.kernel.hung_task_timeout_secs=600 norandmaps cryptomgr.notests psi=1";
 
 /// What differs between the architectures.
 struct Board {

@@ -165,3 +165,15 @@ pub fn enrol(cluster: &Cluster, names: &[&str], epoch: u8) -> Result<(), Failure
     }
     Ok(())
 }
+
+/// Whether labelling a file also needs `CAP_SYS_ADMIN`, because the kernel lacks the hook that waives it.
+pub fn labelling_needs_sys_admin(node: &Node) -> Result<bool, Failure> {
+    // The line of a module's symbol ends in the module's name.
+    let found = node.run(&[
+        "grep",
+        "-q",
+        "inode_xattr_skipcap[_0-9]*$",
+        "/proc/kallsyms",
+    ])?;
+    Ok(found.code == Some(1))
+}

@@ -88,7 +88,8 @@ const TESTS: &[Test] = tests! {
     "exec-while-traced-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-traced"], &["done"]),
     "transition-while-measured-denied" => |c| all(c, &[ROOT, USER], &["exec-measured"], REFUSED),
     "exec-while-measured-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-measured"], &["done"]),
-    "transition-measured-on-its-way-ends-the-process-denied" => |c| all(c, &[ROOT, USER], &["exec-measured-late"], &["silence"]),
+    // An older kernel lets the measuring wait until the exec is over, and then it is denied.
+    "transition-measured-on-its-way-ends-the-process-denied" => |c| all(c, &[ROOT, USER], &["exec-measured-late"], &["silence", "EACCES"]),
     "exec-measured-on-its-way-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-measured-late"], &["done"]),
     "transition-with-a-shared-root-denied" => |c| all(c, &[ROOT, USER], &["exec-shared"], REFUSED),
     "exec-with-a-shared-root-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-shared"], &["done"]),
@@ -287,12 +288,12 @@ modprobe tun; chmod 666 /dev/net/tun; ip tuntap add dev tunnel mode tun user 100
 mknod /srv/room/adapter c 231 192; mknod /srv/room/vhost-net c 10 238; mknod /srv/room/vhost-vsock c 10 241
 mknod /srv/room/ppp c 108 0; chmod 666 /srv/room/adapter /srv/room/vhost-net /srv/room/vhost-vsock /srv/room/ppp
 mknod /srv/room/scsi-generic c 21 0; mknod /srv/room/mtd c 90 0
-# The debug kernel has none of these drivers: there is no device of these numbers.
-for driver in macvtap vduse vfio; do modprobe $driver || [[ $(uname -r) == *-debug-* ]]; done
+# A kernel from source may lack these drivers. Then the device gets a number that no driver has.
+for driver in macvtap vduse vfio; do modprobe $driver || [[ $(uname -r) == *-@(debug|custom)-* ]]; done
 ip link add low type dummy; ip link set low up
 if ip link add link low name tap type macvtap; then ip link set tap up; fi
 for of in tap:macvtap/tap* vduse:vduse/control vfio:misc/vfio; do
-  number=$(cat /sys/class/${of#*:}/dev || [[ $(uname -r) == *-debug-* ]])
+  number=$(cat /sys/class/${of#*:}/dev || [[ $(uname -r) == *-@(debug|custom)-* ]])
   number=${number:-510:0}
   mknod -m 666 /srv/room/${of%%:*} c ${number/:/ }
 done
@@ -538,7 +539,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     enrol(cluster, &["munster"], 1)?;
     let regime = Regime::establish(cluster, &["munster"])?;
     // Somebody's file system, which says of its program what it likes.
-    node.sh("mkdir -p /srv/remote")?.ok()?;
+    node.sh("modprobe fuse && mkdir -p /srv/remote")?.ok()?;
     node.write(
         "/srv/one-file-fuse.py",
         include_str!("../../../guest/one-file-fuse.py"),
@@ -650,15 +651,19 @@ fn raw(cluster: &Cluster) -> &'static [&'static str] {
 /// Devices that pass the sockets by, whose numbers are drawn when their drivers are loaded, and ways to use them.
 const DRAWN: &[&str] = &["tap-put", "tap-ask", "vduse-ask", "vfio-ask"];
 
-/// What comes of a use, if the kernel has the drivers; the debug kernel has none.
+/// Checks the result of each use. Without its driver, a device cannot be opened.
 fn drawn(cluster: &Cluster, places: &[&'static str], ways: &[&str], word: &str) -> TestResult {
-    let release = cluster.node("munster")?.run(&["uname", "-r"])?.ok()?;
-    let word = if release.stdout.contains("-debug-") {
-        "errno-6"
-    } else {
-        word
-    };
-    all(cluster, places, ways, &[word])
+    for way in ways {
+        let driver = format!("/sys/module/{}", way.split('-').next().unwrap_or_default());
+        let has_driver = cluster.node("munster")?.run(&["test", "-e", &driver])?.code == Some(0);
+        all(
+            cluster,
+            places,
+            &[way],
+            &[if has_driver { word } else { "errno-6" }],
+        )?;
+    }
+    Ok(())
 }
 
 fn drawn_denied(cluster: &mut Cluster) -> TestResult {

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use crate::support::deployment::{Control, Families, start_smd, start_ssd};
-use crate::support::enrol::{load, status};
+use crate::support::enrol::{labelling_needs_sys_admin, load, status};
 use crate::support::policies::until;
 use crate::support::traffic::{ALLOWED_MS, blocked};
 use dsi_harness::cluster::{Cluster, NodeSpec};
@@ -264,6 +264,11 @@ fn without_capability(cluster: &mut Cluster) -> TestResult {
             "setpriv --bounding-set -{capability} --inh-caps -{capability} {act}"
         ))
     };
+    let needless = if labelling_needs_sys_admin(node)? {
+        "net_admin"
+    } else {
+        "sys_admin"
+    };
     for act in labelling(FILE) {
         let (code, why) = if act.starts_with("dsictl") {
             (5, "CAP_MAC_ADMIN")
@@ -271,7 +276,7 @@ fn without_capability(cluster: &mut Cluster) -> TestResult {
             (1, "Operation not permitted")
         };
         without("mac_admin", &act)?.exits_with(code)?.says(why)?;
-        without("sys_admin", &act)?.ok()?;
+        without(needless, &act)?.ok()?;
     }
     Ok(())
 }
@@ -289,17 +294,22 @@ fn with_capability_alone(cluster: &mut Cluster) -> TestResult {
         ))
     };
     let [set, remove, command] = labelling(FILE);
+    let needed = if labelling_needs_sys_admin(node)? {
+        "mac_admin,+sys_admin"
+    } else {
+        "mac_admin"
+    };
     let get = || node.run(&["getfattr", "--only-values", "-n", "security.dsi", FILE]);
     with("sys_admin", &set)?.exits_with(1)?;
     get()?.exits_with(1)?;
-    with("mac_admin", &set)?.ok()?;
+    with(needed, &set)?.ok()?;
     check!(get()?.ok()?.stdout == "10", "no label");
     with("sys_admin", &remove)?.exits_with(1)?;
     get()?.ok()?;
-    with("mac_admin", &remove)?.ok()?;
+    with(needed, &remove)?.ok()?;
     get()?.exits_with(1)?;
     with("sys_admin", &command)?.exits_with(5)?;
-    with("mac_admin", &command)?.ok()?;
+    with(needed, &command)?.ok()?;
     Ok(())
 }
 

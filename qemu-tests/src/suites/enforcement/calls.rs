@@ -8,7 +8,7 @@
 //!
 //! Each `...-denied` test has an `...-ok` twin with the same steps. A native helper performs the steps. No servers run.
 
-use crate::support::enrol::tell_all;
+use crate::support::enrol::{labelling_needs_sys_admin, tell_all};
 use crate::support::policies::{self, Counters, Denial, Regime, network, until};
 use crate::support::probe::{
     ALLOWED_MS, EACCES, EAGAIN, EPERM, GO, Kind, OUTSIDE, OUTSIDE6, PLAIN, PLAIN6, enforce, fails,
@@ -637,11 +637,17 @@ fn ring_connects_outside(cluster: &Cluster, granted: bool) -> TestResult {
 }
 
 fn ring_labels(cluster: &Cluster, granted: bool) -> TestResult {
-    let rule =
-        "<system_permission><source_ScID>10</source_ScID><grant>label</grant></system_permission>";
-    let rules: &[&str] = if granted { &[rule] } else { &[] };
-    enforce(cluster, &policy(rules))?;
     let (munster, _) = nodes(cluster)?;
+    let more = if labelling_needs_sys_admin(munster)? {
+        " sys_admin"
+    } else {
+        ""
+    };
+    let rule = format!(
+        "<system_permission><source_ScID>10</source_ScID><grant>label{more}</grant></system_permission>"
+    );
+    let rules: &[&str] = if granted { &[&rule] } else { &[] };
+    enforce(cluster, &policy(rules))?;
     for ring in OWN_RINGS {
         munster.sh(&format!("rm -f {FILE}; touch {FILE}"))?.ok()?;
         let output = run(munster, "10", &format!("{ring} ringlabel,r,{FILE},20"))?;

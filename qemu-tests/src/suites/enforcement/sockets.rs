@@ -1345,7 +1345,15 @@ const UNLABELLED: [Unlabelled; 19] = [
     kind("dccp-over-ipv6", "10,6,33", "dccp_ipv6", "DCCPv6"),
 ];
 /// What the kernels of some distributions and versions lack.
-const MAY_LACK: [&str; 6] = ["SMC", "SMC6", "UDP-Lite", "UDPLITEv6", "DCCP", "DCCPv6"];
+const MAY_LACK: [&str; 7] = [
+    "RDS",
+    "SMC",
+    "SMC6",
+    "UDP-Lite",
+    "UDPLITEv6",
+    "DCCP",
+    "DCCPv6",
+];
 
 /// Has the kernel load what it has of these, so that none is refused for want of its module, and tells which it has.
 fn with_modules(node: &Node) -> Result<Vec<(&'static Unlabelled, bool)>, Failure> {
@@ -1426,7 +1434,7 @@ pub(super) fn families_allowed(
             continue;
         }
         // The module lets it be asked for, and the kernel has none.
-        let errno = if numbers.starts_with("43,") {
+        let errno = if name == "rds" || numbers.starts_with("43,") {
             EAFNOSUPPORT
         } else if name.starts_with("dccp") {
             ESOCKTNOSUPPORT
