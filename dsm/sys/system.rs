@@ -102,24 +102,32 @@ pub(crate) unsafe fn of_file(opened: &Opened) -> Part {
 unsafe fn of_kernel_file(dentry: *const bindings::dentry) -> Part {
     // SAFETY: by the caller's promise.
     let magic = unsafe { bindings::dsm_file_system(dentry) };
-    let of_proc = |_: &Held<'_>| {
-        let mut names = [null(); bindings::DSM_TOP_NAMES as usize];
-        // SAFETY: as above. The shim fills in C strings, which live under the RCU read lock and are never renamed.
-        unsafe {
-            bindings::dsm_top_names(dentry, names.as_mut_ptr());
-            let names = names.map(|name| CStr::from_char_ptr(name.cast()).to_bytes());
-            machine::of_proc(names, || bindings::dsm_is_users_own_sysctl(dentry))
+    if magic != machine::PROC && machine::of_file_system(magic) == Part::None {
+        return Part::None;
+    }
+    let part = ptrmap::read(|_: &Held<'_>| {
+        let names = || {
+            let mut names = [null(); bindings::DSM_TOP_NAMES as usize];
+            // SAFETY: as above. The shim fills in C strings, which live under the RCU read lock. This is called only for file
+            // systems whose names never change.
+            unsafe {
+                bindings::dsm_top_names(dentry, names.as_mut_ptr());
+                names.map(|name| CStr::from_char_ptr(name.cast()).to_bytes())
+            }
+        };
+        // SAFETY: as above.
+        let is_users_own = || unsafe { bindings::dsm_is_users_own_sysctl(dentry) };
+        match magic {
+            machine::PROC => machine::of_proc(names(), is_users_own),
+            _ if machine::is_query(magic, names) => Part::None,
+            _ => machine::of_file_system(magic),
         }
-    };
+    });
     let opens_as_root = || {
         // SAFETY: as above.
         unsafe { bindings::dsm_opens_as_root(dentry, machine::is_cgroups(magic)) }
     };
-    match if magic == machine::PROC {
-        ptrmap::read(of_proc)
-    } else {
-        machine::of_file_system(magic)
-    } {
+    match part {
         Part::Machine(_) if !opens_as_root() => Part::None,
         part => part,
     }

@@ -43,6 +43,8 @@ pub const SYSFS: u64 = 0x6265_6572;
 pub const NFS: u64 = 0x6969;
 /// The magic number of overlayfs.
 pub const OVERLAY: u64 = 0x794C_7630;
+const SECURITYFS: u64 = 0x7363_6673;
+const SELINUXFS: u64 = 0xF97C_FF8C;
 const CGROUP: u64 = 0x27_E0EB;
 const CGROUP2: u64 = 0x6367_7270;
 
@@ -154,14 +156,35 @@ pub fn of_file_system(magic: u64) -> Part {
     const CONFIGFS: u64 = 0x6265_6570;
     const BINFMT_MISC: u64 = 0x4249_4E4D;
     const EFIVARFS: u64 = 0xDE5E_81E4;
-    const SECURITYFS: u64 = 0x7363_6673;
     const XENFS: u64 = 0xABBA_1974;
+    const SMACKFS: u64 = 0x4341_5D53;
+    const APPARMORFS: u64 = 0x5A3C_69F0;
     match magic {
         DEBUGFS | TRACEFS => Part::Machine(TraceKernel),
-        SYSFS | CGROUP | CGROUP2 | CONFIGFS | BINFMT_MISC | EFIVARFS | SECURITYFS | XENFS => {
+        SYSFS | CGROUP | CGROUP2 | CONFIGFS | BINFMT_MISC | EFIVARFS | XENFS => {
             Part::Machine(SysAdmin)
         }
+        SECURITYFS | SELINUXFS | SMACKFS | APPARMORFS => Part::Machine(SysAdmin),
         _ => Part::None,
+    }
+}
+
+/// Whether writing to a file only asks SELinux or AppArmor a question. `names` is called only for their file systems, where
+/// no file ever gets another name.
+pub fn is_query<'a>(magic: u64, names: impl FnOnce() -> TopNames<'a>) -> bool {
+    match magic {
+        SELINUXFS => matches!(
+            names()[0],
+            b"access"
+                | b"context"
+                | b"create"
+                | b"member"
+                | b"relabel"
+                | b"user"
+                | b"validatetrans"
+        ),
+        SECURITYFS => matches!(names(), [b"apparmor", b".access", ..]),
+        _ => false,
     }
 }
 

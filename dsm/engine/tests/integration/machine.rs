@@ -1,13 +1,15 @@
-//! Which part of the machine a file in /proc belongs to.
+//! Which part of the machine a file of the kernel belongs to.
 
-use dsi_engine::machine::{of_proc, Part};
+use dsi_engine::machine::{is_query, of_file_system, of_proc, Part, TopNames, SYSFS};
 use dsi_engine::SystemPermission::{Boot, NetAdmin, SysAdmin};
 
-fn part(path: &str, is_users_own: bool) -> Part {
+fn top_names(path: &str) -> TopNames<'_> {
     let mut names = path.split('/').map(str::as_bytes);
-    of_proc([(); 4].map(|()| names.next().unwrap_or_default()), || {
-        is_users_own
-    })
+    [(); 4].map(|()| names.next().unwrap_or_default())
+}
+
+fn part(path: &str, is_users_own: bool) -> Part {
+    of_proc(top_names(path), || is_users_own)
 }
 
 #[test]
@@ -35,4 +37,21 @@ fn files_in_proc_belong_to_their_parts() {
         Part::Machine(NetAdmin)
     );
     assert_eq!(part("sys/net/ipv4/ip_forward", true), Part::None);
+}
+
+#[test]
+fn only_the_query_files_of_selinux_and_apparmor_change_nothing() {
+    const SELINUXFS: u64 = 0xF97C_FF8C;
+    const SECURITYFS: u64 = 0x7363_6673;
+    for (magic, path, expected) in [
+        (SELINUXFS, "access", true),
+        (SELINUXFS, "enforce", false),
+        (SELINUXFS, "booleans/access", false),
+        (SECURITYFS, "apparmor/.access", true),
+        (SECURITYFS, "apparmor/.load", false),
+        (SYSFS, "access", false),
+    ] {
+        assert_eq!(of_file_system(magic), Part::Machine(SysAdmin));
+        assert_eq!(is_query(magic, || top_names(path)), expected, "{path}");
+    }
 }

@@ -29,6 +29,7 @@ pub const SUITE: Suite = Suite {
         "credential-of-another-unit-and-device-denied-own-ok" => deputies::secrets,
         "main-process-of-another-zone-denied-own-ok" => deputies::main_process,
         "hashes-from-userdb-denied-names-ok" => deputies::userdb,
+        "loading-an-apparmor-profile-denied-query-ok" => apparmor,
         "swapped-link-ok-untrusted-link-denied-and-reported" => links::reported,
         "links-out-of-a-private-path-are-reported-ok" => links::inside,
         "backup-with-rsync-ok-its-set-id-copy-denied" => links::backup,
@@ -54,6 +55,14 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     join(node, node)?;
     run(node, "systemctl restart smd")?;
     wait_connected(node, "munster").map(drop)
+}
+
+fn apparmor(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster, ["", ""], "")?;
+    let open = |file| format!("exec 3<>/sys/kernel/security/apparmor/{file}");
+    in_unit(node, "web", "", &open(".access"))?.ok()?;
+    in_unit(node, "web", "", &open(".load"))?.says(DENIED)?;
+    run(node, &open(".load")).map(drop)
 }
 
 /// Runs a script, which may be slow.
