@@ -242,7 +242,8 @@ fn walk(packet: &[u8], mut fragmented: bool) -> Option<Counts> {
             _ => return None,
         }
         if headers.len() > MOST_HEADERS {
-            return ending(counts, "Ip6InDiscards");
+            // Only newer kernels drop it. Older ones deliver it if its label is right.
+            return None;
         }
         let header = headers.last()?.1;
         at += header.len();
