@@ -70,6 +70,7 @@ DAEMON_PATHS = {
     "ssd::state::journal": "`Act` cannot leave ssd, because its released methods return the server's `Command`",
     "ssd::config": "`doctor` reads the server's configuration as the server does",
     "smd::config": "`doctor` reads the manager's configuration as the manager does",
+    "smd::preflight": "`doctor` asks SELinux what `smd preflight` asks",
     "smd::store::directory": "`doctor` reads the manager's directory",
     "smd::inspection": "`ps` and `sockets` list this machine without a server",
     "smd::containers": "`policy infer` describes this machine's containers",

@@ -8,6 +8,7 @@ mod host;
 mod module;
 mod options;
 mod report;
+mod selinux;
 mod slots;
 
 use std::path::Path;
@@ -23,13 +24,20 @@ const OLDEST_KERNEL: (u32, u32) = (6, 12);
 
 /// Checks the machine whose root directory is `root`.
 pub fn check(root: &Path) -> Report {
-    let mut report = Report::default();
+    let mut report = check_selinux(root);
     let host = Host::new(root);
     match host.read("proc/sys/kernel/osrelease") {
         Ok(release) => check_kernel(&host, &release, &mut report),
         Err(error) => report.unchecked("kernel", error, "mount /proc"),
     }
     cgroup::check(&host, &mut report);
+    report
+}
+
+/// Checks only whether SELinux lets DSI work on the machine whose root directory is `root`.
+pub fn check_selinux(root: &Path) -> Report {
+    let mut report = Report::default();
+    selinux::check(&Host::new(root), &mut report);
     report
 }
 

@@ -35,6 +35,7 @@ pub fn run(arguments: &Doctor, profile: &Path, output: &Output) -> Result<Exit, 
     // Opens the session first, because that takes the management ScID, which all connections below need.
     let session = Session::open(profile);
     let mut found = Findings::default();
+    machine::check_selinux(&mut found);
     let mut servers = machine::check_node(&arguments.node_dir, profile, &mut found);
     servers.extend(
         session

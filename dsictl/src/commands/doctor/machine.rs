@@ -12,7 +12,7 @@ use dsi_api::v1::PathLapse;
 use dsi_netlink::{Mode, Netlink, NetlinkError};
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
-use smd::store::directory::Directory;
+use smd::{preflight, store::directory::Directory};
 use zeroize::Zeroizing;
 
 use super::{
@@ -47,6 +47,17 @@ fn has_role(scope: &'static str, file: &Path, found: &mut Findings) -> bool {
         Err(error) => found.skip(scope, format!("{}: {error}; {AS_ROOT}", file.display())),
     }
     false
+}
+
+/// Reports what SELinux denies to DSI's programs.
+pub fn check_selinux(found: &mut Findings) {
+    let mut this = found.about("this machine");
+    for it in preflight::check_selinux(Path::new("/")).findings {
+        match it.severity {
+            preflight::Severity::Obstacle => this.problem(it.code, it.message, it.fix),
+            _ => this.warning(it.code, it.message, it.fix),
+        }
+    }
 }
 
 /// Checks the manager and the module, if this machine has joined a cluster. Returns the manager's servers.
