@@ -11,6 +11,7 @@ for engine in docker containers containerd; do
   # The machine's root is an overlay, which cannot hold another one's upper layer.
   mkdir -p "/var/lib/$engine"
   mount -t tmpfs -o mode=711 "$engine" "/var/lib/$engine"
+  [ ! -e /sys/fs/selinux/enforce ] || restorecon "/var/lib/$engine"
 done
 # If Docker has to enable forwarding itself, it drops what podman's networks forward.
 sysctl net.ipv4.ip_forward=1

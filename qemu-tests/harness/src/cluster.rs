@@ -24,6 +24,9 @@ const DISK: &str = "128M";
 /// The same of one that bears all that an installed node writes.
 const ROOT_DISK: &str = "2G";
 
+/// Turns SELinux on, with every denial on the console.
+const SELINUX_ARGS: &[&str] = &["security=selinux", "sysctl.kernel.printk_ratelimit=0"];
+
 /// What has an installed node's kernel start systemd, which starts the tests' agent, and keep on the node's own disk what it writes.
 const INSTALLED_ARGS: &[&str] = &[
     "dsi.root=own",
@@ -398,6 +401,11 @@ impl Cluster {
                         &[]
                     })
                     .chain(if spec.installed { INSTALLED_ARGS } else { &[] })
+                    .chain(if images.has_selinux() {
+                        SELINUX_ARGS
+                    } else {
+                        &[]
+                    })
                     .map(|arg| (*arg).to_owned())
                     .collect(),
                 qemu_args: spec.qemu_args.iter().map(|arg| (*arg).to_owned()).collect(),

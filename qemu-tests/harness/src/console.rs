@@ -129,12 +129,14 @@ impl Console {
     }
 }
 
-/// True for a kernel line that tells of a fault in the kernel.
+/// True for a kernel line that tells of a fault in the kernel, or of what SELinux has denied to DSI's daemons.
 pub fn is_complaint(line: &str) -> bool {
     let Some(text) = kernel_text(line) else {
         return false;
     };
-    COMPLAINTS.iter().any(|complaint| text.contains(complaint))
+    let is_denied_to_dsi =
+        text.contains("avc:  denied") && text.contains(" scontext=system_u:system_r:dsi_");
+    is_denied_to_dsi || COMPLAINTS.iter().any(|complaint| text.contains(complaint))
 }
 
 /// The text of a line that the kernel's log printed: `[    1.234567] text`.

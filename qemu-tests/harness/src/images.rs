@@ -111,6 +111,12 @@ impl Images {
         self.release.contains("-debug-")
     }
 
+    /// Whether the base is a full machine with an SELinux policy.
+    pub fn has_selinux(&self) -> bool {
+        let name = self.base.file_name().unwrap_or_default();
+        name.to_string_lossy().contains("-selinux-")
+    }
+
     /// Whether the kernel is for arm64. Otherwise it is for x86_64, like the host.
     pub fn is_arm64(&self) -> bool {
         is_arm64(&self.release)
@@ -118,6 +124,14 @@ impl Images {
 
     /// Adds what suites with these needs have besides.
     pub fn with(mut self, needs: &[Need]) -> Result<Self, Fault> {
+        let has_selinux =
+            needs.contains(&Need::Selinux) || std::env::var_os("DSI_SELINUX").is_some();
+        let machine = |kind| {
+            made_by(
+                "machine-image",
+                &[kind, "selinux"][..1 + usize::from(has_selinux)],
+            )
+        };
         match [Need::Machine, Need::Programs].map(|need| needs.contains(&need)) {
             [_, true] if self.is_arm64() => {
                 return Err(prepare_fault(
@@ -126,8 +140,8 @@ impl Images {
                 ));
             }
             [true, false] if self.is_arm64() => self.base = made_by("machine-image", &["arm64"])?,
-            [true, true] => self.base = made_by("machine-image", &["applications"])?,
-            [true, false] => self.base = made_by("machine-image", &[])?,
+            [true, true] => self.base = machine("applications")?,
+            [true, false] => self.base = machine("plain")?,
             [false, true] => self.programs = Some(made_by("guest-programs", &[])?),
             [false, false] => {}
         }

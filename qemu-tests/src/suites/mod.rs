@@ -171,6 +171,7 @@ pub const LONG: &[Suite] = &[
     programs::SUITE,
     resolvers::SUITE,
     runtimes::SUITE,
+    confinement::selinux::SUITE,
     selftests::SUITE,
     services::SUITE,
     soak::SUITE,

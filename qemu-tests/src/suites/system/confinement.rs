@@ -8,6 +8,7 @@ mod containers;
 mod deputies;
 mod file_systems;
 mod links;
+pub mod selinux;
 
 use crate::support::deployment::{PORT, wait_connected};
 use crate::support::machines::{MUNSTER, apply, in_parallel, provisioning};

@@ -1,0 +1,155 @@
+//! Runs DSI on a full machine with Debian's SELinux policy, enforcing. A denial to one of DSI's domains fails any test.
+
+use super::{DENIED, POLICY, attempt, confine, poll, run};
+use crate::support::deployment::wait_connected;
+use crate::support::machines::{MUNSTER, SETTLE, form_cluster, in_parallel, provisioning};
+use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
+use dsi_harness::images::GUEST_PACKAGES;
+use dsi_harness::node::{Node, Output};
+use dsi_harness::suite::{Need, Suite, TestResult};
+use dsi_harness::{check, tests};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "selinux",
+    proves: "DSI works beside enforcing SELinux, neither weakens the other, and a denial that blocks DSI is named",
+    nodes: &[MUNSTER],
+    needs: &[Need::Packages, Need::Machine, Need::Selinux],
+    setup,
+    tests: tests! {
+        "keys-of-others-denied-to-the-daemons-own-ok" => keys,
+        "switching-selinux-off-denied-with-sys-admin-ok" => switch_off,
+        "query-from-a-strict-zone-ok" => query,
+        "file-with-a-foreign-label-is-reported-relabelled-ok" => foreign_label,
+        "perimeter-and-restart-of-a-removed-zone-ok" => features,
+        "reboot-ok" => reboot,
+        "missing-module-is-reported-installed-ok" => missing_module,
+    },
+};
+
+/// Runs a script in a zone as SELinux's unconfined root, so that only DSI can deny it anything.
+fn in_zone(node: &Node, scid: u32, script: &str) -> Result<Output, Failure> {
+    attempt(
+        node,
+        &format!("dsictl run --scid {scid} -- sh -ec '{script}'"),
+    )
+}
+
+fn setup(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    in_parallel(&[(node, &provisioning(""))])?;
+    form_cluster([node], "munster")
+}
+
+fn keys(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    let files = [
+        ("smd", "/var/lib/dsi/node/node.json"),
+        ("ssd", "/var/lib/dsi/server/store.redb"),
+        ("", "/etc/dsi/admin/signer.key"),
+    ];
+    for daemon in ["smd", "ssd"] {
+        for (owner, file) in files {
+            let domain = format!("$(tr -d '\\0' </proc/$(pidof {daemon})/attr/current)");
+            let allowed = run(
+                node,
+                &format!("compute_av {domain} $(stat -c %C {file}) file"),
+            )?;
+            check!(
+                allowed.stdout.contains(" open ") == (daemon == owner),
+                "{daemon} and {file}: {}",
+                allowed.describe()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn switch_off(cluster: &mut Cluster) -> TestResult {
+    let grant = "<rules><system_permission><source_ScID>db</source_ScID><grant>sys_admin</grant></system_permission></rules>";
+    let node = confine(cluster, ["", ""], grant)?;
+    let denied = in_zone(node, 10, "setenforce 0")?;
+    denied.says("failed")?;
+    run(node, "getenforce")?.says("Enforcing")?;
+    in_zone(node, 20, "setenforce 0; getenforce; setenforce 1")?
+        .ok()?
+        .says("Permissive")
+        .map(drop)
+}
+
+fn query(cluster: &mut Cluster) -> TestResult {
+    let zone = r#"<zone name="app" ScID="30" files="strict"><workload unit="app.service"/></zone>"#;
+    let node = confine(cluster, ["", ""], zone)?;
+    let ask = "compute_av system_u:system_r:init_t:s0 system_u:object_r:etc_t:s0 file";
+    in_zone(node, 30, ask)?.ok()?.says(" read ")?;
+    in_zone(node, 30, "cat /etc/shadow")?.says(DENIED).map(drop)
+}
+
+fn foreign_label(cluster: &mut Cluster) -> TestResult {
+    let node = confine(cluster, ["", ""], "")?;
+    run(node, "touch /root/smd.toml; mv /root/smd.toml /etc/dsi")?;
+    for command in ["smd preflight", "dsictl doctor --local"] {
+        attempt(node, command)?
+            .says(r#"SELinux denies smd the use of "/etc/dsi/smd.toml""#)?
+            .says("restorecon -RF /etc/dsi /var/lib/dsi")?;
+    }
+    let fix = "restorecon -RF /etc/dsi /var/lib/dsi; systemctl restart smd";
+    run(
+        node,
+        &format!("{fix}; smd preflight; dsictl doctor --local"),
+    )
+    .map(drop)
+}
+
+fn features(cluster: &mut Cluster) -> TestResult {
+    let zone = r#"<zone name="job" ScID="30"><workload unit="job.service"/></zone>"#;
+    let node = confine(cluster, ["", ""], zone)?;
+    let script = format!(
+        r#"printf '[Service]\nType=exec\nExecStart=/usr/bin/sleep infinity\n' >/etc/systemd/system/job.service
+           systemctl daemon-reload; systemctl start job; before=$(systemctl show -P MainPID job)
+           sed -i 's|{zone}||; s|<DSP |&perimeter="closed" |' {POLICY}
+           dsictl policy apply --restart --timeout 170s {POLICY}
+           until [ "$(systemctl show -P MainPID job)" != "$before" ] && nft list table inet dsi; do sleep 1; done
+           systemctl reload smd"#
+    );
+    run(node, &script).map(drop)
+}
+
+fn reboot(cluster: &mut Cluster) -> TestResult {
+    run(confine(cluster, ["", ""], "")?, "sync")?;
+    cluster.reboot("munster")?;
+    let node = cluster.node("munster")?;
+    run(node, SETTLE)?;
+    wait_connected(node, "munster")?;
+    in_zone(node, 10, "cat /etc/hostname")?.ok()?;
+    in_zone(node, 10, "cat /etc/shadow")?.says(DENIED).map(drop)
+}
+
+/// Without the policy's headers, the package cannot build its module.
+fn missing_module(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    let headers = "/usr/share/selinux/devel";
+    let reinstall = format!(
+        "dpkg --remove --force-depends dsi; test \"$(semodule --list-modules | grep -x 'base\\|dsi')\" = base
+         mv {headers} {headers}.away; dpkg --install {GUEST_PACKAGES}/dsi_*.deb"
+    );
+    in_parallel(&[(node, &reinstall)])?;
+    for command in ["smd preflight", "dsictl doctor --local"] {
+        attempt(node, command)?
+            .says("SELinux denies smd the capability mac_admin")?
+            .says("selinux-policy-dev")?;
+    }
+    // As when selinux-policy-dev is installed.
+    let fix = format!(
+        "mv {headers}.away {headers}; dpkg-trigger --no-await /usr/share/selinux; dpkg --triggers-only --pending"
+    );
+    in_parallel(&[(node, &fix)])?;
+    wait_connected(node, "munster")?;
+    poll(
+        node,
+        "smd preflight && dsictl doctor --local && echo all-is-well",
+        "all-is-well",
+    )
+    .map(drop)
+}
