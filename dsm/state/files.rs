@@ -294,7 +294,9 @@ fn read_mounts(rules: &Arc<Rules>, links: &[u8], moves: &[u8]) -> Result<(KBox<V
     let changes = MOUNT_CHANGES.load(Ordering::Acquire);
     let table = watch.read()?;
     let (layers, mut lapses) = (read_layers(rules, &table, links)?, KVVec::new());
-    let found = records(links).chain(records(&layers)).chain(records(moves));
+    // The kernel's own crate has another `chain` in its prelude.
+    let found = Iterator::chain(records(links), records(&layers));
+    let found = Iterator::chain(found, records(moves));
     found
         .clone()
         .filter(|it| it.note().is_lapse())

@@ -14,6 +14,19 @@
 
 #include "shim.h"
 
+/* Newer kernels keep this in a private header. These are its first fields, as the suite confinement checks. */
+#ifndef UNIXCB
+#ifdef CONFIG_RANDSTRUCT
+#error "with CONFIG_RANDSTRUCT, the module cannot find the credentials of an AF_UNIX datagram"
+#endif
+struct unix_skb_parms {
+	struct pid *pid;
+	kuid_t uid;
+	kgid_t gid;
+};
+#define UNIXCB(skb) (*(struct unix_skb_parms *)&(skb)->cb)
+#endif
+
 /* An AF_UNIX datagram is on its way from the running process to a socket. Until it has a pid, it has no credentials. */
 static void demote_datagram(const struct sock *sk, struct sk_buff *skb)
 {

@@ -90,7 +90,8 @@ static noinline int prepend_export(struct dentry *root, struct dsm_position *at)
 
 	guard(spinlock)(&root->d_lock);
 	export = root->d_fsdata;
-	if (__lockref_is_dead(&root->d_lockref) || !d_is_dir(root) || !export)
+	/* The count of a dead dentry is negative. */
+	if (root->d_lockref.count < 0 || !d_is_dir(root) || !export)
 		return -ESTALE;
 	for (end = export + strnlen(export, PATH_MAX); end > export;) {
 		unsigned char name[MAX_NAME + 8] = {};
