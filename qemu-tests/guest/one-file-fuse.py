@@ -33,7 +33,7 @@ def wait_at_gate():
     if os.path.exists(opened):
         os.remove(opened)
     open(reached, "w").close()
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + (20 if "-custom-" in os.uname().release else 120)
     while not os.path.exists(opened) and time.monotonic() < deadline:
         time.sleep(0.01)
     os.remove(reached)

@@ -88,8 +88,7 @@ const TESTS: &[Test] = tests! {
     "exec-while-traced-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-traced"], &["done"]),
     "transition-while-measured-denied" => |c| all(c, &[ROOT, USER], &["exec-measured"], REFUSED),
     "exec-while-measured-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-measured"], &["done"]),
-    // An older kernel lets the measuring wait until the exec is over, and then it is denied.
-    "transition-measured-on-its-way-ends-the-process-denied" => |c| all(c, &[ROOT, USER], &["exec-measured-late"], &["silence", "EACCES"]),
+    "transition-measured-on-its-way-ends-the-process-denied" => measured_late,
     "exec-measured-on-its-way-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-measured-late"], &["done"]),
     "transition-with-a-shared-root-denied" => |c| all(c, &[ROOT, USER], &["exec-shared"], REFUSED),
     "exec-with-a-shared-root-within-the-zone-ok" => |c| all(c, &[ROOT, USER], &["own-exec-shared"], &["done"]),
@@ -625,6 +624,15 @@ fn all(cluster: &Cluster, places: &[&'static str], ways: &[&str], words: &[&str]
         }
     }
     Ok(())
+}
+
+/// The process is killed. A kernel from source may instead delay the measurement until the exec is over, and then it is denied.
+fn measured_late(cluster: &mut Cluster) -> TestResult {
+    let words: &[&str] = match cluster.images.release.contains("-custom-") {
+        true => &["silence", "EACCES"],
+        false => &["silence"],
+    };
+    all(cluster, &[ROOT, USER], &["exec-measured-late"], words)
 }
 
 /// Whether `dsi-escape` is the static program for 32 bits.
