@@ -106,6 +106,7 @@ check-first-month: ## take a mail server, Compose, keepalived, and PHP, Java, No
 check-first-month: suites = applications runtimes surprises
 check-confinement: ## look for ways out of a confined zone with systemd, NFS, btrfs, FUSE and Docker on a full machine
 check-selinux: ## run DSI on a full machine with SELinux enforcing: its domains, its module's installation, and the reports of denials
+check-selinux: export DSI_SELINUX = 1
 check-resolvers: ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
 check-containers: ## run Docker, podman and containerd on full machines, with zones by container name and image
 check-docker: ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld

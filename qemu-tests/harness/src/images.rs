@@ -124,8 +124,7 @@ impl Images {
 
     /// Adds what suites with these needs have besides.
     pub fn with(mut self, needs: &[Need]) -> Result<Self, Fault> {
-        let has_selinux =
-            needs.contains(&Need::Selinux) || std::env::var_os("DSI_SELINUX").is_some();
+        let has_selinux = std::env::var_os("DSI_SELINUX").is_some();
         let machine = |kind| {
             made_by(
                 "machine-image",

@@ -32,8 +32,6 @@ pub enum Need {
     Kubernetes,
     /// `dsi-fill-store`, which adds synthetic nodes to a server's store.
     FillStore,
-    /// The full machines have Debian's SELinux policy, enforcing. `DSI_SELINUX=1` gives that to the machines of every suite.
-    Selinux,
 }
 
 /// A test. Its name ends in what happens: `...-ok`, `...-denied`.

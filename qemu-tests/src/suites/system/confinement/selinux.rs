@@ -15,7 +15,7 @@ pub const SUITE: Suite = Suite {
     name: "selinux",
     proves: "DSI works beside enforcing SELinux, neither weakens the other, and a denial that blocks DSI is named",
     nodes: &[MUNSTER],
-    needs: &[Need::Packages, Need::Machine, Need::Selinux],
+    needs: &[Need::Packages, Need::Machine],
     setup,
     tests: tests! {
         "keys-of-others-denied-to-the-daemons-own-ok" => keys,
@@ -37,6 +37,10 @@ fn in_zone(node: &Node, scid: u32, script: &str) -> Result<Output, Failure> {
 }
 
 fn setup(cluster: &mut Cluster) -> TestResult {
+    check!(
+        cluster.images.has_selinux(),
+        "this suite needs DSI_SELINUX=1; run `make check-selinux`"
+    );
     let node = cluster.node("munster")?;
     in_parallel(&[(node, &provisioning(""))])?;
     form_cluster([node], "munster")
