@@ -52,7 +52,7 @@ pub enum ConfigError {
     Syntax {
         /// The configuration file.
         path: PathBuf,
-        /// What is wrong, with the line.
+        /// What is wrong, with the line's number.
         source: toml::de::Error,
     },
     /// Not returned: `metrics = true` is a [`Self::Syntax`] error. Kept for released programs.

@@ -25,7 +25,7 @@ pub enum ConfigError {
     Syntax {
         /// The invalid configuration file.
         path: PathBuf,
-        /// What is wrong, with the line.
+        /// What is wrong, with the line's number.
         source: toml::de::Error,
     },
 }
@@ -107,14 +107,38 @@ impl<'a> Sources<'a> {
             // Each configuration file is checked separately, because the merged table has no line numbers for errors.
             match toml::from_str::<T>(&text).and_then(|_| toml::from_str(&text)) {
                 Ok(table) => merge(&mut merged, table),
-                Err(source) => return Err(ConfigError::Syntax { path, source }),
+                Err(error) => return Err(syntax_error(path, &error, &text)),
             }
             last = path;
         }
         merged
             .try_into()
-            .map_err(|source| ConfigError::Syntax { path: last, source })
+            .map_err(|error| syntax_error(last, &error, ""))
     }
+}
+
+/// The parser's own error quotes the line, and serde's message the value. Either may hold a password.
+fn syntax_error(path: PathBuf, error: &toml::de::Error, text: &str) -> ConfigError {
+    let mut message = error.message().trim_end();
+    let quoting = ["invalid type: ", "invalid value: "];
+    if quoting.iter().any(|it| message.starts_with(it)) {
+        let expected = message.rfind(", expected ");
+        message = expected.map_or("invalid value", |at| &message[at + 2..]);
+    }
+    let before = error.span().and_then(|it| text.get(..it.start));
+    let place = before.map_or_else(String::new, |before| {
+        let start = before.rsplit('\n').next().unwrap_or_default();
+        let key = start.split_once('=').map(|(key, _)| key.trim());
+        let is_plain = |key: &&str| key.chars().all(|it| matches!(it, 'a'..='z' | '_' | '.'));
+        let key = key.filter(is_plain).map(|it| format!(", in `{it}`"));
+        let (line, column) = (before.matches('\n').count() + 1, start.chars().count() + 1);
+        format!(
+            "at line {line}, column {column}{}: ",
+            key.unwrap_or_default()
+        )
+    });
+    let source = serde::de::Error::custom(format!("{place}{message}"));
+    ConfigError::Syntax { path, source }
 }
 
 fn merge(base: &mut Table, overrides: Table) {
@@ -131,6 +155,35 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn an_error_gives_the_position_and_no_value() {
+        #[derive(Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Settings {
+            #[serde(rename = "password")]
+            _password: Option<String>,
+            #[serde(rename = "port")]
+            _port: Option<u16>,
+        }
+        let directory = tempfile::tempdir().unwrap();
+        for (line, expected) in [
+            ("password = \"73737373", "line 2, column "),
+            ("pasword = '73737373'", "line 2, column 1: unknown field"),
+            (
+                "password = 73737373",
+                "12, in `password`: expected a string",
+            ),
+            ("port = '73737373, expected 73737373'", "expected u16"),
+            ("port = 73737373", "in `port`: expected u16"),
+        ] {
+            fs::write(directory.path().join("d.toml"), format!("\n{line}\n")).unwrap();
+            let read = Sources::new("d.toml", "/").read::<Settings>(directory.path(), None);
+            let error = read.unwrap_err();
+            let all = format!("{error} {error:?}");
+            assert!(all.contains(expected) && !all.contains("7373"), "{all}");
+        }
+    }
 
     #[test]
     fn system_file_overrides_keys_of_the_default_directory_only() {

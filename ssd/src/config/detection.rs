@@ -102,7 +102,8 @@ mod tests {
             "portscan = 3",
         ] {
             let error = load(line).unwrap_err();
-            assert!(error.contains(line) && error.contains("line 2"), "{error}");
+            let key = line.split(' ').next().unwrap();
+            assert!(error.contains(key) && error.contains("line 2"), "{error}");
         }
     }
 }

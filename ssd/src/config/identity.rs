@@ -88,7 +88,8 @@ mod tests {
             "uri_constraint = true",
         ] {
             let error = load(line).unwrap_err().to_string();
-            assert!(error.contains(line) && error.contains("line 2"), "{error}");
+            let key = line.split(' ').next().unwrap();
+            assert!(error.contains(key) && error.contains("line 2"), "{error}");
         }
     }
 }
