@@ -117,22 +117,30 @@ fn check_signature(host: &Host<'_>, file: &str, cause: &str, report: &mut Report
     // Only root sees the kernel's keyrings. A key's description contains its certificate's common name.
     let keys = host.read("proc/keys").unwrap_or_default();
     let is_signers = |key: &str| key.contains(" asymmetri") && key.contains(&signer);
+    let is_by_dkms = is_dkms_only || file.contains("/dkms/");
     if !keys.contains(".builtin_trusted_keys") {
         report.unchecked(
             CODE,
             format!("cannot check whether the module's key \"{signer}\" is enrolled: /proc/keys hides the kernel's keys"),
             "run `smd preflight` as root",
         );
-    } else if !keys.lines().any(is_signers) {
+    } else if !keys.lines().any(is_signers) || is_by_dkms && lacks_dkms_key(host) {
         report.obstacle(
             "module-key",
             format!("{cause} admits only enrolled keys, and the module's key \"{signer}\" is not enrolled"),
-            match is_dkms_only || file.contains("/dkms/") {
+            match is_by_dkms {
                 true => enrol_dkms_key(host),
                 false => "run `mokutil --import` with the key's certificate, reboot, and confirm the key at the console".to_owned(),
             },
         );
     }
+}
+
+/// All of DKMS's keys have the same name, so an earlier one may be enrolled. The package's script compares identifiers.
+fn lacks_dkms_key(host: &Host<'_>) -> bool {
+    let mut script = Command::new(host.path("usr/libexec/dsi/dkms-modules"));
+    let checked = script.arg("check-key").output();
+    checked.is_ok_and(|it| !it.status.success())
 }
 
 /// The common name of the key that signed a module; empty if it is unsigned.

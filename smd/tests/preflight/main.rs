@@ -305,6 +305,16 @@ fn enforced_signatures_need_a_signed_module_and_an_enrolled_key() {
             "mokutil --import /var/lib/dkms/mok.pub",
         );
         machine.write("proc/keys", [KEYRING, KEY].concat()).passes();
+        // The enrolled key has the same name as DKMS's present one, and perhaps another identifier.
+        let script = "usr/libexec/dsi/dkms-modules";
+        let answer = |program: &str| {
+            machine.write(script, "").remove(script);
+            std::os::unix::fs::symlink(program, machine.path(script)).unwrap();
+            &machine
+        };
+        answer("/bin/false").finds(&["Obstacle module-key"], "mokutil");
+        machine.remove(script);
+        answer("/bin/true").passes();
         machine
             .remove("sbin/modinfo")
             .finds(&["Unchecked module-signature"], "kmod");
