@@ -33,7 +33,12 @@ struct InForce {
     image: KVVec<u8>,
     meta: PolicyMeta,
     epoch: u64,
+    /// The zones whose node matters to a rule between zones, sorted. `None` if they are too many.
+    told_apart: Option<KVVec<ScId>>,
 }
+
+/// The most zones in [`InForce::told_apart`].
+const MOST_TOLD_APART: usize = 4096;
 
 static IN_FORCE: RcuCell<InForce> = RcuCell::empty();
 /// The number of policies installed since the module was loaded. Written after the new policy is
@@ -93,6 +98,29 @@ pub(crate) fn with<R>(f: impl FnOnce(Option<&Policy<'_>>, u64) -> R) -> R {
 pub(crate) fn get<'a>(held: &'a Held<'_>) -> Option<Policy<'a>> {
     let in_force = IN_FORCE.get(held)?;
     Some(Policy::from_validated(&in_force.image, &in_force.meta).at(moment()))
+}
+
+/// Whether a rule between zones may depend on the node that this zone sends from. Any context.
+pub(crate) fn tells_nodes_apart(zone: ScId, held: &Held<'_>) -> bool {
+    IN_FORCE.get(held).is_some_and(|in_force| {
+        let zones = in_force.told_apart.as_ref();
+        zones.is_none_or(|it| it.binary_search(&zone).is_ok())
+    })
+}
+
+fn zones_told_apart(policy: &Policy<'_>) -> Result<Option<KVVec<ScId>>, Refusal> {
+    let mut zones = KVVec::new();
+    if !policy.meta().has_node_rules() {
+        return Ok(Some(zones));
+    }
+    let mut room = KVVec::with_capacity(MOST_TOLD_APART, GFP_KERNEL)?;
+    (0..MOST_TOLD_APART).try_for_each(|_| room.push(ScId::DEFAULT, GFP_KERNEL))?;
+    let found = policy.zones_told_apart_by_node(&mut room);
+    let Some(found) = found.and_then(|len| room.get(..len)) else {
+        return Ok(None);
+    };
+    zones.extend_from_slice(found, GFP_KERNEL)?;
+    Ok(Some(zones))
 }
 
 /// Returns the ID of the zone that rules treat a socket as belonging to. If the policy assigns the
@@ -343,9 +371,18 @@ fn activate(
     // Take a module reference to prevent unloading. This yields `None` if the module is already
     // being unloaded, which cannot be stopped. A failure below drops the reference again.
     let reference = stays.then(Stay::new).flatten();
+    let told_apart = zones_told_apart(&Policy::from_validated(&image, &meta))?;
     // INVARIANT: `meta` is the result of validating `image`, and `image` is never changed
     // afterwards.
-    let next = KBox::new(InForce { image, meta, epoch }, GFP_KERNEL)?;
+    let next = KBox::new(
+        InForce {
+            image,
+            meta,
+            epoch,
+            told_apart,
+        },
+        GFP_KERNEL,
+    )?;
     // Activate the policy's file rules after every other step that can fail, so that they never
     // have to be undone.
     files::activate(&Policy::from_validated(&next.image, &next.meta))

@@ -239,16 +239,13 @@ fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
 
 /// Whether this node may relay a packet between two other nodes, as a load balancer does. The new
 /// label must name this node as the sender, so the receiver cannot tell on which node the packet
-/// originated. Relaying is therefore forbidden if any network rule names a node.
+/// originated. Relaying is therefore forbidden if a rule between zones names a node of the sender's
+/// zone.
 #[cold]
 fn may_relay(label: &Label, flow: &Flow, held: &Held<'_>) -> bool {
     let policy = policy::get(held);
     let is_own = nodes::get(flow.saddr, held).is_some_and(|node| node.snid() == nodes::own());
-    let decision = if !is_own
-        || policy
-            .as_ref()
-            .is_some_and(|policy| policy.meta().has_node_rules())
-    {
+    let decision = if !is_own || policy::tells_nodes_apart(label.scid, held) {
         refuse(policy.as_ref(), Reason::WrongSource)
     } else {
         decide(policy.as_ref(), label.scid, |policy| {

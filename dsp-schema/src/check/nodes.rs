@@ -2,7 +2,7 @@
 //! Checks of the rules that are limited to some nodes.
 
 use crate::diagnostics::{Collector, Report};
-use crate::policy::{Body, Policy, Rule};
+use crate::policy::{Body, Class, Policy, Rule};
 use dsi_engine::ScId;
 use dsi_engine::image::MAX_BUCKET_LEN;
 use std::collections::{BTreeMap, HashMap};
@@ -52,6 +52,41 @@ pub(super) fn ties(rules: &[&Rule], faults: &mut Collector) {
             if last > furthest.1 {
                 furthest = range;
             }
+        }
+    }
+}
+
+/// Warns of rules that stop NodePorts for a zone. Without Kubernetes, few nodes forward between others.
+pub(super) fn node_ports(policy: &Policy, found: &mut Collector) {
+    let selects_pods = |rule: &Rule| {
+        matches!(&rule.body, Body::Container { selector, .. }
+            if !selector.namespace.is_empty() || !selector.labels.is_empty())
+    };
+    if !policy.rules.iter().any(selects_pods) {
+        return;
+    }
+    let names = policy.names();
+    for rule in &policy.rules {
+        let ends = match &rule.body {
+            Body::Access(it) if it.traffic.is_all() || !it.traffic.services().is_empty() => {
+                let zones = it.from.zones.as_ref().zip(it.to.zones.as_ref());
+                zones.map(|(from, to)| [(from, &it.from_nodes), (to, &it.to_nodes)])
+            }
+            Body::Permission(it) if it.class == Class::Network && !it.ends.has_outside() => Some([
+                (&it.ends.source, &it.ends.source_nodes),
+                (&it.ends.target, &it.ends.target_nodes),
+            ]),
+            _ => None,
+        };
+        let mut named = ends.into_iter().flatten().filter(|(_, on)| !on.is_any());
+        if let Some(zone) = named.find_map(|(zones, _)| zones.first()) {
+            let zone = names.spell_context(zone.0);
+            found.push(Report::new(
+                "stops-node-ports",
+                format!("this rule names nodes of {zone}, so no node forwards that zone's traffic between two others"),
+                "instead of a NodePort, use a ClusterIP or externalTrafficPolicy: Local; or give these nodes their own zone",
+                rule.span.clone(),
+            ));
         }
     }
 }

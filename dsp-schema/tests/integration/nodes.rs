@@ -143,6 +143,41 @@ fn the_image_does_not_grow_with_the_number_of_nodes() {
 }
 
 #[test]
+fn only_the_zone_whose_nodes_a_rule_names_is_told_apart() {
+    let zones = |rules: &str, room: usize| {
+        let (bytes, mut room) = (image(rules), vec![ScId::DEFAULT; room]);
+        let image = Image::validate(&bytes).unwrap();
+        let len = image.policy().zones_told_apart_by_node(&mut room)?;
+        Some(Vec::from_iter(room[..len].iter().map(|it| it.0)))
+    };
+    let [a, b] = ["from", "to"].map(|end| {
+        let found = zones(&format!("<allow from='a' to='b' {end}_nodes='1'/>"), 1);
+        found.unwrap()[0]
+    });
+    assert!(a < b);
+    let both =
+        "<allow from='b' to='a' tcp='80' from_nodes='2'/><deny from='b' to='a' to_nodes='3'/>";
+    assert_eq!(zones(both, 2), Some(vec![a, b]));
+    assert_eq!(zones(both, 1), None);
+    let others = "<allow from='a' to='b'/><allow from='a' to='outside' from_nodes='1'/>";
+    assert_eq!(zones(others, 0), Some(Vec::new()));
+}
+
+#[test]
+fn a_policy_for_pods_is_warned_of_rules_that_stop_node_ports() {
+    let pods = "<zone name='pods' ScID='77'><workload k8s_namespace='shop'/></zone>";
+    for (zones, rule, expected) in [
+        (pods, "to='b' to_nodes='1'", "stops-node-ports@2"),
+        (pods, "to='outside' tcp='443' from_nodes='1'", ""),
+        (pods, "to='b'", ""),
+        ("", "to='b' to_nodes='1'", ""),
+    ] {
+        let rules = format!("{zones}<allow from='a' {rule}/>");
+        assert_eq!(warnings(document("", &rules)), expected, "{rules}");
+    }
+}
+
+#[test]
 fn damaged_node_limits_are_refused() {
     let good = image("<allow from='a' to='b' from_nodes='2-3 7'/>");
     let first = good.len() - 24;

@@ -264,9 +264,8 @@ fn node_port(cluster: &mut Cluster) -> TestResult {
             &verdicts::policy("", RULE).replace("<rules>", from_munster),
         )?;
         let head = format!("denied sscid={OTHER} ssnid=2 tscid=2 tsnid=1");
-        route
-            .denies(cluster, OTHER, munster, &head, "wrong-source")
-            .map(drop)
+        route.denies(cluster, OTHER, munster, &head, "wrong-source")?;
+        route.allows(cluster, APP)
     })
 }
 

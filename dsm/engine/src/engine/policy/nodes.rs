@@ -2,8 +2,9 @@
 //! Look-ups of the nodes that a rule is limited to, by binary search.
 
 use super::super::condition::CONDITIONAL;
-use super::super::ids::SnId;
-use super::super::image::NodeLimit;
+use super::super::ids::{ScId, SnId};
+use super::super::image::{Entry, NetworkEntry, NodeLimit, PortEntry, Table};
+use super::super::permission::Tuple;
 use super::Policy;
 
 impl<'a> Policy<'a> {
@@ -44,6 +45,49 @@ impl<'a> Policy<'a> {
         };
         let [source, target] = self.nodes;
         admits(NodeLimit::SOURCE, source) && admits(NodeLimit::TARGET, target)
+    }
+
+    /// Writes the zones whose node matters to a permission between two zones into `room`, sorted, and returns their number.
+    /// `None` if they do not fit. Looks at all entries.
+    pub fn zones_told_apart_by_node(&self, room: &mut [ScId]) -> Option<usize> {
+        let networks = self.entries(&self.meta.networks).map(|it: NetworkEntry| {
+            let tuple = Tuple {
+                source: it.source,
+                source_node: it.source_node,
+                target: it.target,
+                target_node: it.target_node,
+            };
+            (tuple, it.rule)
+        });
+        let ports = self.entries(&self.meta.ports);
+        let all = networks.chain(ports.map(|it: PortEntry| (it.tuple(), it.rule)));
+        let mut len = 0_usize;
+        for (it, rule) in all.filter(|(it, _)| ![it.source, it.target].contains(&ScId::OUTSIDE)) {
+            for (zone, node, end) in [
+                (it.source, it.source_node, NodeLimit::SOURCE),
+                (it.target, it.target_node, NodeLimit::TARGET),
+            ] {
+                let is_limited =
+                    || rule & CONDITIONAL != 0 && self.node_limits(rule, end).next().is_some();
+                if node.is_none() && !is_limited() {
+                    continue;
+                }
+                if let Err(at) = room.get(..len)?.binary_search(&zone) {
+                    let mut moved = zone;
+                    for slot in room.get_mut(at..=len)? {
+                        core::mem::swap(slot, &mut moved);
+                    }
+                    len = len.wrapping_add(1);
+                }
+            }
+        }
+        Some(len)
+    }
+
+    fn entries<E: Entry>(&self, table: &Table) -> impl Iterator<Item = E> + 'a {
+        let (bytes, start) = (self.bytes, table.entries as usize);
+        (0..table.count as usize)
+            .map(move |n| E::read(bytes, start.wrapping_add(n.wrapping_mul(E::LEN))))
     }
 
     /// Those of [`Self::node_limits`] that end at `node` or later.
