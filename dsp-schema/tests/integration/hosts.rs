@@ -152,6 +152,30 @@ fn rules_that_open_too_much_or_nothing_get_a_warning() {
 }
 
 #[test]
+fn a_rule_that_reaches_the_metadata_service_without_naming_it_gets_a_warning() {
+    let allow = |rest: &str| format!("<allow from='a' to={rest}/>");
+    let (web, warned) = (allow("'outside' tcp='80 443'"), "metadata-service@2");
+    let deny = "<deny from='a' to='169.254.0.0/16'/>";
+    for (rules, expected) in [
+        (allow("'outside'"), warned),
+        (allow("'169.254.0.0/16' tcp='80'"), warned),
+        (web.clone(), warned),
+        (web.clone() + &deny.replace("'a'", "'b'"), warned),
+        (
+            web.clone() + &deny.replace("/>", " until='2099-01-01T00:00:00Z'/>"),
+            warned,
+        ),
+        (web.clone() + deny, ""),
+        (allow("'169.254.169.254' tcp='80'") + &web, ""),
+        (allow("'outside' tcp='443' udp='80'"), ""),
+        (allow("'10.0.0.0/8 ::/0'"), ""),
+        (web.replace("'a'", "'default'"), ""),
+    ] {
+        assert_eq!(warnings(document("", &rules)), expected, "{rules}");
+    }
+}
+
+#[test]
 fn a_part_has_names_only_within_its_reach() {
     let own = rule("a.test").replace("'a'", "'p'");
     let source = with_parts("reach='outside'", ["", &own, ""]);

@@ -14,12 +14,14 @@ fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
     import(&[File { name, bytes }], options)
 }
 
-/// Compiles an imported document. Its only warning may be that it has no file mode, which NetworkPolicy cannot express.
+/// Compiles an imported document. Its only warnings may be about what NetworkPolicy leaves open too.
 fn compile(imported: &Imported) -> Compiled {
     let bytes = imported.document.as_bytes();
     let document = dsp_schema::Policy::parse("out.xml", bytes).unwrap();
     if let Some(warnings) = document.warnings("out.xml", bytes, 0)
-        && warnings.reports().any(|it| it.code != "files-open")
+        && warnings
+            .reports()
+            .any(|it| !["files-open", "metadata-service"].contains(&it.code))
     {
         panic!("{warnings}\n{}", imported.document);
     }
