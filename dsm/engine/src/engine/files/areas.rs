@@ -70,6 +70,7 @@ pub const AREAS: &[(&str, Area)] = &[
     ("/var/lib/systemd/credential.secret", Area::Secret),
     ("/var/lib/systemd/pstore", Area::Secret),
     ("/var/lib/systemd/random-seed", Area::Secret),
+    ("/var/lib/waagent", Area::Secret),
     ("/var/log/cloud-init-output.log", Area::Secret),
     ("/var/log/cloud-init.log", Area::Secret),
     ("/var/tmp", Area::Shared),
