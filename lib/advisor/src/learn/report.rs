@@ -12,6 +12,9 @@ use crate::{event::coverage::Coverage, flows::gaps::Gaps, text::xml_comment, tim
 /// The maximum number of accesses without a proposed rule that the text output lists. The JSON output has all of them.
 const SHOWN: usize = 12;
 
+const ALL_NODES: &str = "a learned <allow> names no node, so access seen on one node is allowed on all; to limit it, \
+     add from_nodes or to_nodes with SnIDs or a group of nodes";
+
 /// The tested rules, and the events behind them.
 pub struct LearnedRules {
     pub(super) proposal: Proposal,
@@ -120,10 +123,15 @@ impl LearnReport {
             file: rule.part.clone(),
             ..LearnedRule::new(rule.addition.xml(""), &rule.seen, rule.warning)
         });
+        let mut remarks = wider.remarks();
+        let is_short = |xml: &String| xml.starts_with("<allow");
+        if !wider.any_node && made.proposal.rules.iter().any(is_short) {
+            remarks.push(ALL_NODES.to_owned());
+        }
         Self {
             policy: policy.to_owned(),
             rules: rules.chain(files).collect(),
-            wider: wider.remarks(),
+            wider: remarks,
             left_out: made.left_out,
             seen: made.account,
             document: with_document.then(|| made.proposal.main.clone()),

@@ -143,6 +143,21 @@ fn addresses_and_ports_are_united_only_where_that_is_asked_for() {
 }
 
 #[test]
+fn the_report_says_when_a_rule_covers_nodes_on_which_nothing_was_seen() {
+    let short = "<DSP xmlns='urn:dsi:dsp:1' mode='permissive'><zone name='shop' ScID='10'/></DSP>";
+    for (text, is_wider) in [(short, true), (POLICY, false)] {
+        let document = dsp_schema::Policy::parse("shop.xml", text.as_bytes()).unwrap();
+        let policy = Compiled::of(document).unwrap();
+        let mut learner = Learner::new(&policy, "shop.xml", false, Widening::default());
+        learner.take(&fetch("192.0.2.7", 443));
+        let made = learner.make(text.as_bytes()).unwrap();
+        let report = LearnReport::new("shop.xml", made, Widening::default(), false);
+        let remarks = remarks(&report).join("\n");
+        assert_eq!(remarks.contains("allowed on all"), is_wider, "{remarks}");
+    }
+}
+
+#[test]
 fn access_under_a_staged_grant_gets_a_narrower_rule() {
     let staged = "<socket_permission stage=\"audit\"><source_ScID>shop</source_ScID>\
                       <target_ScID>shop</target_ScID><grant>connect send receive</grant></socket_permission></rules>";
