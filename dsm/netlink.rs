@@ -403,6 +403,13 @@ pub(crate) fn hosts_set(request: &Request<'_>) -> Result<(), Refusal> {
     hosts::set(need(request, attribute::HOSTS_ENTRIES, "entries")?)
 }
 
+/// `dns-reset`.
+pub(crate) fn dns_reset(request: &Request<'_>) -> Result<(), Refusal> {
+    let streams = need(request, attribute::HOSTS_ENTRIES, "entries")?;
+    revoke::reset_lookups(|id| streams.chunks(8).any(|it| it == id.to_ne_bytes()));
+    Ok(())
+}
+
 /// One step of `node-get`: the node after `after`.
 pub(crate) fn node_next(after: u32) -> Option<genl::Node> {
     nodes::MAP.lock().as_mut()?.next(after)

@@ -80,6 +80,7 @@ entries! {
             bindings::DSI_CMD_TRANSPORT_SET => ("transport-set", netlink::transport_set(request)),
             bindings::DSI_CMD_KEY_SET => ("key-set", netlink::key_set(request)),
             bindings::DSI_CMD_HOSTS_SET => ("hosts-set", netlink::hosts_set(request)),
+            bindings::DSI_CMD_DNS_RESET => ("dns-reset", netlink::dns_reset(request)),
             _ => return errors::not_supported().to_errno(),
         };
         answer(result, name, fault)

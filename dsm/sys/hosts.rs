@@ -10,7 +10,7 @@ use crate::engine::{Peer, ScId};
 /// The ends of a reply that is copied.
 pub(crate) struct Reply(pub(crate) bindings::dsm_reply);
 
-fn octets(Address(high, low): Address) -> [u8; 16] {
+pub(super) fn octets(Address(high, low): Address) -> [u8; 16] {
     (u128::from(high) << 64 | u128::from(low)).to_be_bytes()
 }
 

@@ -362,6 +362,12 @@ impl<'a> SockView<'a> {
         self.raw.closed
     }
 
+    /// Whether the socket is closed, or still sending its SYN.
+    #[inline(always)]
+    pub(crate) fn is_unconnected(&self) -> bool {
+        self.raw.unconnected
+    }
+
     /// Whether the message opens the connection.
     #[inline(always)]
     pub(crate) fn opening(&self) -> bool {

@@ -3,11 +3,14 @@
 //! The LOCAL_OUT hook: who has sent a packet, and how it gets its label.
 
 use super::bindings;
+use super::hosts::octets;
 use super::net::SockRef;
 use super::packet::Packet;
-use super::skb::Skb;
+use super::skb::{Skb, Verdict};
 use crate::engine::header6::HEADER_LEN;
+use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, Tuple};
+use crate::engine::ScId;
 
 /// The kind of socket that has sent a packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,6 +79,23 @@ impl<'a> Outgoing<'a> {
     pub(crate) fn sock(&self) -> Option<SockRef<'a>> {
         // SAFETY: the packet's socket, and a request's listener, live while the hook runs.
         (!self.0.sk.is_null()).then(|| unsafe { SockRef::from_raw(self.0.sk) })
+    }
+
+    /// Whether it is a SYN that has been held for the manager.
+    #[inline(always)]
+    pub(crate) fn has_waited(&self) -> bool {
+        self.0.has_waited
+    }
+
+    /// Holds the SYN of a [`Sender::Connecting`] until the manager has loaded what it knows about a
+    /// zone's address. If there is no room, the SYN is dropped, and TCP repeats it.
+    #[cold]
+    pub(crate) fn hold_syn(&self, zone: ScId, address: Address) -> Verdict {
+        // SAFETY: by the promise of `from_raw`. The address has 16 bytes, and the shim checks the sender.
+        match unsafe { bindings::dsm_syn_hold(self.0, zone.0, octets(address).as_ptr()) } {
+            true => Verdict::Held,
+            false => Verdict::Drop,
+        }
     }
 
     /// The listener that has sent an IPv4 SYN-ACK without a socket.

@@ -33,7 +33,19 @@ impl Sweep {
     pub(crate) fn abort(&mut self, sock: HeldSock) {
         self.asked += 1;
         // SAFETY: process context; the reference goes over to the shim, with the value.
-        unsafe { bindings::dsm_sweep_abort(self.raw, sock.into_raw()) };
+        unsafe { bindings::dsm_sweep_abort(self.raw, sock.into_raw(), false) };
+    }
+
+    /// The same with ECONNRESET, after which resolvers try the same server again.
+    pub(crate) fn reset(&mut self, sock: HeldSock) {
+        // SAFETY: process context; the reference goes over to the shim, with the value.
+        unsafe { bindings::dsm_sweep_abort(self.raw, sock.into_raw(), true) };
+    }
+
+    /// Lets them end later.
+    pub(crate) fn leave(self) {
+        // SAFETY: from `begin`, which it ends.
+        unsafe { bindings::dsm_sweep_leave(self.raw) };
     }
 
     /// Waits until all have ended, for a while. How many there are.

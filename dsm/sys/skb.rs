@@ -25,7 +25,7 @@ pub(crate) enum Verdict {
     Refuse = bindings::DSM_VERDICT_REFUSE,
     /// The same for TCP.
     RefuseSegment = bindings::DSM_VERDICT_REFUSE_SEGMENT,
-    /// The queue of packets that wait for a key has taken it.
+    /// It waits for a key, or for the addresses of a host name.
     Held = bindings::DSM_VERDICT_HELD,
 }
 

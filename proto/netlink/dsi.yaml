@@ -243,10 +243,11 @@ operations:
     - {name: batch-begin, doc: "Let this socket's node-set, node-del and networks-set reply before the connections that they forbid are aborted; one sweep does that at batch-end, when the socket is closed, or after 5 s without such a command", attribute-set: node, do: {}}
     - {name: batch-end, doc: "End the batch; access that its changes do not allow is revoked before the reply", attribute-set: node, do: {}}
     - {name: dns-reply, doc: "A socket has received an answer from port 53, under a policy that has names or resolvers, or that is permissive for some zone", attribute-set: hosts, event: {attributes: [scid, sscid, ssnid, address, contained, stream, sequence, opens, data]}, mcgrp: hosts}
-    - {name: host-question, doc: "A process waits to reach an address that only a rule with names could allow; repeated every 250 ms for 3 s", attribute-set: hosts, event: {attributes: [id, scid, address]}, mcgrp: hosts}
+    - {name: host-question, doc: "A process or a SYN waits to reach an address that only a rule with names could allow; repeated every 250 ms for 3 s", attribute-set: hosts, event: {attributes: [id, scid, address]}, mcgrp: hosts}
     - {name: host-answer, doc: "Let that process continue with the addresses that are known now", attribute-set: hosts, do: {request: {attributes: [id]}}}
     - {name: hosts-set, doc: "Add, replace or remove addresses of host names", attribute-set: hosts, do: {request: {attributes: [entries]}}}
-    - {name: hosts-get, doc: "Dump the addresses of host names", attribute-set: records, dump: {reply: {attributes: [data]}}}
+    - {name: hosts-get, doc: "Dump the addresses of host names, each with the time of its last use", attribute-set: records, dump: {reply: {attributes: [data]}}}
+    - {name: dns-reset, doc: "Abort TCP connections to port 53, so that their clients connect again; entries holds their values of stream", attribute-set: hosts, do: {request: {attributes: [entries]}}}
 
 mcast-groups:
   list:

@@ -10,12 +10,14 @@
 //! docs/internals/host-names.md has the design.
 
 mod answer;
+mod backlog;
 mod knowledge;
 mod lookups;
 mod reports;
 mod resolved;
 mod resolvers;
 mod rules;
+mod saved;
 mod streams;
 mod table;
 #[cfg(test)]
@@ -24,7 +26,7 @@ mod tracker;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime};
 use std::{io, thread};
 
 use dsi_api::v1::Flow;
@@ -120,6 +122,11 @@ impl Hosts {
             })
         });
     }
+}
+
+/// Whether less than `span` has passed since `start`. A clock that was set back ends the span.
+fn is_within(now: SystemTime, start: SystemTime, span: Duration) -> bool {
+    now.duration_since(start).is_ok_and(|passed| passed < span)
 }
 
 fn run(tracker: &Weak<Mutex<Tracker>>, service: &Service) {

@@ -8,6 +8,7 @@
 //! do not depend on the policy: a node labels its packets as soon as it has keys.
 
 use super::egress::{self, FlowKind};
+use super::hosts::Host;
 use super::{flows, labels, seal};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{Labelling, State};
@@ -15,12 +16,14 @@ use crate::engine::flow::udp::{Endpoint, Event};
 use crate::engine::host::HostId;
 use crate::engine::outside::Address;
 use crate::engine::packet::{LabelWords, TCP, UDP};
-use crate::engine::{header6, network, Decision, Flow, Peer, Reason, ScId, SocketPermission};
+use crate::engine::{
+    header6, network, Decision, Flow, Peer, Reason, Remote, ScId, SocketPermission,
+};
 use crate::hooks::processes::contexts;
 use crate::hooks::{allows_all, decide, enforce, refuse, AuditContext};
 use crate::state::sockets::{self, Datagram, Socket, Tcp, Udp, NO_LABEL};
 use crate::state::udp::{self, Pair};
-use crate::state::{self, nodes, policy, tasks};
+use crate::state::{self, hosts, nodes, policy, tasks};
 use crate::sys::net::SockRef;
 use crate::sys::output::{Outgoing, Sender};
 use crate::sys::packet::Packet;
@@ -41,6 +44,8 @@ pub(super) enum Departure {
     Drop,
     /// Drop the packet, and return an error to its sender at once.
     Refuse,
+    /// Hold this SYN until the manager has loaded what it knows about the zone's address.
+    AwaitHost(ScId, Address),
 }
 
 /// An outgoing packet, with what the kernel knows about its sender.
@@ -260,7 +265,13 @@ fn check_outside_segment(
     // Try first the host-name pattern, such as `*.example.com`, that last allowed this connection.
     // It cannot come from the socket's previous connection, because sending a SYN clears it.
     let mut pattern = tcp.connection.host();
-    let departure = check_egress(tcp, None, packet, (scid, &mut pattern), held);
+    let departure = check_egress(
+        tcp,
+        None,
+        (packet, Some(leaving.out)),
+        (scid, &mut pattern),
+        held,
+    );
     if pattern != HostId::NONE {
         tcp.connection.set_host(state, pattern);
     }
@@ -349,7 +360,13 @@ fn sending_zone(
 /// datagram to the flow statistics.
 #[inline(always)]
 fn may_send_outside(udp: &Udp, packet: &Packet<'_>, scid: ScId, held: &Held<'_>) -> bool {
-    let departure = check_egress(udp, Some(udp), packet, (scid, &mut HostId::default()), held);
+    let departure = check_egress(
+        udp,
+        Some(udp),
+        (packet, None),
+        (scid, &mut HostId::default()),
+        held,
+    );
     !matches!(departure, Departure::Refuse)
 }
 
@@ -371,7 +388,7 @@ fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Hel
 
 /// Checks a datagram or a TCP segment to a host outside the cluster against the policy, and adds it
 /// to the flow statistics. For TCP, `pattern` holds the host-name pattern, such as `*.example.com`,
-/// that last allowed the connection, and is updated.
+/// that last allowed the connection, and is updated. `segment` is given only for TCP.
 ///
 /// System calls are checked too, but that alone would miss some packets. For example, the kernel
 /// may check only the first datagram of a `sendmmsg` call, and a corked datagram can leave after
@@ -380,7 +397,7 @@ fn may_send_on_foreign_socket(scid: ScId, socket: &Socket, port: u16, held: &Hel
 fn check_egress(
     socket: &Socket,
     udp: Option<&Udp>,
-    packet: &Packet<'_>,
+    (packet, segment): (&Packet<'_>, Option<&Outgoing<'_>>),
     (scid, pattern): (ScId, &mut HostId),
     held: &Held<'_>,
 ) -> Departure {
@@ -402,6 +419,26 @@ fn check_egress(
         pair.and_then(|pair| pair.side),
     );
     let decision = evaluate_egress(udp, (source, kind, flow), peer, pattern, held);
+    let is_unknown = !decision.is_by_right()
+        && policy::has_host_names()
+        && udp.is_none()
+        && packet.is_first()
+        && egress::needs_host_name(
+            Host::new(scid, remote),
+            kind,
+            &Remote::receiver_of(flow),
+            held,
+        );
+    let has_waited = segment.is_some_and(Outgoing::has_waited);
+    if is_unknown && !has_waited && segment.is_some_and(|it| it.sender() == Sender::Connecting) {
+        return Departure::AwaitHost(scid, remote);
+    }
+    // Keep the address of a flow that lasts, because its program may connect again.
+    if *pattern != HostId::NONE && (udp.is_some() || !packet.is_first()) {
+        if let Some(known) = hosts::get(scid, remote, held) {
+            known.note_use();
+        }
+    }
     let is_new = match pair.and_then(|pair| pair.flow) {
         _ if !decision.permit => None,
         Some(state) => flows::is_new_datagram_flow(state, false, scid, decision.reason.number()),
@@ -413,7 +450,7 @@ fn check_egress(
     if let Some(is_new) = is_new {
         egress::flow_record(source, kind, flow).record(decision, is_new, held);
     }
-    if !is_enforced_here(decision, kind, udp, packet)
+    if !(is_unknown || has_waited || is_enforced_here(decision, kind, udp, packet))
         || egress::record_and_enforce(decision, source, kind, flow, HOOK, held).is_ok()
     {
         return Departure::Bare;
@@ -448,9 +485,10 @@ fn evaluate_egress(
 /// Whether the LOCAL_OUT hook must enforce and log the decision on a packet to a host outside the
 /// cluster. Normally the hook of the `connect` or `sendmsg` system call has already done both.
 ///
-/// There are two exceptions. On a node with NAT, the system call does not know the final
+/// There are three exceptions. On a node with NAT, the system call does not know the final
 /// destination, so LOCAL_OUT handles SYNs and unicast datagrams. On every node, LOCAL_OUT drops
-/// denied datagrams, because the kernel may check only the first datagram of a `sendmmsg` call.
+/// denied datagrams, because the kernel may check only the first datagram of a `sendmmsg` call. Under
+/// a policy with host names it also drops denied SYNs, which `connect` may have left to it.
 #[inline(always)]
 fn is_enforced_here(
     decision: Decision,
@@ -460,7 +498,8 @@ fn is_enforced_here(
 ) -> bool {
     let is_deferred =
         transit::has_nat() && kind != FlowKind::Group && (udp.is_some() || packet.is_first());
-    is_deferred || !decision.permit && udp.is_some()
+    is_deferred
+        || !decision.permit && (udp.is_some() || packet.is_first() && policy::has_host_names())
 }
 
 /// Whether an outgoing IPv6 packet's extension headers are forbidden: they are malformed, already

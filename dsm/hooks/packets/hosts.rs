@@ -23,6 +23,15 @@ pub(in crate::hooks) struct Host {
 }
 
 impl Host {
+    /// One that no pattern has allowed yet.
+    pub(super) fn new(zone: ScId, address: Address) -> Self {
+        Self {
+            zone,
+            address,
+            remembered: HostId::NONE,
+        }
+    }
+
     /// Tries each of the policy's host-name patterns, such as `*.example.com`, that matches this
     /// host. For each, calls `ask` with a view of the policy in which that pattern's rules apply.
     /// Returns the first result that is not `None`, with its pattern.
@@ -38,13 +47,16 @@ impl Host {
             .filter(|it| *it != HostId::NONE)
             .and_then(under)
             .or_else(|| {
-                let found = hosts::patterns(self.zone, self.address, held)
+                let known = hosts::get(self.zone, self.address, held)?;
+                let found = known
+                    .patterns()
                     .filter(|it| *it != self.remembered)
-                    .find_map(under);
+                    .find_map(under)?;
+                known.note_use();
                 // Rules for host names apply only to outside hosts. Ignore the match if a node
                 // claims the address as its own, even though the server has not accepted that
                 // claim.
-                found.filter(|_| {
+                Some(found).filter(|_| {
                     networks::owner(Kind::Unlisted, self.address.to_ip(), held).is_none()
                 })
             })

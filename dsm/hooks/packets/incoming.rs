@@ -18,7 +18,7 @@ use crate::engine::flow::udp::{Event, Side};
 use crate::engine::packet::TCP;
 use crate::engine::{Decision, Flow, Peer, Reason, Remote, ScId};
 use crate::hooks::{allows_all, enforce, refuse, AuditContext, Verdict};
-use crate::state::records::{self, Ticket};
+use crate::state::records::Ticket;
 use crate::state::sockets::{self, Datagram, Socket};
 use crate::state::udp::Pair;
 use crate::state::{self, nodes, policy, tasks};
@@ -561,7 +561,7 @@ pub(crate) fn dns_reply(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>)
             sender.peer,
             packet.source().0,
             zone,
-            records::hash(&[sock.key() as u64]),
+            state::hosts::stream_id(sock),
         )
     })
 }

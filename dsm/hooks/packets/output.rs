@@ -87,6 +87,7 @@ pub(crate) fn label_outgoing<'a>(
         Departure::Bare => Verdict::of(!reserved || skb.remove_label()),
         Departure::Drop => Verdict::Drop,
         Departure::Refuse => Verdict::refusal(protocol),
+        Departure::AwaitHost(zone, address) => out.hold_syn(zone, address),
     }
 }
 

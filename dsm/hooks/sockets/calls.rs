@@ -237,9 +237,19 @@ impl Call<'_> {
         .then_some(host)
     }
 
-    /// Checks whether the calling zone may reach a destination outside the cluster. On a node with
-    /// NAT the address may still be rewritten, so most such calls pass here, and the LOCAL_OUT hook
-    /// checks their packets instead.
+    /// Whether the call opens a TCP connection whose SYN the LOCAL_OUT hook will check for the
+    /// calling zone.
+    fn precedes_own_syn(&self) -> bool {
+        self.tcp.is_some_and(|tcp| {
+            self.subject == tcp.owner()
+                && (self.view.is_closed()
+                    || tcp.connection.starts(tcp.connection.state()).is_none())
+        })
+    }
+
+    /// Checks whether the calling zone may reach a destination outside the cluster. Some calls pass
+    /// here, and the LOCAL_OUT hook checks their packets instead: most on a node with NAT, which
+    /// may still rewrite the address, and a TCP connection that has to wait for the manager.
     #[inline(never)]
     fn check_outside_destination(
         &self,
@@ -254,15 +264,17 @@ impl Call<'_> {
             if self.udp.is_some() || self.tcp.is_some_and(|tcp| tcp.connection.peer().is_some()) {
                 return Ok(grant);
             }
-            let is_opening = |tcp: &Tcp| {
-                view.is_closed() || tcp.connection.starts(tcp.connection.state()).is_none()
-            };
-            if self
-                .tcp
-                .is_some_and(|tcp| self.subject == tcp.owner() && is_opening(tcp))
-            {
+            if self.precedes_own_syn() {
                 return Ok(Grant::Once);
             }
+        }
+        // A connection that `TCP_REPAIR` has made has had no SYN either.
+        if policy::has_host_names()
+            && view.is_unconnected()
+            && self.precedes_own_syn()
+            && self.unknown_host().is_some()
+        {
+            return Ok(Grant::Once);
         }
         let flow = view.flow();
         let flow = Flow {
@@ -439,11 +451,12 @@ fn with_call<R>(
 
 /// Waits for the manager to match the call's destination address to a host name in the policy, if
 /// the call would otherwise be denied. A program connects as soon as it has its DNS reply, which
-/// the manager may still be processing.
+/// the manager may still be processing. For a TCP connection, the SYN waits instead of the process.
 #[inline(never)]
 fn await_host(view: &SockView<'_>) {
     if let Some((host, inside)) = with_call(view, "", false, |call| {
-        call.unknown_host().map(|host| (host, Sleeper::enter()))
+        let host = (!call.precedes_own_syn()).then(|| call.unknown_host())?;
+        host.map(|host| (host, Sleeper::enter()))
     }) {
         hosts::ask_manager(host.zone, host.address, inside);
     }

@@ -5,10 +5,10 @@
 //! such as loading a policy. The packet hooks already deny new packets; revocation also wakes
 //! blocked readers, and removes data that arrived earlier but is still unread.
 //!
-//! Process context; no lock is held; sleeps. Permissive mode aborts no connection.
+//! Process context; no lock is held; sleeps. Permissive mode revokes nothing.
 
 use crate::engine::flow::tcp::{Role, State};
-use crate::engine::host::HostId;
+use crate::engine::host::{HostId, DNS_PORT};
 use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
@@ -17,7 +17,7 @@ use crate::hooks::packets::{rules, sender};
 use crate::hooks::processes::workload;
 use crate::hooks::{decide, refuse};
 use crate::state::sockets::{self, Tcp};
-use crate::state::{self, clock, nodes, policy, udp};
+use crate::state::{self, clock, hosts, nodes, policy, udp};
 use crate::sys::net::HeldSock;
 use crate::sys::revoke::{self, Established, Holders, Sweep};
 use crate::sys::sync::lock;
@@ -89,6 +89,21 @@ pub(crate) fn connections_of(task: TaskRef<'_>, scid: ScId) {
         any_ended |= abort_if_forbidden(&mut sweep, sock, Some(scid));
     });
     finish(sweep, any_ended);
+}
+
+/// Aborts the TCP connections to name servers whose stream IDs the manager has chosen. It does not
+/// wait for that, because other zones' connections wait for the manager.
+pub(crate) fn reset_lookups(is_chosen: impl Fn(u64) -> bool) {
+    let mut sweep = Sweep::begin();
+    let one = lock::SWEEP.lock();
+    sockets::sweep::for_each(|sock, _| {
+        let is_lookup = revoke::established(&sock).is_some_and(|at| at.remote_port == DNS_PORT);
+        if is_lookup && is_chosen(hosts::stream_id(sock.sock())) {
+            sweep.reset(sock);
+        }
+    });
+    drop(one);
+    sweep.leave();
 }
 
 /// Aborts a socket's TCP connection if it is no longer allowed, which also makes its unread data

@@ -14,6 +14,7 @@
 #include <linux/string.h>
 #include <linux/timekeeping.h>
 
+#include "commands.h"
 #include "genl.h"
 #include "shim.h"
 
@@ -161,6 +162,10 @@ u64 dsm_audit_now(void)
 /* The current process' id; its name goes to comm, which holds DSM_NL_COMM bytes. */
 u32 dsm_audit_current(u8 *comm)
 {
+	u32 pid;
+
+	if (dsm_syn_sender(&pid, comm))
+		return pid;
 	memcpy(comm, current->comm, DSM_NL_COMM);
 	return task_tgid_nr(current);
 }

@@ -37,6 +37,14 @@ bool dsm_question_answer(u64 id, u32 answer);
 void dsm_hosts_copy(struct sock *sk, struct sk_buff *skb);
 int dsm_hosts_answer(struct sk_buff *skb, struct genl_info *info);
 
+/* syn.c */
+int dsm_syn_init(void);
+void dsm_syn_exit(void);
+bool dsm_syn_sender(u32 *pid, u8 *comm);
+
+/* output.c */
+unsigned int dsm_departs_again(struct sk_buff *skb, const struct nf_hook_state *state);
+
 /* records.c */
 int dsm_records_start(struct netlink_callback *cb);
 int dsm_records_dump(struct sk_buff *skb, struct netlink_callback *cb);

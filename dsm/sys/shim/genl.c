@@ -967,6 +967,7 @@ static const struct genl_split_ops ops[] = {
 	CHECKED_DO(check_manager, NULL, DSI_CMD_HOST_ANSWER, dsm_hosts_answer, hosts_policy),
 	MANAGER_DO(DSI_CMD_HOSTS_SET, do_command, hosts_policy),
 	RECORDS_DUMP(DSI_CMD_HOSTS_GET),
+	MANAGER_DO(DSI_CMD_DNS_RESET, do_command, hosts_policy),
 };
 
 static const struct genl_multicast_group groups[] = {

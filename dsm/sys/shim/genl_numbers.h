@@ -37,6 +37,7 @@ enum {
 	DSI_CMD_HOST_ANSWER = 31,
 	DSI_CMD_HOSTS_SET = 32,
 	DSI_CMD_HOSTS_GET = 33,
+	DSI_CMD_DNS_RESET = 34,
 };
 
 enum {

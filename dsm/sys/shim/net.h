@@ -52,6 +52,7 @@ struct dsm_sock {
 	bool strict;		/* it is such a datagram, but must not have one: the kernel would refuse it */
 	bool stream;		/* it is TCP, and not a whole of TCP connections */
 	bool closed;		/* neither connected nor listening */
+	bool unconnected;	/* closed, or still sending its SYN */
 	bool opening;		/* this message opens the connection (Fast Open) */
 	bool group;		/* it goes to a multicast or broadcast address */
 	bool unspec;		/* the call's address is of no family */

@@ -15,6 +15,7 @@
 #include <net/request_sock.h>
 #include <net/tcp.h>
 
+#include "commands.h"
 #include "count.h"
 #include "gate.h"
 #include "inet.h"
@@ -68,8 +69,7 @@ static __always_inline bool is_redirected(const struct sk_buff *skb)
 	return ct && READ_ONCE(ct->status) & (CTINFO2DIR(info) == IP_CT_DIR_REPLY ? IPS_SRC_NAT : IPS_DST_NAT);
 }
 
-/* Any packet. */
-static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
+static __always_inline unsigned int check_departure(struct sk_buff *skb, const struct nf_hook_state *state, bool has_waited)
 {
 	const struct sock *sk = state->sk;
 	struct dsm_outgoing out __uninitialized;
@@ -90,6 +90,7 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	out.data = dsm_data_of(skb);
 	out.state = state;
 	out.mark = skb->mark;
+	out.has_waited = has_waited;
 	out.by_ipvs = dsm_by_ipvs(skb);
 	out.to_vrf = state->out && netif_is_l3_master(state->out);
 	out.sender = sender_of(sk);
@@ -97,6 +98,18 @@ static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_s
 	out.timeouts = out.sender == DSM_SENDER_CONNECTED || out.sender == DSM_SENDER_CONNECTING ?
 		inet_csk(sk)->icsk_retransmits : 0;
 	return dsm_verdict(skb, dsm_on_departure(&out));
+}
+
+/* Any packet. */
+static noinline unsigned int departs(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	return check_departure(skb, state, false);
+}
+
+/* A SYN that syn.c has held. Under rcu_read_lock. */
+unsigned int dsm_departs_again(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	return check_departure(skb, state, true);
 }
 
 /* A socket's datagram. Most get a cached label. */
@@ -239,14 +252,19 @@ static struct pernet_operations out_net_ops = {
 
 int dsm_out_register(void)
 {
-	int ret = register_pernet_subsys(&out_net_ops);
+	int ret = dsm_syn_init();
 
 	if (ret)
 		return ret;
-	ret = dsm_transit_watch();
-	if (ret)
-		unregister_pernet_subsys(&out_net_ops);
+	ret = register_pernet_subsys(&out_net_ops);
+	if (!ret) {
+		ret = dsm_transit_watch();
+		if (ret)
+			unregister_pernet_subsys(&out_net_ops);
+	}
 	synchronize_net();
+	if (ret)
+		dsm_syn_exit();
 	return ret;
 }
 
@@ -255,5 +273,6 @@ void dsm_out_unregister(void)
 	dsm_transit_unwatch();
 	unregister_pernet_subsys(&out_net_ops);
 	synchronize_net();
+	dsm_syn_exit();
 	dsm_hold_stop();
 }

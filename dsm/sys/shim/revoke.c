@@ -36,6 +36,7 @@ struct end {
 	struct work_struct work;
 	struct dsm_sweep *sweep;
 	struct sock *sk;
+	int error;
 };
 
 static struct workqueue_struct *workers;
@@ -81,9 +82,9 @@ static bool end_if_unaccepted(struct sock *sk)
 	return unaccepted;
 }
 
-static void end_now(struct sock *sk)
+static void end_now(struct sock *sk, int error)
 {
-	if (!end_if_unaccepted(sk) && !tcp_abort(sk, ECONNABORTED))
+	if (!end_if_unaccepted(sk) && !tcp_abort(sk, error))
 		dsm_count(DSM_COUNT_FLOWS_ABORTED);
 	sock_put(sk);
 }
@@ -92,7 +93,7 @@ static void end_later(struct work_struct *work)
 {
 	struct end *end = container_of(work, struct end, work);
 
-	end_now(end->sk);
+	end_now(end->sk, end->error);
 	if (atomic_dec_and_test(&end->sweep->pending))
 		complete(&end->sweep->done);
 	put(end->sweep);
@@ -113,20 +114,29 @@ struct dsm_sweep *dsm_sweep_begin(void)
 }
 
 /* Ends a TCP connection, and takes over the caller's reference on its socket. Sleeps. */
-void dsm_sweep_abort(struct dsm_sweep *sweep, struct sock *sk)
+void dsm_sweep_abort(struct dsm_sweep *sweep, struct sock *sk, bool as_by_peer)
 {
+	const int error = as_by_peer ? ECONNRESET : ECONNABORTED;
 	struct end *end = sweep ? kzalloc(sizeof(*end), GFP_KERNEL) : NULL;
 
 	if (!end) {
-		end_now(sk);
+		end_now(sk, error);
 		return;
 	}
 	end->sk = sk;
+	end->error = error;
 	end->sweep = sweep;
 	refcount_inc(&sweep->refs);
 	atomic_inc(&sweep->pending);
 	INIT_WORK(&end->work, end_later);
 	queue_work(workers, &end->work);
+}
+
+/* Instead of dsm_sweep_end(), without a wait. */
+void dsm_sweep_leave(struct dsm_sweep *sweep)
+{
+	if (sweep)
+		put(sweep);
 }
 
 /* Waits until everything has ended, but not for ever; false if some of it is still to come. */

@@ -29,7 +29,8 @@ struct dsm_task_socks {
 int dsm_sweep_init(void);
 void dsm_sweep_exit(void);
 struct dsm_sweep *dsm_sweep_begin(void);
-void dsm_sweep_abort(struct dsm_sweep *sweep, struct sock *sk);
+void dsm_sweep_abort(struct dsm_sweep *sweep, struct sock *sk, bool as_by_peer);
+void dsm_sweep_leave(struct dsm_sweep *sweep);
 bool dsm_sweep_end(struct dsm_sweep *sweep);
 bool dsm_flow_of(const struct sock *sk, struct dsm_flow *flow);	/* any context */
 bool dsm_task_socks(const struct task_struct *task, struct dsm_task_socks *out);

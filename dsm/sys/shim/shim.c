@@ -46,6 +46,7 @@
 #include "slots.c"
 #include "sock.c"
 #include "stream.c"
+#include "syn.c"
 #include "system.c"
 #include "task.c"
 #include "transit.c"

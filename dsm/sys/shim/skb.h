@@ -68,6 +68,7 @@ struct dsm_outgoing {
 	bool ipv4;
 	bool by_ipvs;
 	bool to_vrf;		/* it will pass the hook again, and NAT only then */
+	bool has_waited;	/* syn.c has held it */
 };
 
 /* See Verdict in dsm/sys/skb.rs. */

@@ -204,6 +204,7 @@ bool dsm_sock_of(const struct socket *socket, const struct msghdr *msg, int size
 	view->unspec = !msg && address && addrlen >= (int)sizeof(address->sa_family) &&
 		       address->sa_family == AF_UNSPEC;
 	view->closed = sk->sk_state == TCP_CLOSE;
+	view->unconnected = view->closed || sk->sk_state == TCP_SYN_SENT;
 	view->reserved = unlikely(dsm_has_options(sk)) ? dsm_reserved(sk) : 0;
 	/* An MPTCP socket sends nothing itself. */
 	view->stream = sk->sk_protocol == IPPROTO_TCP;

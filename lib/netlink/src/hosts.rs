@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dsi_engine::host::KnownHost;
 use dsi_engine::records::kind;
@@ -138,11 +138,14 @@ pub(crate) fn read_event(attributes: Attributes<'_>) -> Result<HostEvent, Decode
     }))
 }
 
-pub(crate) fn read_hosts(bytes: &[u8]) -> Result<Vec<KnownHost>, String> {
+pub(crate) fn read_hosts(bytes: &[u8]) -> Result<Vec<(KnownHost, Option<SystemTime>)>, String> {
     let mut all = Vec::new();
     each(bytes, |kind, words| {
         if kind == kind::HOST {
-            all.push(KnownHost::decode(*words.first_chunk()?));
+            let (entry, rest) = words.split_first_chunk()?;
+            let since =
+                |seconds: &u64| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(*seconds));
+            all.push((KnownHost::decode(*entry), rest.first().and_then(since)));
         }
         Some(())
     })?;
@@ -167,7 +170,27 @@ impl Netlink {
     /// # Errors
     /// An older module answers `EOPNOTSUPP`.
     pub fn host_list(&mut self) -> Result<Vec<KnownHost>, NetlinkError> {
+        let all = self.host_uses()?.into_iter();
+        Ok(all.map(|(entry, _)| entry).collect())
+    }
+
+    /// The same, each with the time at which it was added or last used. A module of release 1.0 does not know that.
+    ///
+    /// # Errors
+    /// See [`Self::host_list`].
+    pub fn host_uses(&mut self) -> Result<Vec<(KnownHost, Option<SystemTime>)>, NetlinkError> {
         self.words(operation::HOSTS_GET, read_hosts)
+    }
+
+    /// Aborts the connections to name servers that have these values of [`Segment::stream`].
+    ///
+    /// # Errors
+    /// A module of release 1.0 answers `EOPNOTSUPP`.
+    pub fn reset_lookups(&mut self, streams: &[u64]) -> Result<(), NetlinkError> {
+        streams.chunks(ENTRIES).try_for_each(|streams| {
+            let bytes = Vec::from_iter(streams.iter().flat_map(|it| it.to_ne_bytes()));
+            self.order(Payload::new(operation::DNS_RESET).bytes(hosts::ENTRIES, &bytes))
+        })
     }
 
     /// Lets the process of a [`HostEvent::Question`] continue.

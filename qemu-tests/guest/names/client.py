@@ -6,14 +6,20 @@ usage: client.py STEP...
   ask/NAME/SERVER                 sends a query to a server, and waits for its reply without reading it
   ask-tcp/NAME/SERVER             the same over TCP
   burst/PATTERN/PORT/COUNT        looks up and connects to COUNT names; {} in PATTERN stands for C-D of an address
+  start/HOST/PORT                 starts to connect without blocking, and fails unless that is still in progress
+  blocking/HOST/PORT              as tcp, with a blocking socket
+  follow/FILE/SERVER              asks over one TCP connection for the name in /run/FILE, and reconnects after a reset
   hold/HOST/PORT                  prints `echo N` for each message on one connection, until that ends
 """
 
+import contextlib
+import errno
 import itertools
 import socket
 import struct
 import sys
 import time
+from pathlib import Path
 
 socket.setdefaulttimeout(120)
 
@@ -38,16 +44,43 @@ def query(name: str) -> bytes:
     return struct.pack("!6H", 7, 0x100, 1, 0, 0, 0) + labels + b"\0\0\1\0\1"
 
 
+def ask_on(server: socket.socket, name: str) -> None:
+    message = query(name)
+    server.sendall(struct.pack("!H", len(message)) + message)
+    with server.makefile("rb") as reply:
+        reply.read(*struct.unpack("!H", reply.read(2)))
+
+
+def follow(file: Path, server: str) -> None:
+    for n in itertools.count():
+        with contextlib.suppress(ConnectionError), connect("tcp", server, "53") as stream:
+            while True:
+                name = file.read_text().strip()
+                ask_on(stream, name)
+                print("connection", n, name, flush=True)
+                time.sleep(0.3)
+
+
 def run(kind: str, host: str, place: str, count: str = "1") -> None:
     if kind == "ask":
         with connect("udp", place, "53") as server:
             server.send(query(host))
             server.recv(2048)
     elif kind == "ask-tcp":
-        with connect("tcp", place, "53") as server, server.makefile("rb") as reply:
-            message = query(host)
-            server.sendall(struct.pack("!H", len(message)) + message)
-            reply.read(*struct.unpack("!H", reply.read(2)))
+        with connect("tcp", place, "53") as server:
+            ask_on(server, host)
+    elif kind == "follow":
+        follow(Path("/run", host), place)
+    elif kind == "start":
+        with socket.socket() as peer:
+            peer.setblocking(False)
+            if (error := peer.connect_ex((host, int(place)))) != errno.EINPROGRESS:
+                raise OSError(error, "not in progress")
+    elif kind == "blocking":
+        with socket.socket() as peer:
+            peer.setblocking(True)
+            peer.connect((host, int(place)))
+            echo(peer)
     elif kind == "burst":
         for n in range(int(count)):
             connect("tcp", host.format(f"{n // 250 + 20}-{n % 250 + 1}"), place).close()

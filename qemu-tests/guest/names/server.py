@@ -14,7 +14,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
-A, CNAME, AAAA = 1, 5, 28
+A, CNAME, AAAA, SRV = 1, 5, 28, 33
 QUESTION = b"\xc0\x0c"
 SUCCESS, NXDOMAIN, TRUNCATED = 0x8180, 0x8183, 0x8380
 IP_PKTINFO = 8
@@ -39,7 +39,7 @@ class Query:
 
     def address_of(self, owner: bytes, offset: int = 0) -> bytes:
         address = self.address + offset
-        if self.type == A:
+        if self.type != AAAA:
             return record(owner, A, address.packed)
         return record(owner, AAAA, IPv6Address("2001:db8:5::{}:{}".format(*address.packed[2:])).packed)
 
@@ -59,6 +59,11 @@ def many(query: Query, count: int) -> bytes:
     return query.reply([query.address_of(QUESTION, n) for n in range(count if query.type == A else 0)])
 
 
+def service(query: Query, owner: str) -> bytes:
+    target = record(QUESTION, SRV, struct.pack("!3H", 1, 1, 80) + name("backend.example.org"))
+    return query.reply([target], additional=query.address_of(name(owner)))
+
+
 def looping(query: Query) -> bytes:
     other = name("loop.example.org")
     return query.reply([record(QUESTION, CNAME, other), record(other, CNAME, QUESTION), query.address_of(other)])
@@ -75,6 +80,7 @@ KINDS: dict[str, Callable[[Query], bytes]] = {
     "alias": aliased,
     "many": lambda query: many(query, 200),
     "flood": lambda query: many(query, 4000),
+    "service": lambda query: service(query, "backend.example.org"),
     # None of these may open its address.
     "failed": lambda query: query.reply([query.address_of(QUESTION)], NXDOMAIN),
     "request": lambda query: query.reply([query.address_of(QUESTION)], 0x0100),
@@ -83,6 +89,7 @@ KINDS: dict[str, Callable[[Query], bytes]] = {
     "cut": lambda query: query.reply([query.address_of(QUESTION)] * 2)[:-3],
     "pointer": lambda query: query.reply([query.address_of(struct.pack("!H", 0xC00C + len(query.question)))]),
     "looping": looping,
+    "glue": lambda query: service(query, "other.example.org"),
     "target": for_another_question,
 }
 

@@ -106,6 +106,7 @@ pub const SLOW: &[&str] = &[
     "mesh/nothing-in-the-clear-while-a-node-starts-ok",
     "mesh/quarantined-key-denied-new-key-ok",
     "module/ten-rounds-under-load-lose-nothing-ok",
+    "names/address-unused-for-a-week-denied-used-ok",
     "names/ten-thousand-connections-right-after-their-lookups-ok",
     "on-demand/cluster-shrinks-below-the-limit-and-grows-past-it-ok",
     "on-demand/overflow-and-unload-send-nothing-denied-with-a-key-ok",

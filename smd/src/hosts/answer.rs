@@ -1,11 +1,11 @@
 //! Reads the addresses out of a DNS reply.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use dsi_engine::host::is_name;
-use hickory_proto::op::{Header, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{DNSClass, Name, RData, Record};
+use hickory_proto::op::{Header, HeaderCounts, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
 /// The most CNAME records that are followed. Resolvers give up earlier.
@@ -17,51 +17,68 @@ pub(super) struct Answer {
     /// The name that was asked for, in lower case and without a final dot.
     pub(super) name: String,
     pub(super) addresses: Vec<IpAddr>,
-    pub(super) ttl: Duration,
 }
 
 impl Answer {
     /// The answer in a successful reply; `None` if it is malformed or has no address.
     ///
-    /// Only the question's name counts, and only the addresses at the end of its aliases. The owner of one name could add
-    /// records for any other.
+    /// Only the question's name counts, and only the addresses at the end of its aliases, or those of its SRV targets. The
+    /// owner of one name could add records for any other.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let decoder = &mut BinDecoder::new(message);
-        let Header { metadata, counts } = Header::read(decoder).ok()?;
-        let kind = (
-            metadata.message_type,
-            metadata.op_code,
-            metadata.response_code,
-        );
-        if kind != (MessageType::Response, OpCode::Query, ResponseCode::NoError)
-            || counts.queries != 1
-        {
-            return None;
-        }
-        let question = Query::read(decoder).ok()?;
-        let name = text(question.name()).filter(|_| question.query_class() == DNSClass::IN)?;
-        let records = (0..counts.answers).map(|_| Record::read(decoder).ok());
-        let mut records: Vec<Record> = records.collect::<Option<_>>()?;
-        records.retain(|it| it.dns_class == DNSClass::IN);
+        let (counts, question) = read_question(decoder)?;
+        let name = text(question.name())?;
+        let mut section = |count: u16| {
+            let records = (0..count).map(|_| Record::read(decoder).ok());
+            let mut records: Vec<Record> = records.collect::<Option<_>>()?;
+            records.retain(|it| it.dns_class == DNSClass::IN);
+            Some(records)
+        };
+        let records = section(counts.answers)?;
         let owner = last_alias(question.name(), |owner| {
             records.iter().find_map(|it| match &it.data {
                 RData::CNAME(target) if it.name == **owner => Some(&target.0),
                 _ => None,
             })
         })?;
-        let (mut addresses, mut ttl) = (Vec::new(), 0);
-        for record in records.iter().filter(|it| it.name == *owner) {
-            if let Some(address) = record.data.ip_addr() {
-                addresses.push(address.to_canonical());
-                ttl = ttl.max(record.ttl);
-            }
+        let owned = records.iter().filter(|it| it.name == *owner);
+        let address = |it: &Record| Some(it.data.ip_addr()?.to_canonical());
+        let mut addresses = Vec::from_iter(owned.clone().filter_map(address));
+        let targets = HashSet::<&Name>::from_iter(owned.filter_map(|it| match &it.data {
+            RData::SRV(service) => Some(&service.target),
+            _ => None,
+        }));
+        if !targets.is_empty() {
+            section(counts.authorities)?;
+            let additional = section(counts.additionals)?;
+            let of_targets = additional.iter().filter(|it| targets.contains(&it.name));
+            addresses.extend(of_targets.filter_map(address));
         }
-        (!addresses.is_empty()).then(|| Self {
-            name,
-            addresses,
-            ttl: Duration::from_secs(ttl.into()),
-        })
+        (!addresses.is_empty()).then_some(Self { name, addresses })
     }
+}
+
+/// The name in a TCP segment that looks like the start of a successful reply with addresses. A zone transfer has none.
+pub(super) fn asked_in_segment(segment: &[u8]) -> Option<String> {
+    let (_, question) = read_question(&mut BinDecoder::new(segment.get(2..)?))?;
+    let kinds = [RecordType::A, RecordType::AAAA, RecordType::SRV];
+    text(question.name()).filter(|_| kinds.contains(&question.query_type()))
+}
+
+/// Reads the start of a successful reply to one question.
+fn read_question(decoder: &mut BinDecoder<'_>) -> Option<(HeaderCounts, Query)> {
+    let Header { metadata, counts } = Header::read(decoder).ok()?;
+    let kind = (
+        metadata.message_type,
+        metadata.op_code,
+        metadata.response_code,
+    );
+    if kind != (MessageType::Response, OpCode::Query, ResponseCode::NoError) || counts.queries != 1
+    {
+        return None;
+    }
+    let question = Query::read(decoder).ok()?;
+    (question.query_class() == DNSClass::IN).then_some((counts, question))
 }
 
 /// The name at the end of a chain of aliases; `None` if that is too long.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use dsi_api::zones::MAX_HOST_NAMES;
 use dsi_engine::host::required_prefix;
@@ -11,15 +11,13 @@ use dsi_engine::outside::Address;
 use dsi_engine::{Policy, ScId};
 
 use super::answer::Answer;
+use super::is_within;
 use super::resolvers::{Origin, Resolvers, lists_zone};
 use super::rules::Rules;
-use super::table::{Match, Table};
+use super::table::{LIFETIME, Match, Table};
 use crate::metrics::hosts::HostMetrics;
 use crate::recent::Recent;
 
-/// An address is kept for its TTL, but within these limits. Programs keep addresses for longer than they should.
-pub(super) const SHORTEST: Duration = Duration::from_secs(3600);
-const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long a new rule revives an expired answer. Open connections adopt the rule meanwhile.
 const GRACE: Duration = Duration::from_secs(60);
 /// The origin of what the manager looks up.
@@ -40,8 +38,7 @@ struct Seen {
     origin: Origin,
     /// Whether the answer has counted. Only such names are shown, because a zone can cause any other.
     is_trusted: bool,
-    seen: Instant,
-    until: Instant,
+    seen: SystemTime,
 }
 
 pub(super) struct Knowledge {
@@ -52,7 +49,9 @@ pub(super) struct Knowledge {
     pub(super) table: Table,
     /// The trusted names come first, and among those the newest.
     seen: Recent<(Audience, IpAddr), Vec<Seen>, REMEMBERED>,
-    warned: Option<Instant>,
+    /// Whether an answer has come since the names were last exported.
+    pub(super) has_news: bool,
+    warned: Option<SystemTime>,
     metrics: HostMetrics,
 }
 
@@ -64,6 +63,7 @@ impl Knowledge {
             resolvers: Resolvers::new(own_node),
             table: Table::default(),
             seen: Recent::default(),
+            has_news: false,
             warned: None,
             metrics,
         }
@@ -80,56 +80,54 @@ impl Knowledge {
 
     /// Applies a policy beside the active one, also to the answers that are remembered. Returns the exact names that it
     /// adds to an earlier policy, if the manager's own lookups count.
-    pub(super) fn prepare(&mut self, policy: &Policy<'_>, now: Instant) -> Vec<String> {
+    pub(super) fn prepare(&mut self, policy: &Policy<'_>, now: SystemTime) -> Vec<String> {
         let rules = Rules::of(policy);
         let Some(active) = &self.active else {
+            // These are from the manager's last run.
+            self.replay(&rules, now, false);
             self.next = Some(rules);
             return Vec::new();
         };
         let new = rules.minus(active);
         if rules.resolvers != active.resolvers {
-            self.replay(&rules, now, None);
+            self.replay(&rules, now, false);
         }
         // A connection may be open long after its answer has expired.
-        self.replay(&new, now, Some(now + GRACE));
+        self.replay(&new, now, true);
         let looks_up = self.resolvers.trusts(&rules.resolvers, OWN_LOOKUP, now);
         self.next = Some(rules);
         let exact = new.patterns().filter(|it| looks_up && !it.starts_with('*'));
         exact.take(4 * MAX_LOOKUPS).cloned().collect()
     }
 
-    /// Adds the remembered answers that match. With `grace`, the expired ones last until then.
-    fn replay(&mut self, rules: &Rules, now: Instant, grace: Option<Instant>) {
+    /// Adds the remembered answers that match. With `revives`, the expired ones last for a moment.
+    fn replay(&mut self, rules: &Rules, now: SystemTime, revives: bool) {
         if rules.patterns().next().is_none() {
             return;
         }
         for ((audience, address), names) in self.seen.iter() {
             for it in names {
-                let (seen, until) = (it.seen, it.until.max(grace.unwrap_or(it.until)));
+                let seen = match revives {
+                    true => it.seen.max(now + GRACE - LIFETIME),
+                    false => it.seen,
+                };
                 let opened = rules.opened(&it.name, *audience, it.origin);
-                if until <= now
+                if seen + LIFETIME <= now
                     || opened.is_empty()
                     || !self.resolvers.trusts(&rules.resolvers, it.origin, now)
                 {
                     continue;
                 }
                 for (zone, pattern) in opened {
-                    self.table.add(
-                        zone,
-                        Address::of(*address),
-                        Match {
-                            pattern,
-                            seen,
-                            until,
-                        },
-                    );
+                    self.table
+                        .add(zone, Address::of(*address), Match { pattern, seen });
                 }
             }
         }
     }
 
     /// Makes that policy the active one, or drops it. The addresses of a resolver that no longer counts are removed.
-    pub(super) fn settle(&mut self, is_installed: bool, now: Instant) {
+    pub(super) fn settle(&mut self, is_installed: bool, now: SystemTime) {
         let Some(rules) = self.next.take().filter(|_| is_installed) else {
             return;
         };
@@ -139,7 +137,7 @@ impl Knowledge {
             .is_some_and(|it| rules.trusts_less_than(it))
         {
             self.table.clear();
-            self.replay(&rules, now, None);
+            self.replay(&rules, now, false);
         }
         self.active = Some(rules);
     }
@@ -150,9 +148,8 @@ impl Knowledge {
         answer: &Answer,
         origin: Origin,
         receiver: Option<u32>,
-        now: Instant,
+        now: SystemTime,
     ) {
-        let until = now + answer.ttl.clamp(SHORTEST, LONGEST);
         let addresses = answer.addresses.iter().copied();
         let addresses = addresses.filter(|it| required_prefix(Address::of(*it)).is_some());
         let (mut audience, mut result) = (receiver, "unmatched");
@@ -175,24 +172,25 @@ impl Knowledge {
             for (zone, pattern) in rules.opened(&answer.name, audience, origin) {
                 result = if is_trusted { "matched" } else { "untrusted" };
                 for address in addresses.clone().filter(|_| is_trusted) {
-                    let new = Match {
-                        pattern,
-                        seen: now,
-                        until,
-                    };
+                    let new = Match { pattern, seen: now };
                     let evicted = self.table.add(zone, Address::of(address), new);
                     self.metrics.evicted.inc_by(evicted);
                 }
             }
         }
         self.metrics.count_answer(result);
-        if result == "untrusted" && self.warned.is_none_or(|at| at + WARNING_PAUSE <= now) {
+        if result == "untrusted"
+            && !self
+                .warned
+                .is_some_and(|at| is_within(now, at, WARNING_PAUSE))
+        {
             self.warned = Some(now);
             tracing::warn!(
                 name = answer.name, resolver = ?origin,
                 "an answer for an allowed name does not count; if this resolver is trusted, add it to `resolvers` in the policy"
             );
         }
+        self.has_news = true;
         let name: Arc<str> = answer.name.as_str().into();
         for address in addresses {
             let mut names = self.seen.remove(&(audience, address)).unwrap_or_default();
@@ -207,12 +205,46 @@ impl Knowledge {
                     origin,
                     is_trusted,
                     seen: now,
-                    until,
                 },
             );
             names.truncate(MAX_HOST_NAMES);
             self.seen.insert((audience, address), names);
         }
+    }
+
+    /// The remembered names, for the manager's next run.
+    pub(super) fn export(&mut self) -> serde_json::Result<Vec<u8>> {
+        self.has_news = false;
+        let all = self.seen.iter().map(|(key, names)| {
+            let names = names
+                .iter()
+                .map(|it| (&*it.name, it.origin, it.is_trusted, it.seen));
+            (key, Vec::from_iter(names))
+        });
+        serde_json::to_vec(&Vec::from_iter(all))
+    }
+
+    /// Takes what [`Self::export`] has given, before the first policy.
+    pub(super) fn import(&mut self, bytes: &[u8]) -> serde_json::Result<()> {
+        for (key, names) in serde_json::from_slice::<Vec<(_, Vec<_>)>>(bytes)? {
+            let seen = |(name, origin, is_trusted, seen): (&str, _, _, _)| Seen {
+                name: name.into(),
+                origin,
+                is_trusted,
+                seen,
+            };
+            self.seen.insert(key, names.into_iter().map(seen).collect());
+        }
+        Ok(())
+    }
+
+    /// Whether an answer for this name to this zone could open an address.
+    pub(super) fn is_wanted(&self, name: &str, receiver: u32) -> bool {
+        self.rules().any(|rules| {
+            let is_for_all = receiver == ScId::DEFAULT.0 || lists_zone(&rules.resolvers, receiver);
+            let zone = (!is_for_all).then_some(receiver);
+            !rules.matching(name, zone).is_empty()
+        })
     }
 
     fn seen_by(&self, zone: u32, address: IpAddr) -> impl Iterator<Item = &Seen> {
@@ -236,7 +268,12 @@ impl Knowledge {
     }
 
     /// The names whose lookup may show that a zone can reach an address: those that it once had, and the exact ones.
-    pub(super) fn candidates(&mut self, zone: u32, address: IpAddr, now: Instant) -> Vec<String> {
+    pub(super) fn candidates(
+        &mut self,
+        zone: u32,
+        address: IpAddr,
+        now: SystemTime,
+    ) -> Vec<String> {
         let newest = self.next.as_ref().or(self.active.as_ref());
         let Some(rules) = newest.filter(|it| self.resolvers.trusts(&it.resolvers, OWN_LOOKUP, now))
         else {

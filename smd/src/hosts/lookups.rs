@@ -96,6 +96,5 @@ fn look_up(name: String) -> Option<Answer> {
     Some(Answer {
         addresses: found.map(|it| it.ip().to_canonical()).collect(),
         name,
-        ttl: Duration::ZERO,
     })
 }

@@ -152,7 +152,6 @@ pub(super) fn answer(message: &[u8]) -> Option<Answer> {
         addresses: owned
             .filter_map(|it| address(it.address.as_ref()?))
             .collect(),
-        ttl: Duration::ZERO,
     };
     (is_name(answer.name.as_bytes()) && !answer.addresses.is_empty()).then_some(answer)
 }

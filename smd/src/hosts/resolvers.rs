@@ -2,11 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use dsi_engine::ScId;
 use dsi_engine::image::Resolver;
 use dsi_engine::outside::Address;
+use serde::{Deserialize, Serialize};
+
+use super::is_within;
 
 /// The machine's name servers, and those behind systemd-resolved, which container engines give to their containers.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
@@ -15,7 +18,7 @@ const FRESH: Duration = Duration::from_secs(5);
 const FRESH_MISS: Duration = Duration::from_millis(100);
 
 /// Where an answer comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Origin {
     /// A packet. `contained`: it arrived in a container's network namespace.
     Server {
@@ -39,7 +42,7 @@ impl Origin {
 pub(super) struct Resolvers {
     own_node: u32,
     pub(super) files: [PathBuf; 2],
-    configured: Option<(Vec<IpAddr>, Instant)>,
+    configured: Option<(Vec<IpAddr>, SystemTime)>,
 }
 
 impl Resolvers {
@@ -52,7 +55,7 @@ impl Resolvers {
     }
 
     /// Whether an answer counts under a policy that has these `resolvers`.
-    pub(super) fn trusts(&mut self, listed: &[Resolver], origin: Origin, now: Instant) -> bool {
+    pub(super) fn trusts(&mut self, listed: &[Resolver], origin: Origin, now: SystemTime) -> bool {
         let (zone, node, address) = match origin {
             Origin::Machine(zone) => return listed.is_empty() || lists_zone(listed, zone),
             Origin::Server {
@@ -74,10 +77,10 @@ impl Resolvers {
         lists_zone(listed, zone) || address.is_some_and(is_listed)
     }
 
-    fn is_configured(&mut self, address: IpAddr, now: Instant) -> bool {
+    fn is_configured(&mut self, address: IpAddr, now: SystemTime) -> bool {
         if let Some((servers, read)) = &self.configured {
             let is_found = servers.contains(&address);
-            if now < *read + if is_found { FRESH } else { FRESH_MISS } {
+            if is_within(now, *read, if is_found { FRESH } else { FRESH_MISS }) {
                 return is_found;
             }
         }

@@ -1,16 +1,24 @@
 //! Joins the segments of DNS over TCP into messages. A client uses TCP after a truncated reply.
 
 use std::hash::Hash;
+use std::time::{Duration, Instant};
 
 use crate::recent::Recent;
 
-/// At least this many connections are followed at once.
-const STREAMS: usize = 256;
+/// At least this many connections are followed between two messages, and this many within one.
+const IDLE: usize = 16_384;
+const BUSY: usize = 256;
 /// The most bytes that are kept of the segments behind a lost one.
 const MAX_EARLY: usize = 1 << 16;
+/// By then the sender has repeated a lost segment, so the manager alone has missed it.
+pub(super) const LONGEST_GAP: Duration = Duration::from_secs(5);
 
 /// The connections, by a key of the caller's.
-pub(super) struct Streams<K>(Recent<K, Stream, STREAMS>);
+pub(super) struct Streams<K> {
+    /// The sequence number of each one's next message.
+    idle: Recent<K, u32, IDLE>,
+    busy: Recent<K, Stream, BUSY>,
+}
 
 #[derive(Default)]
 struct Stream {
@@ -19,42 +27,53 @@ struct Stream {
     /// The start of a message, with its length.
     bytes: Vec<u8>,
     early: Vec<(u32, Vec<u8>)>,
+    /// Since when a segment is missing.
+    gap: Option<Instant>,
 }
 
 impl<K> Default for Streams<K> {
     fn default() -> Self {
-        Self(Recent::default())
+        let (idle, busy) = Default::default();
+        Self { idle, busy }
     }
 }
 
 impl<K: Eq + Hash> Streams<K> {
     /// Takes a segment, and returns the messages that it completes.
     ///
-    /// A connection whose start was not seen is ignored: the text in a record could pass for a message there.
+    /// `None` if some of the connection was missed. The text in a record could then pass for a message.
     pub(super) fn take(
         &mut self,
         key: K,
-        sequence: u32,
-        opens: bool,
-        data: Vec<u8>,
-    ) -> Vec<Vec<u8>> {
-        let mut stream = match (self.0.remove(&key), opens) {
-            // A repeated SYN must not lose what has followed it.
-            (Some(stream), true) if stream.next.wrapping_sub(sequence) as usize <= MAX_EARLY => {
-                stream
-            }
-            (_, true) => Stream {
-                next: sequence,
-                ..Stream::default()
-            },
-            (Some(stream), false) => stream,
-            (None, false) => return Vec::new(),
+        (sequence, opens): (u32, bool),
+        data: &[u8],
+        now: Instant,
+    ) -> Option<Vec<Vec<u8>>> {
+        let at = |next| Stream {
+            next,
+            ..Stream::default()
         };
-        stream.add(sequence, data);
+        let known = self.idle.remove(&key).map(at);
+        let mut stream = match known.or_else(|| self.busy.remove(&key)) {
+            // A repeated SYN must not lose what has followed it.
+            Some(it) if !opens || it.next.wrapping_sub(sequence) as usize <= MAX_EARLY => it,
+            _ => opens.then(|| at(sequence))?,
+        };
+        let before = stream.next;
+        stream.add(sequence, data.to_vec());
+        let gap = stream.gap.filter(|_| stream.next == before);
+        stream.gap = (!stream.early.is_empty()).then(|| gap.unwrap_or(now));
+        if stream.gap.is_some_and(|since| since + LONGEST_GAP <= now) {
+            return None;
+        }
         let messages = std::iter::from_fn(|| stream.message()).collect();
-        stream.bytes.shrink_to_fit();
-        self.0.insert(key, stream);
-        messages
+        if stream.bytes.is_empty() && stream.early.is_empty() {
+            self.idle.insert(key, stream.next);
+        } else {
+            stream.bytes.shrink_to_fit();
+            self.busy.insert(key, stream);
+        }
+        Some(messages)
     }
 }
 

@@ -1,27 +1,29 @@
 //! The addresses that the module should have, with their lifetimes and quotas.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::time::Instant;
+use std::time::{Duration, SystemTime};
 
 use dsi_engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
 use dsi_engine::outside::Address;
 
 /// The most addresses of one zone.
 pub(super) const QUOTA: usize = 16_384;
+/// How long an address lasts after its last answer or use. The TTL plays no part, because many programs ignore it.
+pub(super) const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An address has matched a pattern.
 #[derive(Clone, Copy)]
 pub(super) struct Match {
     pub(super) pattern: HostId,
-    pub(super) seen: Instant,
-    pub(super) until: Instant,
+    /// The time of its last answer or use.
+    pub(super) seen: SystemTime,
 }
 
 #[derive(Default)]
 struct Zone {
     addresses: HashMap<Address, Vec<Match>>,
     /// The addresses of each pattern, those that were seen longest ago first.
-    by_age: HashMap<HostId, BTreeSet<(Instant, Address)>>,
+    by_age: HashMap<HostId, BTreeSet<(SystemTime, Address)>>,
 }
 
 #[derive(Default)]
@@ -52,7 +54,7 @@ impl Table {
         let oldest = known.iter().min_by_key(|it| it.seen).copied();
         let replaced = same.or(oldest.filter(|_| known.len() == MAX_PATTERNS));
         if let Some(same) = same {
-            (new.seen, new.until) = (new.seen.max(same.seen), new.until.max(same.until));
+            new.seen = new.seen.max(same.seen);
         }
         let of_zone = self.zones.entry(zone).or_default();
         if let Some(old) = replaced {
@@ -108,10 +110,10 @@ impl Table {
         }
     }
 
-    pub(super) fn expire(&mut self, now: Instant) {
+    pub(super) fn expire(&mut self, now: SystemTime) {
         let mut expired = Vec::new();
         for (zone, address, matches) in self.entries() {
-            let ended = matches.iter().filter(|it| it.until <= now);
+            let ended = matches.iter().filter(|it| it.seen + LIFETIME <= now);
             expired.extend(ended.map(|it| (zone, address, *it)));
         }
         for (zone, address, old) in expired {
@@ -131,29 +133,25 @@ impl Table {
         zones.flat_map(|(zone, it)| it.addresses.iter().map(|(at, all)| (*zone, *at, &**all)))
     }
 
-    /// Adopts the module's entries that no manager has removed, and has all entries sent that the module lacks.
-    pub(super) fn reconcile(&mut self, loaded: &[KnownHost], seen: Instant, until: Instant) {
-        let is_removed = |it: &&KnownHost| self.changed.contains(&(it.zone, it.address));
-        let kept = Vec::from_iter(loaded.iter().filter(|it| !is_removed(it)));
-        for entry in kept {
+    /// Adopts the module's entries that no manager has removed, each with its last use, and has all entries sent that the
+    /// module lacks.
+    pub(super) fn reconcile(&mut self, loaded: &[(KnownHost, SystemTime)]) {
+        let is_removed = |it: &KnownHost| self.changed.contains(&(it.zone, it.address));
+        let kept = Vec::from_iter(loaded.iter().filter(|(it, _)| !is_removed(it)));
+        for &(entry, seen) in kept {
             for pattern in entry.patterns.into_iter().filter(|it| it.is_pattern()) {
                 let known = self.matches(entry.zone, entry.address);
-                if known.iter().all(|it| it.pattern != pattern) {
-                    self.add(
-                        entry.zone,
-                        entry.address,
-                        Match {
-                            pattern,
-                            seen,
-                            until,
-                        },
-                    );
+                if known
+                    .iter()
+                    .all(|it| it.pattern != pattern || it.seen < seen)
+                {
+                    self.add(entry.zone, entry.address, Match { pattern, seen });
                 }
             }
         }
         let all = Vec::from_iter(self.entries().map(|(zone, address, _)| (zone, address)));
         self.changed.extend(all);
-        for entry in loaded {
+        for (entry, _) in loaded {
             if *entry == self.entry(entry.zone, entry.address) {
                 self.changed.remove(&(entry.zone, entry.address));
             }

@@ -1,19 +1,23 @@
 //! Reads the sources of answers, loads the module's table, and answers the module's questions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use dsi_engine::host::KnownHost;
 use dsi_engine::outside::Address;
 use dsi_engine::{Policy, ScId};
 use dsi_netlink::{DnsReply, HostEvent, HostEvents, Netlink, NetlinkError};
 
-use super::answer::Answer;
-use super::knowledge::{Knowledge, OWN_LOOKUP, SHORTEST};
+use super::answer::{Answer, asked_in_segment};
+use super::backlog::Backlog;
+use super::is_within;
+use super::knowledge::{Knowledge, OWN_LOOKUP};
 use super::lookups::Lookups;
 use super::resolved::Monitor;
 use super::resolvers::Origin;
+use super::saved::Saved;
 use super::streams::Streams;
 use crate::metrics::hosts::HostMetrics;
 
@@ -24,9 +28,9 @@ pub(super) const TICK: Duration = Duration::from_millis(5);
 pub(super) const WAIT: Duration = Duration::from_secs(1);
 /// A match that is younger than this may be the one that a process waits for. The module waits no longer.
 const RECENT: Duration = Duration::from_secs(3);
-const EXPIRY_PAUSE: Duration = Duration::from_secs(60);
+const EXPIRY_PAUSE: Duration = Duration::from_secs(600);
 /// The most events that are read before questions are answered, and other threads get their turn.
-const BATCH: usize = 1024;
+const BATCH: usize = 4096;
 
 /// Stands for a zone in the lookups of a new policy's names.
 const NEW_NAMES: u32 = ScId::OUTSIDE.0;
@@ -35,21 +39,25 @@ const NEW_NAMES: u32 = ScId::OUTSIDE.0;
 struct Waiter {
     zone: u32,
     address: IpAddr,
-    asked: Instant,
+    asked: SystemTime,
 }
 
 pub(super) struct Tracker {
     pub(super) knowledge: Knowledge,
     events: Option<HostEvents>,
+    backlog: Backlog<DnsReply>,
     /// It is open only while the table knows what the module has.
     module: Option<Netlink>,
     /// The connection to systemd-resolved, and that one's zone.
     resolved: Option<(Monitor, u32)>,
     streams: Streams<(u64, u32, Origin)>,
+    /// The connections whose answers are wanted and cannot be read.
+    missed: HashSet<u64>,
+    saved: Saved,
     lookups: Lookups,
     waiters: HashMap<u64, Waiter>,
     next_retry: Instant,
-    next_expiry: Instant,
+    last_expiry: SystemTime,
     /// The last attempt to connect to the module has failed, and was logged.
     is_failing: bool,
     metrics: HostMetrics,
@@ -57,16 +65,20 @@ pub(super) struct Tracker {
 
 impl Tracker {
     pub(super) fn new(own_node: u32, metrics: HostMetrics) -> Self {
+        let mut knowledge = Knowledge::new(own_node, metrics.clone());
         Self {
-            knowledge: Knowledge::new(own_node, metrics.clone()),
+            saved: Saved::restore(&mut knowledge),
+            knowledge,
             events: None,
+            backlog: Backlog::default(),
+            missed: HashSet::new(),
             module: None,
             resolved: None,
             streams: Streams::default(),
             lookups: Lookups::default(),
             waiters: HashMap::new(),
             next_retry: Instant::now(),
-            next_expiry: Instant::now(),
+            last_expiry: SystemTime::UNIX_EPOCH,
             is_failing: false,
             metrics,
         }
@@ -81,7 +93,7 @@ impl Tracker {
     }
 
     pub(super) fn prepare(&mut self, policy: &Policy<'_>) {
-        let names = self.knowledge.prepare(policy, Instant::now());
+        let names = self.knowledge.prepare(policy, SystemTime::now());
         self.lookups.end_pauses();
         self.lookups.start(NEW_NAMES, Instant::now(), || names);
         self.connect();
@@ -95,26 +107,63 @@ impl Tracker {
     }
 
     pub(super) fn settle(&mut self, is_installed: bool) {
-        self.knowledge.settle(is_installed, Instant::now());
+        self.knowledge.settle(is_installed, SystemTime::now());
         self.catch_up();
     }
 
     /// Does what is due. Returns what to wait for, and for how long.
     pub(super) fn turn(&mut self) -> (Vec<OwnedFd>, Duration) {
-        let now = Instant::now();
-        if now >= self.next_retry {
+        if Instant::now() >= self.next_retry {
             self.connect();
+            self.reset_missed();
         }
-        if now >= self.next_expiry {
-            self.next_expiry = now + EXPIRY_PAUSE;
-            self.knowledge.table.expire(now);
-        }
+        self.expire();
         self.catch_up();
+        self.saved.save_if_due(&mut self.knowledge);
         let events = self.events.iter().map(AsFd::as_fd);
         let sources = events.chain(self.resolved.iter().map(|(it, _)| it.as_fd()));
         let sources = sources.filter_map(|it| it.try_clone_to_owned().ok());
-        let timeout = if self.waiters.is_empty() { RETRY } else { TICK };
+        let timeout = match self.waiters.is_empty() {
+            _ if !self.backlog.is_empty() => Duration::ZERO,
+            true => RETRY,
+            false => TICK,
+        };
         (sources.collect(), timeout)
+    }
+
+    /// Removes the addresses that were neither answered nor used for long.
+    fn expire(&mut self) {
+        let now = SystemTime::now();
+        if is_within(now, self.last_expiry, EXPIRY_PAUSE) {
+            return;
+        }
+        match self.module.as_mut().map(loaded) {
+            Some(Ok(loaded)) => self.knowledge.table.reconcile(&loaded),
+            // Only the module knows which are in use.
+            Some(Err(_)) => return self.module = None,
+            None if self.knowledge.watches() => return,
+            None => {}
+        }
+        self.knowledge.table.expire(now);
+        self.last_expiry = now;
+    }
+
+    /// Has the clients of those connections open new ones, which can be read from their start.
+    fn reset_missed(&mut self) {
+        let (Some(module), 1..) = (&mut self.module, self.missed.len()) else {
+            return;
+        };
+        let streams = Vec::from_iter(self.missed.drain());
+        let (count, error) = (streams.len(), module.reset_lookups(&streams).err());
+        match error {
+            None => tracing::info!(
+                count,
+                "reset TCP connections to name servers whose earlier answers were missed"
+            ),
+            Some(error) => {
+                tracing::warn!(count, %error, "answers on TCP connections to name servers do not count until their clients reconnect")
+            }
+        }
     }
 
     fn connect(&mut self) {
@@ -143,12 +192,8 @@ impl Tracker {
             self.events = Some(HostEvents::open()?);
         }
         if self.module.is_none() {
-            let (mut module, now) = (Netlink::open()?, Instant::now());
-            // The module does not know their TTLs, nor when they were last seen.
-            let seen = now.checked_sub(RECENT).unwrap_or(now);
-            self.knowledge
-                .table
-                .reconcile(&module.host_list()?, seen, now + SHORTEST);
+            let mut module = Netlink::open()?;
+            self.knowledge.table.reconcile(&loaded(&mut module)?);
             self.module = Some(module);
         }
         Ok(())
@@ -158,7 +203,7 @@ impl Tracker {
     pub(super) fn catch_up(&mut self) {
         let asked = self.read_events();
         self.read_resolved();
-        let now = Instant::now();
+        let now = SystemTime::now();
         for answer in self.lookups.answers() {
             self.knowledge.take(&answer, OWN_LOOKUP, None, now);
         }
@@ -168,7 +213,7 @@ impl Tracker {
         for (id, waiter) in asked {
             if !self.knows(&waiter) {
                 let names = || self.knowledge.candidates(waiter.zone, waiter.address, now);
-                self.lookups.start(waiter.zone, now, names);
+                self.lookups.start(waiter.zone, Instant::now(), names);
             }
             self.waiters.entry(id).or_insert(waiter);
         }
@@ -188,23 +233,30 @@ impl Tracker {
         matches.iter().any(|it| it.seen + RECENT > waiter.asked)
     }
 
-    /// Takes the module's replies, and returns its new questions.
+    /// Takes a share of each zone's replies, and returns the module's new questions.
     fn read_events(&mut self) -> Vec<(u64, Waiter)> {
-        let mut asked = Vec::new();
+        let mut questions = Vec::new();
         for _ in 0..BATCH {
             match self.events.as_mut().map(|it| it.next(Duration::ZERO)) {
                 None | Some(Ok(None)) => break,
-                Some(Ok(Some(HostEvent::Reply(reply)))) => self.take_reply(reply),
+                Some(Ok(Some(HostEvent::Reply(reply)))) => {
+                    if !self.backlog.push(reply.scid, reply.data.len(), reply) {
+                        self.metrics.count_answer("dropped");
+                    }
+                }
                 Some(Ok(Some(HostEvent::Question {
-                    id, scid, address, ..
+                    id,
+                    scid: zone,
+                    address,
+                    ..
                 }))) if !self.waiters.contains_key(&id) => {
-                    let (zone, now) = (scid, Instant::now());
-                    asked.push((
+                    let asked = SystemTime::now();
+                    questions.push((
                         id,
                         Waiter {
                             zone,
                             address,
-                            asked: now,
+                            asked,
                         },
                     ));
                 }
@@ -216,7 +268,10 @@ impl Tracker {
                 }
             }
         }
-        asked
+        for reply in self.backlog.turn() {
+            self.take_reply(reply);
+        }
+        questions
     }
 
     fn take_reply(&mut self, reply: DnsReply) {
@@ -229,7 +284,11 @@ impl Tracker {
         let messages = match reply.segment {
             Some(it) => {
                 let key = (it.stream, reply.scid, origin);
-                self.streams.take(key, it.sequence, it.opens, reply.data)
+                let place = (it.sequence, it.opens);
+                match self.streams.take(key, place, &reply.data, Instant::now()) {
+                    Some(messages) => messages,
+                    None => return self.note_missed(it.stream, &reply),
+                }
             }
             None => vec![reply.data],
         };
@@ -237,9 +296,18 @@ impl Tracker {
             match Answer::read(&message) {
                 Some(it) => self
                     .knowledge
-                    .take(&it, origin, Some(reply.scid), Instant::now()),
+                    .take(&it, origin, Some(reply.scid), SystemTime::now()),
                 None => self.metrics.count_answer("empty"),
             }
+        }
+    }
+
+    /// Takes a segment of a connection that cannot be read.
+    fn note_missed(&mut self, stream: u64, reply: &DnsReply) {
+        self.metrics.count_answer("missed");
+        let name = asked_in_segment(&reply.data);
+        if name.is_some_and(|it| self.knowledge.is_wanted(&it, reply.scid)) {
+            self.missed.insert(stream);
         }
     }
 
@@ -254,7 +322,7 @@ impl Tracker {
         };
         for answer in answers {
             self.knowledge
-                .take(&answer, Origin::Machine(*zone), None, Instant::now());
+                .take(&answer, Origin::Machine(*zone), None, SystemTime::now());
         }
     }
 
@@ -269,10 +337,14 @@ impl Tracker {
     }
 
     fn load_and_answer(&mut self) -> Result<(), NetlinkError> {
-        let (now, mut due) = (Instant::now(), Vec::new());
+        let (now, mut due) = (SystemTime::now(), Vec::new());
+        // The machine's answers count for all zones.
+        let is_behind = self.backlog.has(ScId::DEFAULT.0);
         for (id, waiter) in &self.waiters {
             let is_known = self.knows(waiter);
-            if is_known || !self.lookups.is_running(waiter.zone) || now >= waiter.asked + WAIT {
+            let may_come =
+                is_behind || self.backlog.has(waiter.zone) || self.lookups.is_running(waiter.zone);
+            if is_known || !may_come || !is_within(now, waiter.asked, WAIT) {
                 self.metrics.count_wait(is_known);
                 due.push(*id);
             }
@@ -287,4 +359,14 @@ impl Tracker {
         // A module that is being replaced takes no address, and waits for these processes.
         loaded.and(due.into_iter().try_for_each(|id| module.answer_host(id)))
     }
+}
+
+/// The module's addresses, each with its last use.
+fn loaded(module: &mut Netlink) -> Result<Vec<(KnownHost, SystemTime)>, NetlinkError> {
+    // A use is no answer that a process waits for. An older module records no uses.
+    let latest = SystemTime::now() - RECENT;
+    let all = module.host_uses()?.into_iter();
+    Ok(all
+        .map(|(it, used)| (it, used.unwrap_or(latest).min(latest)))
+        .collect())
 }

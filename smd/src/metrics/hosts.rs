@@ -26,7 +26,14 @@ impl Default for HostMetrics {
             family
         };
         Self {
-            answers: family(&["matched", "unmatched", "untrusted", "empty"]),
+            answers: family(&[
+                "matched",
+                "unmatched",
+                "untrusted",
+                "empty",
+                "missed",
+                "dropped",
+            ]),
             waits: family(&["known", "unknown"]),
             addresses: Gauge::default(),
             evicted: Counter::default(),
@@ -47,7 +54,7 @@ impl HostMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "dns_answers",
-            "DNS answers, by `result`: `matched` a rule, `unmatched`, matched but `untrusted`, or `empty` (no address, or malformed)",
+            "DNS answers, by `result`: `matched` a rule, `unmatched`, matched but `untrusted`, `empty` (no address, or malformed), `missed` (on a TCP connection that was not seen whole), or `dropped` (too many for one zone)",
             self.answers.clone(),
         );
         registry.register(

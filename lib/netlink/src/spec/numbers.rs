@@ -34,6 +34,7 @@ pub(crate) mod operation {
     pub(crate) const HOST_ANSWER: u8 = 31;
     pub(crate) const HOSTS_SET: u8 = 32;
     pub(crate) const HOSTS_GET: u8 = 33;
+    pub(crate) const DNS_RESET: u8 = 34;
 
     pub(crate) const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -69,6 +70,7 @@ pub(crate) mod operation {
         ("host-answer", 31),
         ("hosts-set", 32),
         ("hosts-get", 33),
+        ("dns-reset", 34),
     ];
 }
 

@@ -3,6 +3,8 @@
 //! colby is the only node. gateway is outside: it is the name server, and has every address in its answers. A name's first
 //! label says what the server answers (`qemu-tests/guest/names/server.py`).
 
+use std::net::Ipv4Addr;
+
 use dsi_harness::cluster::{Cluster, NodeSpec, address6};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
@@ -31,9 +33,13 @@ pub const SUITE: Suite = Suite {
         "connection-under-all-of-outside-stays-ok-under-its-name-another-aborted" => narrowed,
         "connections-right-after-their-lookups-ok" => |c| burst(c, 250),
         "without-the-manager-unknown-denied-known-ok" => without_manager,
+        "address-beside-a-service-denied-its-target-ok" => service,
+        "connect-returns-while-the-manager-hangs-unknown-denied-known-ok" => never_sleeps,
+        "lookups-on-one-connection-across-a-restart-ok" => one_connection,
         // These come last, because the many names that they leave slow every change of the policy.
         "connection-without-its-rule-aborted-without-its-address-ok" => outlives,
         "ten-thousand-connections-right-after-their-lookups-ok" => |c| burst(c, 10_000),
+        "address-unused-for-a-week-denied-used-ok" => week,
     ],
 };
 
@@ -380,16 +386,13 @@ fn without_manager(cluster: &mut Cluster) -> TestResult {
     let steps = "tcp/plain-198-18-201-1.allowed.example.com/80 ok
         tcp/plain-198-18-201-2.allowed.example.com/80 denied";
     expect(colby, APP, steps)?;
-    let replace = format!(
-        "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
-    );
-    colby.sh(&replace)?.ok()?;
+    replace_module(colby)?;
     expect(colby, APP, steps)?;
     goes_on(&held)?;
     let smd = start_smd(colby)?;
     control(cluster)?.wait_connected(cluster, "colby")?;
     expect(colby, APP, &steps.replace("denied", "ok"))?;
-    colby.sh(&replace)?.ok()?;
+    replace_module(colby)?;
     expect(
         colby,
         APP,
@@ -397,6 +400,17 @@ fn without_manager(cluster: &mut Cluster) -> TestResult {
     )?;
     goes_on(&held)?;
     held.stop()?;
+    keep_manager(cluster, smd)
+}
+
+fn replace_module(node: &Node) -> TestResult {
+    let replace = format!(
+        "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
+    );
+    node.sh(&replace)?.ok().map(drop)
+}
+
+fn keep_manager(cluster: &mut Cluster, smd: Process) -> TestResult {
     let kept = cluster
         .kept
         .as_mut()
@@ -406,6 +420,95 @@ fn without_manager(cluster: &mut Cluster) -> TestResult {
         .smd[0]
         .1 = smd;
     Ok(())
+}
+
+fn restart_manager(cluster: &mut Cluster) -> TestResult {
+    control(cluster)?.smd[0].1.stop()?;
+    let smd = start_smd(cluster.node("colby")?)?;
+    control(cluster)?.wait_connected(cluster, "colby")?;
+    keep_manager(cluster, smd)
+}
+
+/// A policy under which only the answers that a zone gets can open an address, and none of the manager's own lookups.
+fn without_own_lookups(cluster: &Cluster) -> Result<(&Node, Ipv4Addr), Failure> {
+    let server = cluster.node("gateway")?.ip;
+    let listed = format!("resolvers='{server}'");
+    Ok((enforce(cluster, &policy(&listed, RULE))?, server))
+}
+
+fn service(cluster: &mut Cluster) -> TestResult {
+    let (colby, server) = without_own_lookups(cluster)?;
+    let steps = format!(
+        "ask/glue-198-18-6-1.allowed.example.com/{server} ok
+         tcp/198.18.6.1/80 denied
+         ask/service-198-18-6-1.allowed.example.com/{server} ok
+         tcp/198.18.6.1/80 ok"
+    );
+    expect(colby, APP, &steps)
+}
+
+fn never_sleeps(cluster: &mut Cluster) -> TestResult {
+    let colby = enforce(cluster, &policy("", RULE))?;
+    let mark = colby.kernel_mark();
+    let steps = "blocking/plain-198-18-7-1.allowed.example.com/80 ok
+        blocking/198.18.7.2/80 denied";
+    expect(colby, APP, steps)?;
+    let line = colby.wait_kernel_line(mark, "dsm: denied ")?;
+    check!(line.contains(" comm=python3 "), "{line}");
+    // A call that slept would end with a denial.
+    colby.sh("kill -STOP $(pidof smd)")?.ok()?;
+    let steps = "start/198.18.7.3/80 ok\ntcp/198.18.7.3/80 denied\ntcp/198.18.7.1/80 ok";
+    let hung = expect(colby, APP, steps);
+    colby.sh("kill -CONT $(pidof smd)")?.ok()?;
+    hung?;
+    until_ok(colby, "tcp/plain-198-18-7-4.allowed.example.com/80")
+}
+
+fn one_connection(cluster: &mut Cluster) -> TestResult {
+    let (colby, server) = without_own_lookups(cluster)?;
+    let name = |n: u8| format!("plain-198-18-8-{n}.allowed.example.com");
+    let ask_for = |node: &Node, n| {
+        node.sh(&format!(
+            "echo {} >/run/next && mv /run/next /run/asked",
+            name(n)
+        ))?
+        .ok()
+    };
+    ask_for(colby, 1)?;
+    let follower = colby.spawn("follow", &client(APP, &[&format!("follow/asked/{server}")]))?;
+    follower.wait_line(&format!("connection 0 {}", name(1)))?;
+    expect(colby, APP, "tcp/198.18.8.1/80 ok")?;
+    restart_manager(cluster)?;
+    let colby = cluster.node("colby")?;
+    follower.wait_line("connection 1 ")?;
+    ask_for(colby, 2)?;
+    follower.wait_line(&format!("connection 1 {}", name(2)))?;
+    expect(colby, APP, "tcp/198.18.8.2/80 ok\ntcp/198.18.8.3/80 denied")?;
+    follower.stop().map(drop)
+}
+
+/// It moves the clock, so no test may follow it.
+fn week(cluster: &mut Cluster) -> TestResult {
+    let (colby, _) = without_own_lookups(cluster)?;
+    let steps = "tcp/plain-198-18-9-1.allowed.example.com/80 ok
+        tcp/plain-198-18-9-2.allowed.example.com/80 ok";
+    expect(colby, APP, steps)?;
+    colby.poll(&["cat", "/run/dsi/host-names.json"], "plain-198-18-9-2")?;
+    // The module reads the clock once a second.
+    let later = "date -s @$(($(date +%s) + 4 * 86400)) && sleep 3";
+    colby.sh(later)?.ok()?;
+    expect(colby, APP, "tcp/198.18.9.1/80 ok")?;
+    replace_module(colby)?;
+    restart_manager(cluster)?;
+    let colby = cluster.node("colby")?;
+    colby.sh(later)?.ok()?;
+    until("that only the used address is left", || {
+        Ok(metric(colby, "dsi_smd_host_addresses ")? == 1)
+    })?;
+    expect(colby, APP, "tcp/198.18.9.1/80 ok\ntcp/198.18.9.2/80 denied")?;
+    // The new manager knows the name, and so finds the address again.
+    enforce(cluster, &policy("", RULE))?;
+    until_ok(colby, "tcp/198.18.9.2/80")
 }
 
 /// The way of a new service: a permissive zone, `learn`, and enforcement.

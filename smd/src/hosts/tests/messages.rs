@@ -1,17 +1,17 @@
 //! Reading replies, their TCP segments, and the results of systemd-resolved.
 
-use std::time::Duration;
+use std::time::Instant;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::rdata::{CNAME, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use proptest::prelude::*;
 use serde_json::json;
 
 use super::ip;
-use crate::hosts::answer::Answer;
+use crate::hosts::answer::{Answer, asked_in_segment};
 use crate::hosts::resolved;
-use crate::hosts::streams::Streams;
+use crate::hosts::streams::{LONGEST_GAP, Streams};
 
 fn name(text: &str) -> Name {
     Name::from_ascii(format!("{text}.")).unwrap()
@@ -56,8 +56,6 @@ fn an_answer_has_the_question_and_the_addresses_at_the_end_of_its_aliases() {
     message.add_additional(record("edge.cdn.test 192.0.2.8"));
     let expected = "api.test [192.0.2.1, 2001:db8::1, 127.0.0.1]";
     assert_eq!(read(&message), expected);
-    let answer = Answer::read(&message.to_vec().unwrap()).unwrap();
-    assert_eq!(answer.ttl, Duration::from_secs(7));
     // A client may use what a truncated reply has.
     message.metadata.truncation = true;
     assert_eq!(read(&message), expected);
@@ -112,11 +110,62 @@ fn a_result_of_systemd_resolved_has_the_name_that_was_asked_for() {
 }
 
 #[test]
-fn a_stream_whose_start_was_missed_is_ignored() {
-    let mut streams = Streams::default();
-    assert_eq!(streams.take(1, 100, false, vec![0, 1, 7]), [[0; 0]; 0]);
-    streams.take(1, 100, true, Vec::new());
-    assert_eq!(streams.take(1, 100, false, vec![0, 1, 7]), [[7]]);
+fn an_answer_for_a_service_has_the_additional_addresses_of_its_targets() {
+    let service = |owner: &str, target: &str| {
+        Record::from_rdata(name(owner), 7, RData::SRV(SRV::new(1, 1, 80, name(target))))
+    };
+    let mut message = reply(name("_http._tcp.a.test"), &[]);
+    message.add_answer(service("_http._tcp.a.test", "One.b.test"));
+    message.add_answer(service("_http._tcp.other.test", "two.b.test"));
+    message.add_authority(record("one.b.test 192.0.2.7"));
+    assert_eq!(read(&message), "");
+    let additional = [
+        "one.b.test 192.0.2.1",
+        "two.b.test 192.0.2.2",
+        "one.b.test 2001:db8::1",
+    ];
+    message.add_additionals(additional.map(record));
+    assert_eq!(read(&message), "_http._tcp.a.test [192.0.2.1, 2001:db8::1]");
+}
+
+#[test]
+fn a_lookup_is_told_from_a_zone_transfer_by_its_first_segment() {
+    for (kind, expected) in [(RecordType::SRV, Some("a.test")), (RecordType::AXFR, None)] {
+        let mut message = reply(name("a.test"), &["a.test 192.0.2.1"]);
+        message.queries[0] = Query::query(name("a.test"), kind);
+        let segment = [&[1, 0], &message.to_vec().unwrap()[..26]].concat();
+        assert_eq!(asked_in_segment(&segment).as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_stream_is_given_up_if_its_start_or_a_segment_was_missed() {
+    let (mut streams, now) = (Streams::default(), Instant::now());
+    let mut take = |sequence, opens, now| {
+        let data: &[u8] = if opens { &[] } else { &[0, 1, 7] };
+        Some(streams.take((), (sequence, opens), data, now)?.len())
+    };
+    assert_eq!(take(100, false, now), None);
+    assert_eq!(
+        [take(100, true, now), take(100, false, now)],
+        [Some(0), Some(1)]
+    );
+    assert_eq!(take(106, false, now), Some(0));
+    assert_eq!(take(103, false, now + LONGEST_GAP), Some(2));
+    assert_eq!(take(112, false, now), Some(0));
+    assert_eq!(take(115, false, now + LONGEST_GAP), None);
+}
+
+#[test]
+fn an_idle_stream_outlasts_thousands_of_others() {
+    let (mut streams, now) = (Streams::default(), Instant::now());
+    for key in 0..10_000 {
+        streams.take(key, (0, true), &[0, 1, 7, 0][..3 + key % 2], now);
+    }
+    assert_eq!(
+        streams.take(0, (3, false), &[0, 1, 8], now),
+        Some(vec![vec![8]])
+    );
 }
 
 proptest! {
@@ -152,14 +201,15 @@ proptest! {
     ) {
         let framed = messages.iter().map(|it| [&(it.len() as u16).to_be_bytes(), &it[..]].concat());
         let bytes = Vec::from_iter(framed.flatten());
-        let mut streams = Streams::default();
-        let mut found = streams.take((), first, true, Vec::new());
+        let (mut streams, now) = (Streams::default(), Instant::now());
+        let mut take = |place, data: &[u8]| streams.take((), place, data, now).unwrap();
+        let mut found = take((first, true), &[]);
         // Some that overlap, and then all in reverse.
         let starts = order.iter().map(|it| it.index(bytes.len()));
         for at in starts.chain((0..bytes.len()).step_by(size).rev()) {
-            let data = bytes[at..bytes.len().min(at + size)].to_vec();
-            found.extend(streams.take((), first.wrapping_add(at as u32), false, data));
-            found.extend(streams.take((), first, true, Vec::new()));
+            let data = &bytes[at..bytes.len().min(at + size)];
+            found.extend(take((first.wrapping_add(at as u32), false), data));
+            found.extend(take((first, true), &[]));
         }
         prop_assert_eq!(found, messages);
     }

@@ -2,25 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use dsi_engine::host::{HostId, KnownHost, MAX_ADDRESSES, MAX_PATTERNS};
 use dsi_engine::outside::Address;
 use proptest::prelude::*;
 
-use crate::hosts::table::{Match, QUOTA, Table};
+use crate::hosts::table::{LIFETIME, Match, QUOTA, Table};
 
 fn address(n: usize) -> Address {
     Address::of(Ipv4Addr::from(0xC600_0000 + n as u32).into())
 }
 
-/// A match that is seen `second`s after `start`, and lasts for ten.
-fn seen(pattern: usize, start: Instant, second: usize) -> Match {
+/// A match that is seen `second`s after `start`.
+fn seen(pattern: usize, start: SystemTime, second: usize) -> Match {
     let seen = start + Duration::from_secs(second as u64);
     Match {
         pattern: HostId::new(pattern as u32),
         seen,
-        until: seen + Duration::from_secs(10),
     }
 }
 
@@ -45,7 +44,7 @@ impl Module {
 
 #[test]
 fn a_name_with_too_many_addresses_displaces_only_its_own_oldest() {
-    let (mut table, start) = (Table::default(), Instant::now());
+    let (mut table, start) = (Table::default(), SystemTime::now());
     table.add(10, address(0), seen(1, start, 0));
     table.add(11, address(0), seen(2, start, 0));
     let flood = (1..QUOTA + 5).map(|n| table.add(10, address(n), seen(2, start, n)));
@@ -57,7 +56,7 @@ fn a_name_with_too_many_addresses_displaces_only_its_own_oldest() {
 
 #[test]
 fn a_full_node_takes_room_from_its_largest_zone() {
-    let (mut table, mut module, start) = (Table::default(), Module::default(), Instant::now());
+    let (mut table, mut module, start) = (Table::default(), Module::default(), SystemTime::now());
     table.add(99, address(0), seen(1, start, 0));
     for n in 0..MAX_ADDRESSES + QUOTA {
         table.add((n / QUOTA) as u32, address(n), seen(1, start, n));
@@ -72,7 +71,7 @@ fn a_full_node_takes_room_from_its_largest_zone() {
 
 #[test]
 fn an_address_keeps_its_newest_patterns_and_its_longest_lifetime() {
-    let (mut table, start) = (Table::default(), Instant::now());
+    let (mut table, start) = (Table::default(), SystemTime::now());
     for n in 1..=MAX_PATTERNS + 1 {
         table.add(10, address(0), seen(n, start, n));
     }
@@ -82,10 +81,33 @@ fn an_address_keeps_its_newest_patterns_and_its_longest_lifetime() {
     };
     assert_eq!(patterns(&table), Vec::from_iter(2..=17));
     table.add(10, address(0), seen(17, start, 0));
-    table.expire(start + Duration::from_secs(26));
+    table.expire(start + LIFETIME + Duration::from_secs(16));
     assert_eq!(patterns(&table), [17]);
-    table.expire(start + Duration::from_secs(27));
+    table.expire(start + LIFETIME + Duration::from_secs(17));
     assert_eq!(table.len(), 0);
+}
+
+#[test]
+fn a_use_renews_an_address_also_for_a_new_manager() {
+    let (mut table, mut module, start) = (Table::default(), Module::default(), SystemTime::now());
+    for n in 0..2 {
+        table.add(10, address(n), seen(1, start, 0));
+    }
+    module.load(&mut table);
+    let loaded = Vec::from_iter(
+        module
+            .0
+            .values()
+            .copied()
+            .zip([start, start + LIFETIME / 2]),
+    );
+    for mut table in [table, Table::default()] {
+        table.reconcile(&loaded);
+        table.expire(start + LIFETIME);
+        assert_eq!([0, 1].map(|n| table.matches(10, address(n)).len()), [0, 1]);
+        table.expire(start + LIFETIME * 3 / 2);
+        assert_eq!(table.len(), 0);
+    }
 }
 
 proptest! {
@@ -95,22 +117,22 @@ proptest! {
     fn the_module_ends_up_with_the_table_after_failures_and_restarts(
         steps in prop::collection::vec((0..10_u8, 0..2_u32, 0..4_usize, 1..4_usize), 1..60),
     ) {
-        let (mut table, mut module, start) = (Table::default(), Module::default(), Instant::now());
+        let (mut table, mut module, start) = (Table::default(), Module::default(), SystemTime::now());
         for (second, (step, zone, n, pattern)) in steps.into_iter().enumerate() {
             let new = seen(pattern, start, second);
             match step {
-                0 => table.expire(new.seen),
+                0 => table.expire(new.seen + LIFETIME - Duration::from_secs(10)),
                 1 => prop_assert!(table.flush(|_| Err(())).is_err()),
                 2 => module.load(&mut table),
                 3 => {
                     // The manager restarts, and loses nothing that the module has.
                     table = Table::default();
-                    table.reconcile(&Vec::from_iter(module.0.values().copied()), new.seen, new.until);
+                    table.reconcile(&Vec::from_iter(module.0.values().map(|it| (*it, new.seen))));
                     prop_assert_eq!(table.len(), module.0.len());
                 }
                 4 => {
                     module = Module::default();
-                    table.reconcile(&[], new.seen, new.until);
+                    table.reconcile(&[]);
                 }
                 _ => drop(table.add(zone, address(n), new)),
             }

@@ -1,6 +1,6 @@
 //! Whose answers open an address, for which zone, and for how long.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use dsi_engine::outside::Address;
 use dsi_engine::{Image, ScId};
@@ -8,8 +8,9 @@ use tempfile::TempDir;
 
 use super::ip;
 use crate::hosts::answer::Answer;
-use crate::hosts::knowledge::{Knowledge, SHORTEST};
+use crate::hosts::knowledge::Knowledge;
 use crate::hosts::resolvers::Origin;
+use crate::hosts::table::LIFETIME;
 
 const NODE: u32 = 7;
 const OUTSIDE: u32 = ScId::OUTSIDE.0;
@@ -22,7 +23,7 @@ const RULE: &str =
 
 struct Node {
     knowledge: Knowledge,
-    now: Instant,
+    now: SystemTime,
     /// The last address that was given out.
     last: u8,
     _directory: TempDir,
@@ -43,14 +44,19 @@ fn upstream() -> Origin {
 
 impl Node {
     fn new(settings: &str, rules: &str) -> Self {
+        Self::restored(settings, rules, b"[]")
+    }
+
+    fn restored(settings: &str, rules: &str, saved: &[u8]) -> Self {
         let directory = TempDir::new().unwrap();
         let mut knowledge = Knowledge::new(NODE, Default::default());
         knowledge.resolvers.files = ["resolv.conf", "absent"].map(|it| directory.path().join(it));
+        knowledge.import(saved).unwrap();
         let servers = "nameserver 192.0.2.53\nnonsense\nnameserver 127.0.0.53\n";
         std::fs::write(&knowledge.resolvers.files[0], servers).unwrap();
         let mut node = Self {
             knowledge,
-            now: Instant::now(),
+            now: SystemTime::now(),
             last: 0,
             _directory: directory,
         };
@@ -87,7 +93,6 @@ impl Node {
         let answer = Answer {
             name: name.to_owned(),
             addresses: vec![[198, 51, 100, self.last].into(), ip("169.254.169.254")],
-            ttl: Duration::from_secs(1),
         };
         self.knowledge.take(&answer, origin, receiver, self.now);
         self.zones()
@@ -171,7 +176,7 @@ fn a_new_rule_covers_earlier_trusted_answers_and_expired_ones_for_a_minute() {
     );
     for (origin, age, expected) in [
         (upstream(), minute, [&[APP][..], &[APP]]),
-        (upstream(), SHORTEST, [&[APP], &[]]),
+        (upstream(), LIFETIME, [&[APP], &[]]),
         (unlisted, minute, [&[], &[]]),
     ] {
         let mut node = Node::new("", RULE);
@@ -232,13 +237,30 @@ fn an_untrusted_answer_names_no_address() {
 fn an_expired_address_keeps_its_name_for_a_new_lookup() {
     let mut node = Node::new("", RULE);
     node.answer("a.allowed.test", upstream(), Some(APP));
-    node.knowledge.table.expire(node.now + SHORTEST / 2);
+    node.knowledge.table.expire(node.now + LIFETIME / 2);
     assert_eq!(node.zones(), [APP]);
-    node.knowledge.table.expire(node.now + SHORTEST);
+    node.knowledge.table.expire(node.now + LIFETIME);
     assert!(node.zones().is_empty());
     let address = ip("198.51.100.1");
     assert_eq!(node.knowledge.names(APP, address), ["a.allowed.test"]);
     assert!(node.knowledge.names(OTHER, address).is_empty());
     let candidates = node.knowledge.candidates(APP, address, node.now);
     assert_eq!(candidates, ["a.allowed.test", "exact.test"]);
+}
+
+#[test]
+fn a_new_manager_has_the_names_and_their_lifetimes() {
+    let mut node = Node::new("", RULE);
+    node.answer("a.allowed.test", upstream(), Some(APP));
+    let saved = node.knowledge.export().unwrap();
+    let (address, answered) = (ip("198.51.100.1"), node.now);
+    let mut node = Node {
+        last: node.last,
+        ..Node::restored("", RULE, &saved)
+    };
+    assert_eq!(node.knowledge.names(APP, address), ["a.allowed.test"]);
+    node.knowledge.table.expire(answered + LIFETIME / 2);
+    assert_eq!(node.zones(), [APP]);
+    node.knowledge.table.expire(answered + LIFETIME);
+    assert!(node.zones().is_empty());
 }
