@@ -135,11 +135,10 @@ impl Controller<'_> {
             let holders = admitted.filter_map(|it| state.pools().holders.get_key_value(&it.snid));
             Vec::from_iter(holders.map(|(snid, it)| (*snid, it.certified)))
         };
-        let members = members
-            .into_iter()
-            .map(|it| (it, managers.is_connected(it.0)));
+        let members = members.into_iter();
+        let members = Vec::from_iter(members.map(|it| (it, managers.is_connected(it.0))));
         let offline = self.offline.entry(name.to_owned()).or_default();
-        match offline.due(members, clock.elapsed(), Duration::from_secs(limit)) {
+        match offline.due(&members, clock.elapsed(), Duration::from_secs(limit)) {
             Ok(due) => {
                 for snid in due {
                     // A rejection means that it has been removed or quarantined meanwhile.
@@ -148,7 +147,7 @@ impl Controller<'_> {
             }
             Err(count) => {
                 let predicate = format!(
-                    "has {count} members offline, which is more than half, so none is removed: check the network, or \
+                    "has {count} members offline, which is more than half, so their removal is delayed: check the network, or \
                      run `dsictl pool prune {name}`"
                 );
                 self.raise(name, "pool-offline", predicate);
