@@ -20,8 +20,12 @@ use crate::workload::{Site, WEB, WEB_DOMAIN, serve};
 
 /// Creates the pool `web` with these SnIDs. Its members may leave, and may be offline for an hour.
 async fn create(cluster: &Cluster, first: u32, last: u32) {
+    create_named(cluster, "web", first, last).await;
+}
+
+async fn create_named(cluster: &Cluster, name: &str, first: u32, last: u32) {
     let mut settings = v1::PoolSettings::default();
-    (settings.name, settings.first_snid, settings.last_snid) = ("web".into(), first, last);
+    (settings.name, settings.first_snid, settings.last_snid) = (name.into(), first, last);
     (settings.leave_at_shutdown, settings.remove_after_seconds) = (true, 3600);
     let create = async || {
         PoolsClient::new(cluster.leader().await)
@@ -267,6 +271,29 @@ async fn offline_member_is_removed_unless_most_are_offline() {
         Vec::from_iter(cluster.nodes().await.iter().map(|it| it.snid)),
         [101, 102]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn machine_behind_nat_gets_the_address_of_another_pools_dead_member_and_not_of_a_live_one() {
+    let cluster = Cluster::start().await;
+    create(&cluster, 100, 199).await;
+    create_named(&cluster, "db", 200, 299).await;
+    let of_web = token(&cluster, |_| {}).await;
+    let of_db = token(&cluster, |it| it.pool = "db".into()).await;
+    let _live = cluster.node_with(&of_db, "live", "10.0.0.1").await;
+    let mut dead = cluster.node_with(&of_db, "dead", "10.0.0.2").await;
+    dead.stop().await;
+    // The machines connect from 127.0.0.1.
+    until_true("the address is given away", async || {
+        cluster.advance(Duration::from_secs(10));
+        let other = cluster.join(&of_web, "other", "10.0.0.1").await;
+        assert_refused(refusal(other), Code::AlreadyExists, "belongs to node");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.join(&of_web, "new", "10.0.0.2").await.is_ok()
+    })
+    .await;
+    let snids = Vec::from_iter(cluster.nodes().await.iter().map(|it| it.snid));
+    assert_eq!(snids, [100, 200]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,6 +35,8 @@ impl Stream {
 pub(crate) struct Presence {
     streams: Mutex<HashMap<SnId, Weak<Stream>>>,
     term_began: Mutex<Option<Instant>>,
+    /// When each node was first found gone since its last connection, by the server's clock.
+    missed: Mutex<HashMap<SnId, Duration>>,
 }
 
 impl Presence {
@@ -48,6 +50,7 @@ impl Presence {
             outgoing: outgoing.downgrade(),
             answers: watch::Sender::new(()),
         });
+        self.missed.lock().remove(&snid);
         self.streams.lock().insert(snid, Arc::downgrade(&stream));
         stream
     }
@@ -70,11 +73,16 @@ impl Presence {
     /// Notes that this server has become the leader.
     pub(crate) fn begin_term(&self) {
         *self.term_began.lock() = Some(Instant::now());
+        self.missed.lock().clear();
     }
 
-    /// Whether a node does not answer, although it has had the time to find this leader.
-    pub(crate) async fn is_gone(&self, snid: SnId) -> bool {
+    /// For how long a node is known not to answer, although it has had the time to find this leader. `None` if it may be alive.
+    pub(crate) async fn gone_for(&self, snid: SnId, now: Duration) -> Option<Duration> {
         let began = *self.term_began.lock();
-        began.is_some_and(|it| it.elapsed() > RECONNECT) && !self.answers(snid).await
+        if began.is_none_or(|it| it.elapsed() <= RECONNECT) || self.answers(snid).await {
+            self.missed.lock().remove(&snid);
+            return None;
+        }
+        Some(now.saturating_sub(*self.missed.lock().entry(snid).or_insert(now)))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use dsi_api::v1::{JoinRequest, JoinResponse, Severity};
 use dsi_enrolment::attestation::Certified;
@@ -20,6 +21,18 @@ use crate::state::certificates::Certificate;
 use crate::state::demands::{Demands, Machine};
 use crate::state::pools::{Joiner, PoolCommand, PoolRejection, PoolRequest, PoolToken, token_id};
 use crate::store::StoreError;
+
+/// How long a member must be gone before a machine gets an address of its that the machine has not connected from.
+const GONE_BEHIND_NAT: Duration = Duration::from_secs(120);
+
+/// A pool's member that has one of a new machine's addresses.
+struct Former {
+    snid: SnId,
+    name: String,
+    pool: String,
+    /// The machine has connected from that address, so the network has given it away.
+    is_displaced: bool,
+}
 
 /// The SnIDs of the joins in progress. A certificate names its SnID, and is issued before the join is stored.
 #[derive(Default)]
@@ -104,19 +117,20 @@ impl EnrolmentService {
                 ..JoinResponse::default()
             });
         }
-        let address = addresses.iter().find(|it| it.to_string() == from);
-        let former = address.and_then(|it| self.member_at(&token.pool, *it));
-        if former.as_ref().is_none_or(|(_, former)| former != name) {
+        let formers = self.members_at(&addresses, from);
+        if formers.iter().all(|it| it.name != *name) {
             store.state().check_free_name(name, now_unix_ms)?;
         }
         let (reservation, certified_until) = self.reserve(&token.pool)?;
-        // The machine has connected from that member's address, so the network has given it away.
-        if let Some((snid, _)) = former
-            && self.context.presence.is_gone(snid).await
-        {
-            // If the member stays, the join fails for its address.
-            let reason = "a new machine has its address";
-            let _ = pools::remove_for(&self.context, (&token.pool, snid), reason).await?;
+        for former in formers {
+            let now = self.context.clock.elapsed();
+            let gone = self.context.presence.gone_for(former.snid, now).await;
+            if gone.is_some_and(|it| former.is_displaced || it >= GONE_BEHIND_NAT) {
+                // If the member stays, the join fails for its address.
+                let reason = "a new machine has its address";
+                let _ =
+                    pools::remove_for(&self.context, (&former.pool, former.snid), reason).await?;
+            }
         }
         let (snid, cluster) = (reservation.1, store.state().cluster().uuid);
         let identity = Identity {
@@ -157,12 +171,22 @@ impl EnrolmentService {
         Ok(self.welcome(snid, certificate_der))
     }
 
-    /// The SnID and name of the pool's member that has this address.
-    fn member_at(&self, pool: &str, address: IpAddr) -> Option<(SnId, String)> {
-        let state = self.context.store.state();
-        let mut members = state.members_of(state.pools().by_name.get(pool)?);
-        let member = members.find(|it| it.addresses.contains(&address))?;
-        Some((member.snid, member.name.clone()))
+    /// The members of all pools that have one of these addresses.
+    fn members_at(&self, addresses: &[IpAddr], from: &str) -> Vec<Former> {
+        let (state, mut found) = (self.context.store.state(), Vec::new());
+        for (pool, settings) in &state.pools().by_name {
+            for member in state.members_of(settings) {
+                let shared = addresses.iter().filter(|it| member.addresses.contains(it));
+                let is_displaced = shared.map(|it| it.to_string() == from).max();
+                found.extend(is_displaced.map(|is_displaced| Former {
+                    snid: member.snid,
+                    name: member.name.clone(),
+                    pool: pool.clone(),
+                    is_displaced,
+                }));
+            }
+        }
+        found
     }
 
     /// Reserves a free SnID. Also returns the second after which its certificate must be dated.
