@@ -8,7 +8,7 @@ use dsi_api::v1;
 use dsp_schema::{Names, policy::Body};
 use tonic::Code;
 
-use super::session::Client;
+use super::session::{Client, Session};
 use crate::failure::Failure;
 
 /// The names of nodes, and of zones by policy version. A policy version is fetched on first use.
@@ -18,7 +18,12 @@ pub struct NameCache {
     /// The zones that have a container selector, each with the version of its policy.
     container_zones: HashSet<(u64, u32)>,
     nodes: HashMap<u32, String>,
+    /// When each member of a pool joined, in milliseconds since 1970.
+    joined: HashMap<u32, i64>,
 }
+
+/// A member's clock may be this much behind the leader's. An SnID stays unused for longer.
+const SKEW_MS: i64 = 20_000;
 
 impl NameCache {
     /// Fetches the names of the cluster's nodes. Zone names are fetched later, when they are needed.
@@ -34,7 +39,28 @@ impl NameCache {
             policies: HashMap::new(),
             container_zones: HashSet::new(),
             nodes,
+            joined: HashMap::new(),
         })
+    }
+
+    /// The same for [`Self::node_at`]. Call it only inside [`Session::with_leader`].
+    pub async fn for_history(session: &Session, client: Client) -> Result<Self, Failure> {
+        let (mut cache, mut request) =
+            (Self::fetch(client).await?, v1::ListPoolsRequest::default());
+        request.join_times = true;
+        match session.pools().list_pools(request).await {
+            Ok(answer) => cache.joined = answer.into_inner().joined_unix_ms,
+            Err(status) if status.code() == Code::Unimplemented => {}
+            Err(status) => return Err(Failure::server("listing the pools")(status)),
+        }
+        Ok(cache)
+    }
+
+    /// The name of a node, unless another machine had its SnID at that time.
+    pub fn node_at(&self, snid: u32, unix_ms: i64) -> Option<String> {
+        let is_earlier = |joined: &i64| unix_ms < joined.saturating_sub(SKEW_MS);
+        let name = self.node(snid).map(str::to_owned);
+        name.filter(|_| !self.joined.get(&snid).is_some_and(is_earlier))
     }
 
     /// The SnID of a node that is given by SnID or name.

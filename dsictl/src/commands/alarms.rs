@@ -246,8 +246,10 @@ async fn with_names(mut names: NameCache, alarms: Vec<v1::Alarm>) -> Listed {
         true => names.newest_policy().await.unwrap_or_default(),
         false => dsp_schema::Names::default(),
     };
-    let alarms = alarms.into_iter().map(Alarm::from).map(|alarm| Alarm {
-        node: alarm.snid.and_then(|it| names.node(it)).map(str::to_owned),
+    let alarms = alarms.into_iter();
+    let alarms = alarms.map(|it| (names.node_at(it.snid, it.last_unix_ms), Alarm::from(it)));
+    let alarms = alarms.map(|(node, alarm)| Alarm {
+        node,
         zone: alarm
             .scid
             .and_then(|it| zones.context(it))
@@ -265,7 +267,11 @@ fn ls(session: &Session, acknowledged_too: bool, output: &Output) -> Result<(), 
         let request = v1::ListAlarmsRequest { acknowledged_too };
         let answer = session.alarms().list_alarms(request).await;
         let answer = answer.map_err(failure("listing the alarms"))?;
-        Ok(with_names(NameCache::fetch(client).await?, answer.into_inner().alarms).await)
+        Ok(with_names(
+            NameCache::for_history(session, client).await?,
+            answer.into_inner().alarms,
+        )
+        .await)
     })?)
 }
 
@@ -276,7 +282,7 @@ fn ack(session: &Session, arguments: AlarmsAck, output: &Output) -> Result<(), F
         comment: arguments.comment.unwrap_or_default(),
     };
     output.report(&session.with_leader(async |client| {
-        let names = NameCache::fetch(client).await?;
+        let names = NameCache::for_history(session, client).await?;
         let answer = session.alarms().acknowledge_alarms(request).await;
         let answer = answer.map_err(failure("acknowledging the alarms"))?;
         Ok(with_names(names, answer.into_inner().alarms).await)

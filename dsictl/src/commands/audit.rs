@@ -176,8 +176,9 @@ impl Report for Event {
 
 /// `dsictl audit tail`
 fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Failure> {
-    Session::open(profile)?.with_leader(async |mut client| {
-        let mut naming = NameCache::fetch(client.clone()).await?;
+    let session = Session::open(profile)?;
+    session.with_leader(async |mut client| {
+        let mut naming = NameCache::for_history(&session, client.clone()).await?;
         let node_snid = match &arguments.node {
             Some(name) => naming
                 .node_number(name)
@@ -219,7 +220,7 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
 }
 
 async fn name(event: v1::AuditEvent, naming: &mut NameCache) -> Result<Event, Failure> {
-    let node = |naming: &NameCache, snid| naming.node(snid).map(str::to_owned);
+    let node = |naming: &NameCache, snid| naming.node_at(snid, event.time_unix_ns / 1_000_000);
     let (source_node, target_node) = (node(naming, event.ssnid), node(naming, event.tsnid));
     let names = naming.policy(event.policy_version).await?;
     let party = |scid, snid, cluster: Option<String>| Party {

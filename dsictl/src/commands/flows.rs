@@ -241,7 +241,7 @@ pub fn flows(arguments: &Flows, profile: &Path, output: &Output) -> Result<(), F
     }
     let session = Session::open(profile)?;
     session.with_leader(async |client| {
-        let mut cache = NameCache::fetch(client).await?;
+        let mut cache = NameCache::for_history(&session, client).await?;
         let mut filter = arguments.filter(&mut cache).await?;
         let selection = Selection::of(arguments, &mut filter, (&session, &cache), output).await?;
         let shows = |flow: &v1::Flow| arguments.shows(flow, selection.as_ref());

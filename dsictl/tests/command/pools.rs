@@ -5,7 +5,7 @@ use dsi_enrolment::token::{JoinToken, Joining};
 
 use crate::common::{
     Run, shows,
-    world::{World, join},
+    world::{Temper, World, join, refusal},
 };
 
 fn pool(world: &World, line: &str) -> Run {
@@ -87,4 +87,25 @@ fn revoking_a_token_lists_who_joined_with_it() {
         pruned.contains("other") && !pruned.contains("leaked"),
         "{pruned}"
     );
+}
+
+#[test]
+fn an_event_from_before_a_members_join_does_not_get_its_name() {
+    let world = World::start();
+    let munster = world.join("munster", 2, Temper::Willing);
+    pool(&world, "create web --snids 100-999").ends(0);
+    let made = pool(&world, "token web").ends(0).stdout;
+    let mut token = JoinToken::read(&made, Joining::Node).unwrap();
+    token.name = "present".into();
+    world.runtime.block_on(join(&token));
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as i64;
+    for (serial, age) in [(1, 3_600_000_000_000), (2, 0)] {
+        let mut event = refusal(serial);
+        (event.ssnid, event.time_unix_ns) = (100, now - age);
+        munster.refused(&world, event);
+    }
+    let replay = ["audit", "tail", "--replay", "2", "--count", "2"];
+    let replayed = world.dsictl(&replay).ends(0).stdout;
+    let named = Vec::from_iter(replayed.lines().map(|it| it.contains("@present")));
+    assert_eq!(named, [false, true], "{replayed}");
 }

@@ -144,13 +144,18 @@ impl Pools for PoolService {
 
     async fn list_pools(
         &self,
-        _: Request<v1::ListPoolsRequest>,
+        request: Request<v1::ListPoolsRequest>,
     ) -> Result<Response<v1::ListPoolsResponse>, Status> {
         let (state, mut response) = (self.context.store.state(), v1::ListPoolsResponse::default());
         let pools = state.pools().by_name.iter();
         response.pools = pools
             .map(|(name, it)| self.describe(&state, name, it))
             .collect();
+        if request.get_ref().join_times {
+            let holders = state.pools().holders.iter();
+            let joined = holders.map(|(snid, it)| (*snid, it.certified.saturating_mul(1000)));
+            response.joined_unix_ms = joined.collect();
+        }
         Ok(Response::new(response))
     }
 

@@ -140,7 +140,7 @@ impl NamedFlow {
         hosts: &HostNames,
     ) -> Result<Self, Failure> {
         let [source_node, target_node] =
-            [flow.ssnid, flow.tsnid].map(|snid| cache.node(snid).map(str::to_owned));
+            [flow.ssnid, flow.tsnid].map(|snid| cache.node_at(snid, flow.last_unix_ms));
         let names = cache.policy(flow.policy_version).await?;
         let end = |scid, snid, node: Option<String>| FlowEnd {
             scid,
