@@ -2,9 +2,12 @@
 //!
 //! The unit runs before all ordinary services, so they wait until this returns.
 
+mod logins;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
 use tokio::time::{sleep, timeout};
 
@@ -14,13 +17,20 @@ use crate::config::Config;
 use crate::identity::join::{JoinOptions, enrol};
 use crate::identity::membership::{self, MembershipError};
 use crate::identity::token_file;
-use crate::store::directory::Directory;
+use crate::preflight::{self, Severity};
+use crate::store::directory::{Directory, NodeDescription};
 use crate::systemctl::systemctl;
 
 /// Where an image or cloud-init puts the token.
 pub const TOKEN_FILE: &str = "/etc/dsi/join.token";
 /// The name of the systemd credential that can hold it instead.
 const CREDENTIAL: &str = "dsi.token";
+/// In the node's directory: the name of the node that has left its pool.
+const DEPARTED: &str = "departed";
+/// If this file exists, services start even if the machine cannot join, or gets no policy.
+const OPT_OUT: &str = "/etc/dsi/allow-boot-without-join";
+/// How long services wait before administrators can log in.
+const LOGIN_DELAY: Duration = Duration::from_secs(30);
 /// The longest pause between two attempts to join.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long a machine that has a policy holds up its boot or shutdown for the servers.
@@ -42,123 +52,163 @@ fn servers(directory: &Directory) -> Result<Vec<ServerAddress>, Failure> {
     Ok(configured.unwrap_or(directory.identity()?.node.servers))
 }
 
-/// Joins with the machine's token, unless it is a node that can still connect. Returns once the policy is enforced.
+/// Joins with the machine's token, unless it is a node that can still connect. Returns once the policy is enforced. If that
+/// takes long, it lets administrators log in meanwhile.
 ///
 /// # Errors
-/// The services start without a policy, or the machine could not join again and keeps its former identity.
+/// The node's files are damaged, or its manager does not start.
 pub async fn join(directory: &Directory, options: &JoinOptions) -> Result<(), Failure> {
     // With a stored policy, the manager or else the boot guard has already taken care of the zones' services.
     let is_guarded = directory.has_joined() && !matches!(directory.policy(), Ok(None));
-    let joined = match find_token() {
-        Some(token) => use_token(directory, &token, options).await,
-        None if directory.has_joined() => Ok(()),
-        None => Err(format!(
-            "put a token into {TOKEN_FILE} or the credential {CREDENTIAL}, and reboot"
-        )
-        .into()),
+    let joined = async {
+        let checked = become_member(directory, options).await;
+        if !is_guarded {
+            await_policy(directory).await;
+        }
+        checked
     };
-    let confined = match joined {
-        _ if is_guarded => return joined,
-        Ok(()) => await_policy(directory).await,
-        failed => failed,
+    let outcome = tokio::select! {
+        outcome = joined => outcome,
+        // The unit does not fail, because systemd would then run it again whenever a service starts.
+        () = give_up(directory) => {
+            let how = if is_guarded { "OUTSIDE THE CLUSTER" } else { "UNCONFINED" };
+            report(&format!("services start {how}, as {OPT_OUT} allows"));
+            Ok(())
+        }
     };
-    confined.inspect_err(|error| log_to_console(&format!("services start UNCONFINED: {error}")))
+    if directory.has_joined() {
+        systemctl(&["start", "smd.service"])?;
+    }
+    outcome.inspect_err(|error| log_to_console(&error.to_string()))
 }
 
-async fn use_token(
-    directory: &Directory,
-    token: &Path,
-    options: &JoinOptions,
-) -> Result<(), Failure> {
+/// Opens the logins once the wait is long. Returns only if the administrator wants the boot to go on.
+async fn give_up(directory: &Directory) {
+    let is_allowed = || Path::new(OPT_OUT).exists();
+    if !directory.has_joined() && find_token().is_none() && is_allowed() {
+        return;
+    }
+    sleep(LOGIN_DELAY).await;
+    std::thread::spawn(logins::open);
+    sleep(PATIENCE).await;
+    while !is_allowed() {
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn become_member(directory: &Directory, options: &JoinOptions) -> Result<(), Failure> {
+    let mut obstacle = None;
     if directory.has_joined() {
         // The kernel keeps its policy meanwhile.
         systemctl(&["stop", "smd.service"])?;
-        let checked = timeout(PATIENCE, join_again_if_needed(directory, token, options)).await;
-        systemctl(&["start", "smd.service"])?;
-        checked.map_err(
-            |_| "this machine keeps its identity, because no server has answered or admitted it",
-        )??;
-    } else {
-        join_at_last(directory, token, options).await;
-        systemctl(&["start", "smd.service"])?;
+        let Ok(found) = timeout(PATIENCE, find_obstacle(directory)).await else {
+            report("this machine keeps its identity, because no server has answered");
+            return Ok(systemctl(&["start", "smd.service"]).map(drop)?);
+        };
+        obstacle = found?;
     }
+    if let Some(obstacle) = &obstacle {
+        report(&format!("{obstacle}; joining as a new node"));
+    }
+    if obstacle.is_some() || !directory.has_joined() {
+        let node = retry("cannot join the cluster", async || {
+            try_join(directory, options).await
+        })
+        .await;
+        tracing::info!(
+            node = node.name,
+            snid = node.snid,
+            "this node joined the cluster"
+        );
+    }
+    systemctl(&["start", "smd.service"])?;
     if let Err(error) = std::fs::remove_file(TOKEN_FILE)
         && error.kind() != std::io::ErrorKind::NotFound
     {
         tracing::warn!(%error, "cannot erase {TOKEN_FILE}; anyone who reads it can join the pool");
     }
-    Ok(())
+    // A machine can get its former name again.
+    match files::remove(&directory.path().join(DEPARTED)) {
+        Err(error) if !error.is_not_found() => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
-async fn join_again_if_needed(
-    directory: &Directory,
-    token: &Path,
-    options: &JoinOptions,
-) -> Result<(), Failure> {
+/// Why this machine can no longer connect as its node, if it cannot.
+async fn find_obstacle(directory: &Directory) -> Result<Option<String>, Failure> {
+    let departed = std::fs::read_to_string(directory.path().join(DEPARTED));
+    if departed.ok() == Some(directory.identity()?.node.name) {
+        return Ok(Some("this machine has left its pool".to_owned()));
+    }
     let own = directory
         .credentials()?
         .own
         .ok_or("this node has no certificate")?;
     let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs().cast_signed();
-    let obstacle = if dsi_pki::not_after(&own.certificate_der)? <= now {
-        "this node's certificate has expired".to_owned()
-    } else {
-        let servers = servers(directory)?;
-        retry("cannot ask a server", async || {
-            Ok(membership::check(directory, &servers).await?.obstacle)
-        })
-        .await
-    };
-    if !obstacle.is_empty() {
-        tracing::warn!("{obstacle}; joining as a new node");
-        join_at_last(directory, token, options).await;
+    if dsi_pki::not_after(&own.certificate_der)? <= now {
+        return Ok(Some("this node's certificate has expired".to_owned()));
     }
-    Ok(())
+    let servers = servers(directory)?;
+    let ask = async || Ok(membership::check(directory, &servers).await?.obstacle);
+    Ok(Some(retry("cannot ask a server", ask).await).filter(|it| !it.is_empty()))
 }
 
-async fn join_at_last(directory: &Directory, token: &Path, options: &JoinOptions) {
-    let attempt = async || Ok(enrol(directory, &token_file::read(token)?, options, None).await?);
-    let node = retry("cannot join the cluster", attempt).await;
-    tracing::info!(
-        node = node.name,
-        snid = node.snid,
-        "this node joined the cluster"
-    );
+async fn try_join(
+    directory: &Directory,
+    options: &JoinOptions,
+) -> Result<NodeDescription, Failure> {
+    // A member without a module would take an SnID, and enforce nothing.
+    if !["dsm", "dsm_next"]
+        .iter()
+        .any(|it| Path::new("/sys/module").join(it).exists())
+    {
+        let findings = preflight::check(Path::new("/")).findings;
+        let cause = findings
+            .into_iter()
+            .find(|it| it.code.starts_with("module") || it.severity == Severity::Obstacle);
+        let cause = cause.map_or_else(
+            || "see `journalctl -k`".to_owned(),
+            |it| format!("{}: {}", it.message, it.fix),
+        );
+        return Err(format!("the module is not loaded; {cause}, then run `modprobe dsm`").into());
+    }
+    let missing = || format!("there is no token; put one into {TOKEN_FILE}");
+    let token = token_file::read(&find_token().ok_or_else(missing)?)?;
+    Ok(enrol(directory, &token, options, None).await?)
 }
 
-async fn await_policy(directory: &Directory) -> Result<(), Failure> {
+async fn await_policy(directory: &Directory) {
     for tick in 0_u64.. {
         if Path::new(MARKER).exists() {
             break;
         }
         // While the manager runs, the answer says only whether there is a policy.
-        if tick % 300 == 20 {
-            match membership::check(directory, &servers(directory)?).await {
+        if tick % 300 == 100 {
+            let servers = servers(directory).unwrap_or_default();
+            log_to_console(match membership::check(directory, &servers).await {
                 Ok(answer) if !answer.has_policy => {
-                    return Err("the cluster has no policy yet".into());
+                    "services wait, because the cluster has no policy yet"
                 }
-                _ if tick > 300 => {
-                    log_to_console("services wait for the policy; see `journalctl -u smd`")
-                }
-                _ => {}
-            }
+                _ => "services wait for the policy; see `journalctl -u smd`",
+            });
         }
         sleep(Duration::from_millis(100)).await;
     }
-    Ok(())
 }
 
-/// Repeats a step until it succeeds. Nobody can log in meanwhile, so its errors go to the console.
+/// Logs a message, also on the console, because the network may be what is missing.
+fn report(message: &str) {
+    tracing::error!("{message}");
+    log_to_console(message);
+}
+
+/// Repeats a step until it succeeds.
 async fn retry<T>(what: &str, attempt: impl AsyncFn() -> Result<T, Failure>) -> T {
     let mut pause = Duration::from_secs(1);
     loop {
         match attempt().await {
             Ok(result) => return result,
-            Err(error) => {
-                let message = format!("{what}, so services wait: {error}");
-                tracing::error!("{message}");
-                log_to_console(&message);
-            }
+            Err(error) => report(&format!("{what}, so services wait: {error}")),
         }
         sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
         pause = LONGEST_PAUSE.min(pause * 2);
@@ -179,6 +229,12 @@ pub async fn depart(directory: &Directory, at_shutdown: bool) -> Result<(), Fail
     let servers = servers(directory)?;
     match timeout(PATIENCE, membership::depart(directory, &servers)).await {
         Ok(Ok(())) => {
+            let name = directory.identity()?.node.name;
+            if let Err(error) =
+                files::write_private(&directory.path().join(DEPARTED), name.as_bytes())
+            {
+                tracing::warn!(%error, "cannot note the departure; the next boot asks a server");
+            }
             tracing::info!("this node has left the cluster; it keeps enforcing its policy")
         }
         Ok(Err(MembershipError::MustStay(_))) if at_shutdown => {}

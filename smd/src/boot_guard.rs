@@ -25,12 +25,13 @@ use crate::units::{is_within, stem, template_of, unit_of};
 /// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
 pub const MARKER: &str = "/run/dsi/policy-in-force";
 
-const OWN_UNITS: [&str; 5] = [
+const OWN_UNITS: [&str; 6] = [
     "smd.service",
     "ssd.service",
     "dsi-guard.service",
     "dsi-join.service",
     "dsi-join-late.service",
+    "dsi-depart.service",
 ];
 const RUNTIME_UNITS: &str = "/run/systemd/system";
 /// The name of the boot guard's systemd drop-ins. The package's `postrm` removes files of this name.

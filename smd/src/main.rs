@@ -73,7 +73,7 @@ enum Command {
     /// Have this node removed from its pool; it keeps enforcing its policy
     #[command(after_help = "Example:\n  smd depart")]
     Depart {
-        /// Do so only if the machine is powering off and its pool has --leave-at-shutdown; dsi-join.service runs this
+        /// Do so only if the machine is powering off and its pool has --leave-at-shutdown; dsi-depart.service runs this
         #[arg(long)]
         at_shutdown: bool,
         /// The node's directory

@@ -26,6 +26,17 @@ systemctl --quiet mask getty.target ldconfig.service systemd-journal-catalog-upd
 systemctl --quiet enable systemd-networkd
 # It would have networkd take the address of an NFS root away, to request it again.
 systemctl --quiet disable systemd-network-generator
+cat >/etc/systemd/network/10-boot.network <<'END'
+[Match]
+Type=ether
+Kind=!*
+KernelCommandLine=root=/dev/nfs
+[Network]
+DHCP=ipv4
+KeepConfiguration=yes
+[DHCPv4]
+ClientIdentifier=mac
+END
 echo 'ssh_genkeytypes: []' >/etc/cloud/cloud.cfg.d/no-ssh.cfg
 smd reset
 

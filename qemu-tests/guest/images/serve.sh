@@ -16,16 +16,14 @@ printf 'instance-id: i-1\nlocal-hostname: cloud\n' >meta-data
 : >vendor-data
 cat >user-data <<END
 #cloud-config
-write_files:
-  - path: /etc/dsi/join.token
-    permissions: "0600"
-    content: $(cat /root/web.token)
+bootcmd:
+  - mkdir -p /etc/dsi && (umask 077 && echo $(cat /root/web.token) >/etc/dsi/join.token)
 END
 install -D -m 600 /root/web.token /mnt/root/etc/dsi/join.token
 
 echo '/mnt/root 10.77.0.0/24(ro,no_root_squash,no_subtree_check)' >/etc/exports
 systemctl start nfs-server
 busybox httpd -h /srv/boot
-dnsmasq --port=0 --dhcp-range=10.77.0.0,static --enable-tftp --tftp-root=/srv/boot \
+dnsmasq --port=0 --dhcp-leasefile=/run/leases --dhcp-range=10.77.0.0,static --enable-tftp --tftp-root=/srv/boot \
   --dhcp-host=52:54:00:77:00:02,set:colby,10.77.0.2 --dhcp-boot=tag:colby,colby.ipxe \
-  --dhcp-host=52:54:00:77:00:03,set:cork,10.77.0.3,diskless --dhcp-boot=tag:cork,cork.ipxe
+  --dhcp-host=52:54:00:77:00:03,set:cork,10.77.0.3,diskless,2m --dhcp-boot=tag:cork,cork.ipxe

@@ -22,14 +22,17 @@ pub const SUITE: Suite = Suite {
     needs: &[Need::Packages, Need::Machine, Need::Programs],
     setup,
     tests: tests! {
-        "services-wait-under-a-revoked-token-and-start-confined-under-a-valid-one" => first_boot,
+        "services-wait-without-module-token-or-policy-logins-ok-and-start-confined" => first_boot,
         "reboot-keeps-the-node" => reboot,
         "power-off-leaves-and-a-credential-joins-again" => power_off,
         "new-machine-takes-the-address-of-a-dead-one" => same_address,
         "copy-is-refused-without-a-token-and-joins-with-one" => copy,
         "join-that-systemd-skips-is-reported-and-runs-late" => ordering_cycle,
-        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 105),
-        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 106),
+        "stopped-machine-waits-without-a-token-and-joins-again-with-one" => stopped,
+        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 106),
+        "joins-and-leaves-under-dhcpcd-behind-a-vpn" => |c| with_network(c, DHCPCD, 107),
+        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 108),
+        "image-that-opts-out-starts-unconfined-and-says-so" => opt_out,
     },
 };
 
@@ -56,7 +59,15 @@ const UNPLUG: &str = "[Unit]\nDefaultDependencies=no\nAfter=systemd-udevd.servic
     ExecStart=udevadm trigger --action=add --subsystem-match=net\n[Install]\nWantedBy=sysinit.target\n";
 const IFUPDOWN: &str = "systemctl enable unplug networking
     printf 'allow-hotplug eth0\\niface eth0 inet static\\n address 10.77.0.2/24\\n' >/etc/network/interfaces";
-const NETWORK_MANAGER: &str = "systemctl disable networking; : >/etc/network/interfaces
+/// Like a VPN, the service `vpn` provides the only route to the server.
+const DHCPCD: &str = "systemctl disable networking; : >/etc/network/interfaces
+    printf 'noipv6\\nnoarp\\nallowinterfaces eth0\\ninterface eth0\\nstatic ip_address=10.77.0.2/32\\n' >/etc/dhcpcd.conf
+    printf '[Unit]\\nWants=network.target\\nBefore=network.target\\n[Service]\\nExecStart=dhcpcd -q -B\\n[Install]\\nWantedBy=multi-user.target\\n' \\
+      >/etc/systemd/system/dhcpcd.service
+    printf '[Unit]\\nAfter=dhcpcd.service\\n[Service]\\nRestart=on-failure\\nRestartSec=3\\nExecStart=ip route add 10.77.0.0/24 dev eth0 src 10.77.0.2\\n' \\
+      >/etc/systemd/system/vpn.service
+    systemctl enable dhcpcd; systemctl add-wants dsi-join.service vpn.service";
+const NETWORK_MANAGER: &str = "systemctl disable dhcpcd; rm -r /etc/systemd/system/dsi-join.service.wants
     systemctl enable NetworkManager firewalld; umask 077
     nmcli --offline connection add type ethernet ifname eth0 ip4 10.77.0.2/24 ipv6.method disabled \\
       >/etc/NetworkManager/system-connections/lan.nmconnection";
@@ -69,13 +80,21 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     colby.write("/etc/systemd/system/late.service", LATE)?;
     colby.write("/etc/systemd/system/unplug.service", UNPLUG)?;
     munster.write("/root/policy.xml", POLICY)?;
+    munster
+        .sh("mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519")?
+        .ok()?;
+    colby.run(&["mkdir", "-p", "/root/.ssh"])?.ok()?;
+    colby.write(
+        "/root/.ssh/authorized_keys",
+        munster.read("/root/.ssh/id_ed25519.pub")?,
+    )?;
     let install = provisioning("");
     let server = format!(
         "{install}\ndsictl cluster init shop --server {}:{PORT}; systemctl start ssd",
         munster.ip
     );
     let image = format!(
-        "{install}\nsystemctl enable shop; mkdir -p /etc/dsi /etc/credstore
+        "{install}\nssh-keygen -A; systemctl enable shop ssh; mkdir -p /etc/dsi /etc/credstore
          systemctl disable firewalld; systemctl enable late systemd-networkd
          smd reset 2>&1 | grep late.service; test \"$(systemctl is-enabled dsi-join)\" = disabled
          systemctl disable late systemd-networkd systemd-networkd.socket; smd reset"
@@ -84,7 +103,6 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     join(munster, munster)?;
     munster.run(&["systemctl", "restart", "smd"])?.ok()?;
     wait_connected(munster, "munster")?;
-    apply(munster, "/root/policy.xml")?;
     let serve = "systemd-run --unit db python3 -m http.server --directory /srv 8000
         dsictl pool create web --snids 100-199 --leave-at-shutdown";
     in_parallel(&[(munster, serve)])
@@ -142,21 +160,71 @@ fn serves_as(cluster: &Cluster, snid: u64) -> TestResult {
     Ok(())
 }
 
+/// colby's console names this cause, its service has not started, and an administrator can log in.
+fn waits_with_a_login(cluster: &Cluster, cause: &str) -> TestResult {
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    colby.poll(&["dmesg"], cause)?;
+    colby.poll(&["dmesg"], "log in and see")?;
+    let ssh = "ssh -o BatchMode=yes -o StrictHostKeyChecking=no 10.77.0.2 systemctl is-active shop dsi-join";
+    munster
+        .poll(
+            &["sh", "-c", &format!("{ssh}; true")],
+            "inactive\nactivating",
+        )
+        .map(drop)
+}
+
 fn first_boot(cluster: &mut Cluster) -> TestResult {
-    let id = give_token(cluster, TOKEN)?;
-    json(cluster.node("munster")?, &format!("pool revoke {id}"))?;
+    const BROKEN: &str = "/etc/modprobe.d/broken.conf";
+    cluster
+        .node("colby")?
+        .write(BROKEN, "install dsm /bin/false\n")?;
     cluster.reboot("colby")?;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
-    colby.poll(&["dmesg"], "was revoked")?;
+    waits_with_a_login(cluster, "the module is not loaded")?;
+    colby.sh(&format!("rm {BROKEN}; modprobe dsm"))?.ok()?;
+    waits_with_a_login(cluster, "there is no token")?;
+    let id = give_token(cluster, "/root/revoked.token")?;
+    json(munster, &format!("pool revoke {id}"))?;
+    colby.run(&["mv", "/root/revoked.token", TOKEN])?.ok()?;
+    waits_with_a_login(cluster, "was revoked")?;
     munster.poll(&["dsictl", "alarms"], "join-refused")?;
-    check_eq!(
-        show(colby, "shop", "ActiveState")?,
-        "inactive",
-        "the service"
-    );
+    check_eq!(snids(cluster)?, [1], "the nodes");
     give_token(cluster, TOKEN)?;
+    waits_with_a_login(cluster, "the cluster has no policy yet")?;
+    apply(munster, "/root/policy.xml")?;
     serves_as(cluster, 100)?;
     colby.run(&["test", "!", "-e", TOKEN])?.ok().map(drop)
+}
+
+fn stopped(cluster: &mut Cluster) -> TestResult {
+    // The departure does not depend on the join's unit.
+    cluster.node("colby")?.sh("systemctl stop dsi-join")?.ok()?;
+    power_cycle(cluster)?;
+    waits_with_a_login(cluster, "joining as a new node")?;
+    give_token(cluster, TOKEN)?;
+    serves_as(cluster, 105)
+}
+
+/// The last test has left colby booting as a former member without a token.
+fn opt_out(cluster: &mut Cluster) -> TestResult {
+    waits_with_a_login(cluster, "this machine has left its pool")?;
+    let colby = cluster.node("colby")?;
+    let log = colby.run(&["journalctl", "-b", "-u", "ssh"])?.ok()?;
+    log.says("session opened")?
+        .says_not("Failed to create session")?;
+    colby.write("/etc/dsi/allow-boot-without-join", "")?;
+    colby.poll(&["dmesg"], "services start OUTSIDE THE CLUSTER")?;
+    in_parallel(&[(colby, "smd reset --force")])?;
+    cluster.reboot("colby")?;
+    let colby = cluster.node("colby")?;
+    colby.poll(&["dmesg"], "services start UNCONFINED")?;
+    colby
+        .poll(
+            &["systemctl", "show", "-p", "ActiveState", "shop"],
+            "failed",
+        )
+        .map(drop)
 }
 
 fn reboot(cluster: &mut Cluster) -> TestResult {
@@ -238,10 +306,9 @@ fn ordering_cycle(cluster: &mut Cluster) -> TestResult {
 
 /// Switches colby to another way of configuring its network. It has no token when this ends.
 fn with_network(cluster: &mut Cluster, script: &str, snid: u64) -> TestResult {
-    // The current boot must not find the token.
-    in_parallel(&[(cluster.node("colby")?, SETTLE)])?;
+    // The current boot does not see a new credential. It may still wait for a token.
     give_token(cluster, CREDENTIAL)?;
-    let script = format!("{script}\nsmd reset --force");
+    let script = format!("smd depart || true\n{script}\nsmd reset --force");
     in_parallel(&[(cluster.node("colby")?, &script)])?;
     cluster.reboot("colby")?;
     serves_as(cluster, snid)?;

@@ -1,11 +1,13 @@
 //! Boots two machines from one image that was built in a chroot: colby from a disk with cloud-init, and cork over the network
 //! with an NFS root. munster is their server for DSI, DHCP and NFS, and no node.
 
+use dsi_harness::fault::Failure;
 use dsi_harness::images::{made_by, program_dir};
 use dsi_harness::{Cluster, NodeSpec, Suite, TestResult, check_eq, suite::Need, tests};
 
 use crate::support::machines::{MUNSTER, SETTLE, in_parallel, provisioning};
 use crate::support::packages::show;
+use crate::support::policies::until;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -16,8 +18,10 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "cloud-init-enrols-a-machine-zone-ok-default-denied" => cloud,
-        "diskless-machine-enrols-zone-ok-default-denied" => |c| diskless(c, 101),
-        "diskless-machine-replaces-itself-after-a-power-cut" => |c| diskless(c, 102),
+        "stopped-cloud-machine-joins-again" => stop_and_start,
+        "diskless-machine-enrols-zone-ok-default-denied" => |c| diskless(c, 102),
+        "diskless-machine-renews-its-lease" => lease,
+        "diskless-machine-replaces-itself-after-a-power-cut" => |c| diskless(c, 103),
         "diskless-machine-leaves-when-it-powers-off" => power_off,
     },
 };
@@ -88,7 +92,32 @@ fn boots_confined(cluster: &mut Cluster, name: &str) -> TestResult {
     );
     node.sh("curl -fsS --max-time 5 http://10.77.0.2:8000/")?
         .says_not("hello")?;
-    node.sh("test ! -e /etc/dsi/join.token")?.ok().map(drop)
+    node.sh("test ! -e /etc/dsi/join.token")?.ok()?;
+    hides_secrets(cluster, name)
+}
+
+/// Root in a zone reads none of the files that hold the token or the node's key, and no log has the token.
+fn hides_secrets(cluster: &Cluster, name: &str) -> TestResult {
+    let node = cluster.node(name)?;
+    node.write_mode(
+        "/run/dsi/token",
+        cluster.node("munster")?.read("/root/web.token")?,
+        0o600,
+    )?;
+    let places = "/var/lib/cloud /run/cloud-init /var/log /media/root-ro/etc /media/root-rw";
+    let script = format!(
+        "if journalctl -b | grep -qFf /run/dsi/token; then echo LEAK: journal; fi
+         for file in $(grep -rlsFf /run/dsi/token {places}) $(find /media/root-rw -name '*.key' -path '*/dsi/*'); do
+           echo \"found $file\"
+           if dsictl run --scid 10 -- cat $file >/dev/null; then echo \"LEAK: $file\"; fi
+         done
+         dsictl run --scid 10 -- cat /srv/index.html"
+    );
+    let ran = node.sh(&script)?.ok()?;
+    ran.says("found /")?
+        .says("hello")?
+        .says_not("LEAK")
+        .map(drop)
 }
 
 fn cloud(cluster: &mut Cluster) -> TestResult {
@@ -107,22 +136,46 @@ fn cloud(cluster: &mut Cluster) -> TestResult {
 fn diskless(cluster: &mut Cluster, snid: u64) -> TestResult {
     cluster.power_off("cork");
     boots_confined(cluster, "cork")?;
-    // The root file system is still readable under the policy.
+    root_is_readable(cluster)?;
+    expect_nodes(cluster, &[101, snid])
+}
+
+fn root_is_readable(cluster: &Cluster) -> TestResult {
     let read = "echo 3 >/proc/sys/vm/drop_caches && cat /boot/vmlinuz >/dev/null && findmnt -t nfs";
     cluster
         .node("cork")?
         .sh(read)?
         .ok()?
-        .says("10.77.0.1:/mnt/root")?;
-    expect_nodes(cluster, &[100, snid])
+        .says("10.77.0.1:/mnt/root")
+        .map(drop)
+}
+
+fn shut_down(cluster: &mut Cluster, name: &str) -> TestResult {
+    let node = cluster.node(name)?;
+    let mark = node.kernel_mark();
+    node.sh("systemctl start --no-block poweroff.target")?
+        .ok()?;
+    node.wait_kernel_line(mark, "reboot: ")?;
+    cluster.power_off(name);
+    Ok(())
+}
+
+fn stop_and_start(cluster: &mut Cluster) -> TestResult {
+    shut_down(cluster, "colby")?;
+    expect_nodes(cluster, &[])?;
+    boots_confined(cluster, "colby")?;
+    expect_nodes(cluster, &[101])
+}
+
+fn lease(cluster: &mut Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    let read = || Ok::<_, Failure>(munster.sh("grep ' 10.77.0.3 ' /run/leases")?.ok()?.stdout);
+    let first = read()?;
+    until("that the lease is renewed", || Ok(read()? != first))?;
+    root_is_readable(cluster)
 }
 
 fn power_off(cluster: &mut Cluster) -> TestResult {
-    let cork = cluster.node("cork")?;
-    let mark = cork.kernel_mark();
-    cork.sh("systemctl start --no-block poweroff.target")?
-        .ok()?;
-    cork.wait_kernel_line(mark, "reboot: ")?;
-    cluster.power_off("cork");
-    expect_nodes(cluster, &[100])
+    shut_down(cluster, "cork")?;
+    expect_nodes(cluster, &[101])
 }
