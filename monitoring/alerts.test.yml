@@ -126,3 +126,27 @@ tests:
           - {labels: '{alertname="DsiPolicyLags",instance="bad"}', value: 1}
           - {labels: '{alertname="DsiUnconfinedProcesses",instance="bad"}', value: 1}
           - {labels: '{alertname="DsiStateNotStored",instance="bad"}', value: 1}
+
+  - name: what runs out alerts two weeks before
+    interval: 1m
+    input_series:
+      - {series: 'dsi_ssd_leader{instance="good"}', values: 1x20}
+      - {series: 'dsi_ssd_pool_token_expiry_timestamp_seconds{pool="good"}', values: 1300000x20}
+      - {series: 'dsi_ssd_pool_token_expiry_timestamp_seconds{pool="bad"}', values: 1200000x20}
+      - {series: 'dsi_ssd_disk_free_bytes{instance="good"}', values: 300000000x20}
+      - {series: 'dsi_ssd_disk_free_bytes{instance="bad"}', values: 0x20}
+      - {series: 'dsi_smd_key_lease_expiry_timestamp_seconds{instance="good"}', values: 0x20}
+      - {series: 'dsi_smd_key_lease_expiry_timestamp_seconds{instance="bad"}', values: 1200000x20}
+      - {series: 'dsi_smd_certificate_ends{instance="good"}', values: 1200000x20}
+      - {series: 'dsi_smd_certificate_ends{instance="bad"}', values: 1200000x20}
+      - {series: 'dsi_smd_server_connected{instance="good"}', values: 1x20}
+      - {series: 'dsi_smd_server_connected{instance="bad"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance, pool) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DsiPoolTokenExpires",pool="bad"}', value: 1}
+          - {labels: '{alertname="DsiServerDiskLow",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiKeyLeaseExpires",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiNodeCertificateExpires",instance="bad"}', value: 1}
+          - {labels: '{alertname="DsiManagerDisconnected",instance="bad"}', value: 1}

@@ -67,6 +67,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate or issuing CA of {{ $labels.instance }} expires within 21 days. See its log."
+      - alert: DsiPoolTokenExpires
+        expr: min by (pool) (dsi_ssd_pool_token_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A token of the pool {{ $labels.pool }} expires within 14 days, or has expired. See `dsictl doctor`."
+      - alert: DsiServerDiskLow
+        expr: dsi_ssd_disk_free_bytes < 256 * 1024 ^ 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has less than 256 MiB left on the disk of its store."
       - alert: DsiAuditWriteFails
         expr: increase(dsi_ssd_audit_write_failures_total[10m]) > 0
         labels: {severity: warning}
@@ -125,6 +136,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reaches no server. See `journalctl -u smd` there."
+      - alert: DsiKeyLeaseExpires
+        expr: (dsi_smd_key_lease_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no server, and rejects all other nodes within 14 days, or does already."
+      - alert: DsiNodeCertificateExpires
+        expr: (dsi_smd_certificate_ends > 0) - time() < 14 * 86400 and dsi_smd_server_connected == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no server to renew its certificate, which expires within 14 days, or has."
       - alert: DsiPolicyLags
         expr: dsi_smd_policy_version < on () group_left () max(dsi_ssd_policy_version)
         for: 15m

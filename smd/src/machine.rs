@@ -248,6 +248,11 @@ impl Machine {
         }
     }
 
+    /// How much longer the other nodes are trusted; `None` while a server is connected, or if there is no limit.
+    pub(crate) fn lease_left(&self) -> Option<Duration> {
+        self.lease.left(self.now)
+    }
+
     /// Whether a server is connected.
     pub fn is_connected(&self) -> bool {
         matches!(self.link, Link::Up)

@@ -47,6 +47,7 @@ pub struct Metrics {
     pub(crate) sockets: Gauge,
     pub(crate) queued: Gauge,
     pub(crate) not_stored: Gauge,
+    pub(crate) lease_ends: Gauge,
     pub(crate) unconfined: Gauge,
     pub(crate) scan_failed: Gauge,
     /// Running processes that were moved into their zones.
@@ -134,6 +135,11 @@ impl Metrics {
             "not_stored",
             "State files that could not be written; a restart would load their older contents",
             metrics.not_stored.clone(),
+        );
+        registry.register(
+            "key_lease_expiry_timestamp_seconds",
+            "When this node rejects all others unless it reaches a server, in seconds since 1970; 0 while it has one, or without a limit",
+            metrics.lease_ends.clone(),
         );
         registry.register(
             "unconfined_processes",

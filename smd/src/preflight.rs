@@ -14,6 +14,7 @@ mod slots;
 
 use std::path::Path;
 
+pub(crate) use self::boot::held_kernels;
 pub use self::cgroup::{MissingFeature, check_policy};
 use self::config::KernelConfig;
 use self::host::Host;

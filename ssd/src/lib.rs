@@ -18,6 +18,7 @@ pub mod app;
 pub mod audit;
 pub mod clock;
 mod compat;
+pub mod concerns;
 pub mod config;
 mod context;
 mod controllers;

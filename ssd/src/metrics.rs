@@ -64,6 +64,7 @@ pub(crate) struct MemberMetrics {
     pub quorum: Gauge,
     pub log_reversions: Counter,
     pub store_bytes: Gauge,
+    pub disk_free_bytes: Gauge,
     pub root_expiry: Gauge,
     pub certificate_expiry: Gauge,
 }
@@ -108,6 +109,11 @@ impl MemberMetrics {
             self.store_bytes.clone(),
         );
         registry.register(
+            "disk_free_bytes",
+            "Room that is left on the disk of the store",
+            self.disk_free_bytes.clone(),
+        );
+        registry.register(
             "root_expiry_timestamp_seconds",
             "Earliest expiry of the trusted root CAs, in seconds since 1970",
             self.root_expiry.clone(),
@@ -115,6 +121,11 @@ impl MemberMetrics {
         registry.register("certificate_expiry_timestamp_seconds", "Earliest expiry in the certificate chain of this server or arbiter, in seconds since 1970", self.certificate_expiry.clone());
         registry
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct PoolLabel {
+    pub(crate) pool: String,
 }
 
 /// A server's counters.
@@ -189,6 +200,7 @@ pub struct Metrics {
     pub export_failures: Family<ExporterName, Counter>,
     /// Alarms that are not acknowledged.
     pub alarms_open: Family<AlarmLabels, Gauge>,
+    pub(crate) token_expiry: Family<PoolLabel, Gauge>,
     /// Alarms that were newly raised.
     pub alarms_raised: Family<AlarmLabels, Counter>,
     /// 1 while this server is the leader and runs the detectors.
@@ -382,6 +394,11 @@ impl Metrics {
             "alarms_open",
             "Alarms that are not acknowledged, by `kind` and `severity`; only on the leader",
             metrics.alarms_open.clone(),
+        );
+        registry.register(
+            "pool_token_expiry_timestamp_seconds",
+            "When the next token without a number of uses expires, or when the last did, in seconds since 1970, by `pool`; only on the leader",
+            metrics.token_expiry.clone(),
         );
         registry.register(
             "alarms_raised",

@@ -2,6 +2,7 @@
 //! `dsictl doctor`: checks this machine and the cluster, and names each problem with its fix. It changes nothing.
 
 mod cluster;
+mod expiry;
 mod findings;
 mod links;
 mod machine;

@@ -72,6 +72,9 @@ pub(super) struct ClusterStatus {
     /// Workloads that select nothing, and what the zones do not cover on each node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub zone_findings: Vec<ZoneFinding>,
+    /// What will stop working unless an administrator acts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub concerns: Vec<Concern>,
     /// By node, refused addresses, tunnel errors, and paths that are tunnelled under `auto` or have failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_networks: Vec<NodeNetwork>,
@@ -125,6 +128,28 @@ impl Unconfirmed {
     }
 }
 
+/// See [`v1::Concern`].
+#[derive(Serialize)]
+pub struct Concern {
+    pub code: &'static str,
+    pub subject: String,
+    pub message: String,
+    pub fix: String,
+    pub urgent: bool,
+}
+
+impl From<v1::Concern> for Concern {
+    fn from(it: v1::Concern) -> Self {
+        Self {
+            code: it.code(),
+            subject: it.subject,
+            message: it.message,
+            fix: it.fix,
+            urgent: it.is_urgent,
+        }
+    }
+}
+
 impl Report for ClusterStatus {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "cluster  {} ({})", self.cluster, self.uuid)?;
@@ -171,6 +196,10 @@ impl Report for ClusterStatus {
             0 => writeln!(out)?,
             lagging => writeln!(out, ", {lagging} without the newest policy")?,
         }
+        for it in &self.concerns {
+            let line = format!("{} {}; {}", it.subject, it.message, it.fix);
+            writeln!(out, "{}", dsi_advisor::text::replace_unprintable(&line))?;
+        }
         if self.nodes.is_empty() {
             return Ok(());
         }
@@ -195,7 +224,7 @@ pub fn cluster(profile: &Path, output: &Output) -> Result<(), Failure> {
 
 /// Fetches the status of the cluster.
 pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
-    let (status, unconfined, zone_findings, permissive_zones) =
+    let (status, unconfined, zone_findings, permissive_zones, concerns) =
         session.with_leader(async |mut client| {
             let status = crate::client::nodes::status(&mut client, "fetching the status").await?;
             let unconfined = Unconfined::of(&client, status.nodes.iter()).await?;
@@ -206,7 +235,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
                 .extend(zones::idle_workloads(&mut client, &reports, status.policy_version).await?);
             let permissive =
                 zones::permissive(&mut client, &reports, status.policy_version).await?;
-            Ok((status, unconfined, found, permissive))
+            Ok((status, unconfined, found, permissive, reports.concerns))
         })?;
     let node_networks = NodeNetwork::of(status.node_networks, &status.nodes);
     let newest = status.policy_version;
@@ -258,6 +287,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
         nodes,
         unconfined,
         zone_findings,
+        concerns: concerns.into_iter().map(Concern::from).collect(),
         network: status.network.map(Settings::from),
         node_networks,
     })

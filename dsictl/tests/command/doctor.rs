@@ -128,6 +128,30 @@ fn problems_of_nodes_are_named_until_they_are_fixed() {
 }
 
 #[test]
+fn token_that_expires_soon_is_named_until_it_is_revoked() {
+    let world = World::start();
+    let pool = |line: &str| {
+        let words = ["--json", "pool"].into_iter().chain(line.split(' '));
+        world.dsictl(&Vec::from_iter(words)).ends(0).json()
+    };
+    let is_named =
+        || findings(&finds(&world, &[]), "warning").contains(&"pool web: token-expiry".to_owned());
+    pool("create web --snids 100-199");
+    pool("token web");
+    assert!(!is_named());
+    let brief = pool("token web --ttl 10days");
+    let id = brief["id"].as_str().unwrap();
+    assert!(is_named());
+    let status = world.dsictl(&["status"]).ends(0).stdout;
+    assert!(
+        status.contains(&format!("`dsictl pool revoke {id}`")),
+        "{status}"
+    );
+    pool(&format!("revoke {id}"));
+    assert!(!is_named());
+}
+
+#[test]
 fn node_is_checked_without_a_profile() {
     let (world, directory) = (World::start(), tempfile::tempdir().unwrap());
     let token = world

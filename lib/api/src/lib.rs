@@ -5,6 +5,7 @@
 pub mod audit;
 pub mod audit_level;
 mod codec;
+mod concern;
 mod container;
 pub mod inspection;
 mod lapse;

@@ -108,3 +108,6 @@ impl ZoneReport {
         self.restarts.iter().any(|it| it.unit == unit)
     }
 }
+
+/// The most held kernels in a node's report.
+pub const MAX_HELD_KERNELS: usize = 4;

@@ -1,6 +1,9 @@
 //! Checks how the machine boots: whether trusted boot took effect, and whether a kernel upgrade is stuck.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use super::host::Host;
 use super::report::Report;
@@ -16,14 +19,29 @@ pub(super) fn check(host: &Host<'_>, report: &mut Report) {
             ),
         );
     }
-    let entries = fs::read_dir(host.path("boot")).into_iter().flatten();
-    for name in entries.flatten().map(|it| it.file_name()) {
-        if let Some(release) = name.to_str().and_then(|it| it.strip_prefix("dsi-held-")) {
-            report.warning(
-                "kernel-held",
-                format!("kernel {release} is held back from the boot loader, because it would enforce nothing"),
-                "see docs/operate/upgrade.md#upgrade-the-kernel",
-            );
-        }
+    for release in held_kernels(&host.path("boot"), 0) {
+        report.warning(
+            "kernel-held",
+            format!("kernel {release} is held back from the boot loader, because it would enforce nothing"),
+            "see docs/operate/upgrade.md#upgrade-the-kernel",
+        );
     }
+}
+
+/// The releases that the package's hook has hidden from the boot loader for at least so many seconds, sorted.
+pub(crate) fn held_kernels(boot: &Path, seconds: u64) -> Vec<String> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let release = |it: fs::DirEntry| {
+        let release = it
+            .file_name()
+            .to_str()?
+            .strip_prefix("dsi-held-")?
+            .to_owned();
+        let held = it.metadata().ok()?.ctime().unsigned_abs();
+        (now.abs_diff(held) >= seconds).then_some(release)
+    };
+    let entries = fs::read_dir(boot).into_iter().flatten().flatten();
+    let mut releases = Vec::from_iter(entries.filter_map(release));
+    releases.sort();
+    releases
 }

@@ -5,13 +5,16 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use dsi_api::v1::{PathLapse, ZoneReport};
-use dsi_api::zones::MAX_LISTED;
+use dsi_api::zones::{MAX_HELD_KERNELS, MAX_LISTED};
 use dsi_netlink::NetlinkError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::containers::Unselected;
 use crate::supervisor::Service;
+
+/// An ordinary upgrade holds a kernel back for a moment, until its headers are installed.
+const HELD_SECONDS: u64 = 600;
 
 /// Asks the module for the listed paths that it cannot follow.
 pub(crate) type ReadLapses = Box<dyn Fn() -> Result<Vec<PathLapse>, NetlinkError> + Send>;
@@ -55,6 +58,8 @@ impl Publisher {
         let before = self.reports.borrow().clone();
         let mut report = scanned.unwrap_or_else(|| before.clone());
         report.lapses = self.lapses(&before.lapses);
+        report.held_kernels = crate::preflight::held_kernels("/boot".as_ref(), HELD_SECONDS);
+        report.held_kernels.truncate(MAX_HELD_KERNELS);
         self.unselected.fill(&mut report, Instant::now());
         if report != before {
             self.reports.send_replace(report);

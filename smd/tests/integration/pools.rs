@@ -297,6 +297,21 @@ async fn machine_behind_nat_gets_the_address_of_another_pools_dead_member_and_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn token_raises_an_alarm_two_weeks_before_it_expires_and_when_it_has() {
+    let (cluster, days) = (Cluster::start().await, |n: u64| {
+        Duration::from_hours(24 * n)
+    });
+    create(&cluster, 100, 199).await;
+    token(&cluster, |it| (it.max_uses, it.ttl_seconds) = (5, 60)).await;
+    token(&cluster, |_| {}).await;
+    assert_eq!(alarms(&cluster).await, [""; 0]);
+    cluster.advance(days(17));
+    until_alarm(&cluster, "token-expiry", "which expires at").await;
+    cluster.advance(days(14));
+    until_alarm(&cluster, "token-expiry", "pool web admits no machine").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn departure_withdraws_the_token_key_before_reuse_and_spares_other_nodes_tokens() {
     let site = Site::start().await;
     let (cluster, hour) = (&site.cluster, Duration::from_secs(3600));

@@ -8,11 +8,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::peers::Vitals;
 use dsi_daemon::watchdog::{Progress, Watchdog};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::health::Health;
+use crate::concerns::{self, earliest_expiry};
 use crate::config;
 use crate::identity::credentials::Credentials;
 use crate::metrics::MemberMetrics;
@@ -46,6 +48,15 @@ impl Member {
             Self::Server(store) => store.responds().await,
             Self::Arbiter(store) => store.responds().await,
         }
+    }
+
+    /// Passes this server's vitals on to the leader.
+    fn announce(&self, vitals: Vitals) {
+        let (network, disk) = match self {
+            Self::Server(store) => (&store.network, &store.disk),
+            Self::Arbiter(store) => (&store.network, &store.disk),
+        };
+        network.vitals().set(disk.own(), vitals);
     }
 
     /// Blocks while the state is locked.
@@ -103,7 +114,8 @@ impl Monitor {
 
     async fn observe(&mut self) {
         loop {
-            let mut probing = pin!(probe(self.member.clone(), self.file.clone()));
+            let ends = self.metrics.certificate_expiry.get();
+            let mut probing = pin!(probe(self.member.clone(), self.file.clone(), ends));
             let probed = match timeout(SLOW, &mut probing).await {
                 Ok(probed) => probed,
                 Err(_) => {
@@ -113,13 +125,16 @@ impl Monitor {
                     probing.await
                 }
             };
-            let Some((view, bytes)) = probed else {
+            let Some((view, bytes, vitals)) = probed else {
                 return;
             };
             self.show(&view);
             self.metrics
                 .store_bytes
                 .set(i64::try_from(bytes).unwrap_or(i64::MAX));
+            let free = i64::try_from(vitals.free_bytes).unwrap_or(i64::MAX);
+            self.metrics.disk_free_bytes.set(free);
+            self.member.announce(vitals);
             self.health.set(true, view.leads).await;
             self.progress.report();
             sleep(INTERVAL).await;
@@ -141,27 +156,35 @@ impl Monitor {
     }
 }
 
-/// What this server or arbiter knows of the leader and the voters, and the size of its store's file; `None` if the
-/// store has stopped.
-async fn probe(member: Member, file: PathBuf) -> Option<(View, u64)> {
+/// What this server or arbiter knows of the leader and the voters, the size of its store's file, and its vitals; `None`
+/// if the store has stopped.
+async fn probe(
+    member: Member,
+    file: PathBuf,
+    certificate_ends: i64,
+) -> Option<(View, u64, Vitals)> {
     if !member.responds().await {
         return None;
     }
-    let read = move || (member.view(), file.metadata().map_or(0, |it| it.len()));
+    let read = move || {
+        let bytes = file.metadata().map_or(0, |it| it.len());
+        (
+            member.view(),
+            bytes,
+            concerns::measure(&file, certificate_ends),
+        )
+    };
     tokio::task::spawn_blocking(read).await.ok()
 }
 
 /// Sets the metrics for the expiry of the trusted roots and of this server's or arbiter's own certificates.
 pub(super) fn show_expiry(metrics: &MemberMetrics, credentials: &Credentials) {
-    let earliest = |der: &[u8]| {
-        let chain = dsi_pki::split(der).unwrap_or_default();
-        let ends = chain.iter().filter_map(|it| dsi_pki::not_after(it).ok());
-        ends.min().unwrap_or(0)
-    };
-    metrics.root_expiry.set(earliest(&credentials.roots_der));
+    metrics
+        .root_expiry
+        .set(earliest_expiry(&credentials.roots_der));
     metrics
         .certificate_expiry
-        .set(earliest(&credentials.own.certificate_der));
+        .set(earliest_expiry(&credentials.own.certificate_der));
 }
 
 #[cfg(test)]

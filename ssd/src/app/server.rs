@@ -100,6 +100,7 @@ impl Server {
         let cluster = store.state().cluster().uuid;
         let shared: Arc<dyn Store> = store.clone();
         let context = Context {
+            vitals: store.network.vitals(),
             introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(config.keys_in_advance)),
             limits: Arc::default(),

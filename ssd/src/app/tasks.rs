@@ -80,6 +80,11 @@ impl Components {
             let keep = || pools::drive(&driven, &raising, &identity);
             leadership::while_leading(driven.store.standing(), keep).await;
         });
+        let (driven, raising, counted) = (context.clone(), alarms.clone(), metrics.clone());
+        tasks.spawn(async move {
+            let watch = || crate::concerns::watch(&driven, &raising, &counted);
+            leadership::while_leading(driven.store.standing(), watch).await;
+        });
         let (driven, counted) = (context.clone(), metrics.clone());
         tasks.spawn(async move {
             let detect = || detection::run(&driven, &alarms, &settings, &counted);

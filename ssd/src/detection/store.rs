@@ -88,7 +88,7 @@ impl AlarmStore {
     }
 
     /// Records a detector's finding. [`Self::synchronize`] stores it.
-    pub(super) fn raise(&self, alarm: Alarm) {
+    pub(crate) fn raise(&self, alarm: Alarm) {
         // Raising cannot fail here, because only the alarms of external detectors can be refused.
         let _ = self.0.raise(alarm);
     }

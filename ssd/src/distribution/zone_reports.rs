@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use dsi_api::v1::{PathLapse, RestartOrder, ZoneFindings, ZoneReport, ZoneUnit, ZoneUnitKind};
-use dsi_api::zones::{MAX_LISTED, MAX_SELECTING, MAX_UNSELECTED};
+use dsi_api::zones::{MAX_HELD_KERNELS, MAX_LISTED, MAX_SELECTING, MAX_UNSELECTED};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
@@ -138,6 +138,16 @@ impl ZoneReports {
         found.collect()
     }
 
+    /// The first nodes that hold kernels back, with the releases of those.
+    pub(crate) fn held_kernels(&self, most: usize) -> Vec<(SnId, Vec<String>)> {
+        let all = self.0.lock();
+        let held = all
+            .iter()
+            .map(|(snid, it)| (*snid, &it.report.held_kernels));
+        let held = held.filter(|(_, it)| !it.is_empty()).take(most);
+        held.map(|(snid, it)| (snid, it.clone())).collect()
+    }
+
     /// Combines the reports, with the workloads of the policy `version`.
     pub fn findings(
         &self,
@@ -209,12 +219,14 @@ fn bounded(mut report: ZoneReport) -> ZoneReport {
     report.restarts.truncate(MAX_LISTED);
     report.unselected.truncate(MAX_UNSELECTED);
     report.lapses.truncate(MAX_LISTED);
+    report.held_kernels.truncate(MAX_HELD_KERNELS);
     for it in &mut report.lapses {
         for path in [&mut it.path, &mut it.obstacle, &mut it.target] {
             *path = one_line(path, MAX_PATH);
         }
     }
     let mut texts: Vec<&mut String> = report.nearest.values_mut().collect();
+    texts.extend(&mut report.held_kernels);
     for it in &mut report.units {
         texts.extend([&mut it.unit, &mut it.comm, &mut it.obstacle]);
         texts.extend([&mut it.program, &mut it.home_unit]);

@@ -219,6 +219,7 @@ impl PendingDelivery {
             file_bytes: 1 << 20,
         };
         let context = Context {
+            vitals: Default::default(),
             introductions: Arc::default(),
             changes: Arc::new(NodeMapHistory::new(0)),
             limits: Arc::default(),

@@ -30,10 +30,10 @@ const LOOK: Duration = Duration::from_secs(3);
 
 /// An arbiter's part of the replicated store: its Raft instance and its database file.
 pub struct ArbiterStore {
-    disk: Arc<Disk>,
+    pub(crate) disk: Arc<Disk>,
     raft: Raft,
     elections: Arc<Elections>,
-    network: Network,
+    pub(crate) network: Network,
     standing_in: AbortHandle,
 }
 
@@ -77,6 +77,7 @@ impl ArbiterStore {
             raft: self.raft.clone(),
             elections: self.elections.clone(),
             disk: self.disk.clone(),
+            vitals: self.network.vitals(),
             seal: None,
             certifier: None,
         }

@@ -45,6 +45,7 @@ pub fn unavailable(failure: &Failure, found: &mut Findings) {
 fn try_check(session: &Session, found: &mut Findings) -> Result<(), Failure> {
     let status = status::fetch(session)?;
     check_policy_and_keys(&status, &mut found.about("cluster"));
+    status.concerns.iter().for_each(|it| found.concern(it));
     for node in &status.nodes {
         check_node(node, &mut found.about(format!("node {}", node.name)));
     }

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use dsi_advisor::text::replace_unprintable;
 use serde::Serialize;
 
-use crate::output::Report;
+use crate::{commands::status::Concern, output::Report};
 
 /// The most findings of one kind that the text report lists. A large cluster can have thousands.
 const LISTED: usize = 10;
@@ -84,6 +84,16 @@ impl Findings {
             name: name.to_string(),
             findings: &mut self.findings,
         }
+    }
+
+    pub fn concern(&mut self, it: &Concern) {
+        let severity = if it.urgent {
+            Severity::Problem
+        } else {
+            Severity::Warning
+        };
+        let mut subject = self.about(&it.subject);
+        subject.add(severity, it.code, format!("it {}", it.message), &it.fix);
     }
 
     pub fn skip(&mut self, scope: &'static str, reason: impl ToString) {

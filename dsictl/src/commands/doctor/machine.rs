@@ -16,6 +16,7 @@ use smd::{preflight, store::directory::Directory};
 use zeroize::Zeroizing;
 
 use super::{
+    expiry,
     findings::{Findings, Subject},
     links, units,
 };
@@ -84,6 +85,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
             return Vec::new();
         }
     };
+    expiry::check(&Directory::new(directory), &node.name, &mut this);
     let is_up = is_running("smd", directory, smd::config::DEFAULT_DIRECTORY);
     if is_up {
         check_closed(directory, &CLOSED, &mut this);
@@ -115,7 +117,7 @@ pub fn check_node(directory: &Path, profile: &Path, found: &mut Findings) -> Vec
             let verb = if is_up { "reload" } else { "start" };
             this.problem(
                 "manager-configuration",
-                one_line(&error),
+                error.to_string().trim_end(),
                 format!("correct the file, then run `systemctl {verb} smd`"),
             );
             None
@@ -216,6 +218,9 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
     if !has_role("server", &files[0], found) {
         return;
     }
+    for it in ssd::concerns::of_directory(directory) {
+        found.concern(&it.into());
+    }
     let mut this = found.about("this server");
     if is_running("ssd", directory, ssd::config::DEFAULT_DIRECTORY) {
         check_closed(directory, &CLOSED, &mut this);
@@ -231,21 +236,10 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
     {
         this.problem(
             "server-configuration",
-            one_line(&error),
+            error.to_string().trim_end(),
             "correct the file, or ssd will not start again",
         );
     }
-}
-
-/// A syntax error's message on one line: its first and last lines, without the file excerpt between them.
-fn one_line(error: &dyn std::error::Error) -> String {
-    let text = error.to_string();
-    let mut lines = text.lines();
-    let parts: Vec<_> = [lines.next(), lines.next_back()]
-        .into_iter()
-        .flatten()
-        .collect();
-    parts.join(": ")
 }
 
 /// Connects to any address of a server, or returns the last error.

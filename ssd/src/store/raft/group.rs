@@ -208,6 +208,7 @@ impl GroupStore {
             raft: self.raft.clone(),
             elections: self.elections.clone(),
             disk: self.disk.clone(),
+            vitals: self.network.vitals(),
             seal: self.network.seal(),
             certifier: Some(certifier),
         }

@@ -29,6 +29,7 @@ use tonic::{Code, Status};
 
 use super::election::{PreVote, Voters};
 use super::transfer;
+use crate::concerns::AllVitals;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::sealing;
@@ -68,6 +69,7 @@ struct Contacts {
     servers: BTreeMap<ServerId, Contact>,
     /// How often another server's Raft log was found reverted.
     reversions: u64,
+    vitals: AllVitals,
 }
 
 #[derive(Default)]
@@ -101,6 +103,10 @@ impl Network {
         }
         let servers = contacts.servers.values_mut();
         servers.for_each(|contact| contact.channel = None);
+    }
+
+    pub(crate) fn vitals(&self) -> AllVitals {
+        self.0.lock().vitals.clone()
     }
 
     /// How long ago a server last answered; none if it never did.

@@ -6,14 +6,16 @@
 use std::io;
 use std::time::Duration;
 
-use dsi_api::peers::PingRequest;
 use dsi_api::peers::peers_client::PeersClient;
+use dsi_api::peers::{PingRequest, Vitals};
 use openraft::{RaftMetrics, ServerState};
+use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::Network;
+use crate::concerns::AllVitals;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::types::{Member, Raft};
 use crate::store::log::wire;
@@ -81,8 +83,14 @@ async fn ping(network: Network, server: Server, request: PingRequest, heartbeat:
         loop {
             let next = Instant::now() + heartbeat / PINGS;
             // Keep the connection after a ping times out, because it may still be in its handshake.
-            if let Ok(Err(_)) = timeout(heartbeat, client.ping(request)).await {
-                break;
+            match timeout(heartbeat, client.ping(request)).await {
+                Ok(Ok(response)) => {
+                    let bytes = response.metadata().get_bin(AllVitals::METADATA);
+                    let vitals = bytes.and_then(|it| Vitals::decode(it.to_bytes().ok()?).ok());
+                    network.vitals().set(request.to, vitals.unwrap_or_default());
+                }
+                Ok(Err(_)) => break,
+                Err(_) => {}
             }
             sleep_until(next).await;
         }

@@ -22,6 +22,7 @@ use super::network::{PIECES, SILENCE};
 use super::storage::RaftStorage;
 use super::transfer::{SnapshotReceiver, TransferError};
 use crate::clock::Clock;
+use crate::concerns::AllVitals;
 use crate::identity::ca;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
@@ -35,6 +36,7 @@ pub struct PeersService {
     pub(crate) raft: Raft,
     pub(crate) elections: Arc<Elections>,
     pub(crate) disk: Arc<Disk>,
+    pub(crate) vitals: AllVitals,
     /// Decrypts data from an arbiter. None on an arbiter.
     pub(crate) seal: Option<Arc<Seal>>,
     /// Renews an arbiter's certificate. None on an arbiter.
@@ -188,7 +190,13 @@ impl Peers for PeersService {
         let vote = wire::vote(request.get_ref().ballot).map_err(invalid)?;
         self.check(&request, request.get_ref().to, &vote)?;
         self.elections.ping(vote);
-        Ok(Response::new(PingResponse {}))
+        let mut response = Response::new(PingResponse {});
+        let vitals = prost::Message::encode_to_vec(&self.vitals.get(self.disk.own()));
+        let vitals = tonic::metadata::MetadataValue::from_bytes(&vitals);
+        response
+            .metadata_mut()
+            .insert_bin(AllVitals::METADATA, vitals);
+        Ok(response)
     }
 
     async fn install(

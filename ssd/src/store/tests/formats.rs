@@ -179,6 +179,7 @@ async fn server_stops_at_an_unknown_command_or_field() {
             raft: store.raft.clone(),
             elections: store.elections.clone(),
             disk: store.disk.clone(),
+            vitals: Default::default(),
             seal: None,
             certifier: None,
         };
