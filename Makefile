@@ -17,7 +17,7 @@ export DSI_CACHE
 
 # These targets only run long QEMU suites, one after the other: those in `suites`, or else the one named after the target.
 $(addprefix check-,ansible boot confinement containers dkms dkms-amd64 docker first-month fleet kubernetes posix programs resolvers \
-  rpm selftests selinux services) $(addprefix bench-,containers joins wire): setup
+  rpm selftests selinux services year) $(addprefix bench-,containers joins wire): setup
 	@for suite in $(suites); do $(LONG) FILTER=$$suite/ scripts/check qemu || exit; done
 suites = $(@:check-%=%)
 
@@ -127,6 +127,8 @@ check-faults: setup ## inject every fault (or TURNS="0 3") at every step of appl
 
 check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
+
+check-year: ## move the clocks of three servers, a node and a pool through a year, with traffic; everything that expires must warn first
 
 check-pools: setup ## pass 100,000 simulated machines through a pool of 500 SnIDs, across changes of leader
 	@DSI_THOROUGH=1 cargo test --locked --workspace --test integration -- pools::churn --nocapture

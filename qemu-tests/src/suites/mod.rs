@@ -181,6 +181,7 @@ pub const LONG: &[Suite] = &[
     surprises::SUITE,
     tutorial::SUITE,
     wire::SUITE,
+    year::SUITE,
 ];
 
 /// Those of [`LONG`] that measure, and so need an idle host. `make check-all` leaves them out.

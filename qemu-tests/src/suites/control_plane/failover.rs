@@ -210,7 +210,7 @@ fn load_module(node: &Node, is_upgraded: bool, parameters: &[&str]) -> TestResul
 }
 
 /// Has a server join, which does not run yet.
-fn add_server(administrator: &Node, node: &Node, name: &str) -> TestResult {
+pub(super) fn add_server(administrator: &Node, node: &Node, name: &str) -> TestResult {
     let token = administrator
         .run(&["dsictl", "server", "add", name])?
         .ok()?;

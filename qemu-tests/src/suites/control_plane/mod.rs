@@ -15,3 +15,4 @@ pub mod policy_load;
 pub mod rotation;
 pub mod trust;
 pub mod two_operators;
+pub mod year;
