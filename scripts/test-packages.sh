@@ -78,3 +78,50 @@ later_rpms() {
   "$repo_root/scripts/rpm-package" --test "$later" "$later"/*.deb >/dev/null
   rm "$later"/*.deb "$later"/dsi-server-*.rpm
 }
+
+# calls_in chroot|container|booted CMD...: runs it in the root, with the /sys and /run of a node that enforces, and with a /proc as
+# in that place. Succeeds if it calls a program that changes the kernel. Those are replaced by mocks for good, so use a twin.
+calls_in() {
+  local program
+  for program in ip modprobe nft rmmod; do
+    rm -f "$root"/usr/{bin,sbin}/$program
+    printf '#!/bin/sh\necho %s "$@" >>/calls\n[ "${2:-}" != rule ]\n' $program | install /dev/stdin "$root/usr/sbin/$program"
+  done
+  # In a chroot, systemctl ignores `is-active`, and succeeds.
+  ln -sf true "$root/usr/bin/systemctl"
+  : >"$root/calls"
+  # shellcheck disable=SC2016
+  in_root "$root" unshare --net sh -ec '
+    mount -t proc proc /mnt
+    for directory in /proc /sys /run; do mount -t tmpfs mock $directory; done
+    mkdir -p /proc/1 /proc/self/ns /run/dsi /run/systemd/system
+    [ -n "$0" ] || mkdir -p /sys/module/dsm
+    touch /run/dsi/perimeter /run/dsi/tunnel
+    ln -s /mnt/self/fd /proc/self/fd
+    if [ "$1" = chroot ]; then ln -s /srv /proc/1/root; else ln -s / /proc/1/root; fi
+    if [ "$1" = container ]; then number=4026532000; else number=4026531836; fi
+    ln -s "pid:[$number]" /proc/self/ns/pid
+    shift
+    exec "$@"' "${unloaded:-}" "$@" || { echo 'the command failed' && return; }
+  grep . "$root/calls"
+}
+
+# test_host_is_left_alone INSTALL REMOVE: shell commands that install the running kernel's module again, and that remove dsi.
+test_host_is_left_alone() {
+  local place
+  for place in chroot container; do
+    expect fail "in a $place, the host's module is not replaced" 'chroot or a container' calls_in $place sh -c "$1"
+  done
+  unloaded=yes expect fail 'nor is one loaded' '' calls_in chroot sh -c "$1"
+  expect pass 'on a booted machine, it is replaced' 'modprobe dsm_next' calls_in booted sh -c "$1"
+  unloaded=yes expect pass 'or loaded' 'modprobe ' calls_in booted sh -c "$1"
+  for place in chroot container booted; do
+    cp -a "$root" "$work/removal"
+    if [ $place = booted ]; then
+      root=$work/removal expect pass 'on a booted machine, removal deletes the tunnel' 'ip link delete dsi0' calls_in $place sh -c "$2"
+    else
+      root=$work/removal expect fail "in a $place, removal leaves the host's network alone" '' calls_in $place sh -c "$2"
+    fi
+    rm -rf "$work/removal"
+  done
+}
