@@ -64,9 +64,10 @@ broken_for() { echo "sed -i '1a \$(if \$(filter $1,\$(KERNELRELEASE)),\$(error b
 
 # in_twin TEST: runs it on a copy of the machine.
 in_twin() {
-  cp -a "$root" "$work/twin"
-  root=$work/twin "$@"
-  rm -rf "$work/twin"
+  local twin=$root-twin
+  cp -a "$root" "$twin"
+  root=$twin "$@"
+  rm -rf "$twin"
 }
 
 # later_rpms ROOT NUMBER [SCRIPT]: writes a later version of the RPM packages into the root's /srv/later. SCRIPT changes dsi-dkms.
@@ -85,6 +86,7 @@ calls_in() {
   local program
   for program in ip modprobe nft rmmod; do
     rm -f "$root"/usr/{bin,sbin}/$program
+    # shellcheck disable=SC2016
     printf '#!/bin/sh\necho %s "$@" >>/calls\n[ "${2:-}" != rule ]\n' $program | install /dev/stdin "$root/usr/sbin/$program"
   done
   # In a chroot, systemctl ignores `is-active`, and succeeds.
@@ -115,13 +117,8 @@ test_host_is_left_alone() {
   unloaded=yes expect fail 'nor is one loaded' '' calls_in chroot sh -c "$1"
   expect pass 'on a booted machine, it is replaced' 'modprobe dsm_next' calls_in booted sh -c "$1"
   unloaded=yes expect pass 'or loaded' 'modprobe ' calls_in booted sh -c "$1"
-  for place in chroot container booted; do
-    cp -a "$root" "$work/removal"
-    if [ $place = booted ]; then
-      root=$work/removal expect pass 'on a booted machine, removal deletes the tunnel' 'ip link delete dsi0' calls_in $place sh -c "$2"
-    else
-      root=$work/removal expect fail "in a $place, removal leaves the host's network alone" '' calls_in $place sh -c "$2"
-    fi
-    rm -rf "$work/removal"
+  for place in chroot container; do
+    in_twin expect fail "in a $place, removal leaves the host's network alone" '' calls_in $place sh -c "$2"
   done
+  expect pass 'on a booted machine, it deletes the tunnel' 'ip link delete dsi0' calls_in booted sh -c "$2"
 }

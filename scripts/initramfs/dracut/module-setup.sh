@@ -3,8 +3,9 @@
 # dracut ignores what these functions return, so a failure exits, which keeps the previous image.
 # shellcheck disable=SC2034,SC2154
 
-# A crash kernel runs no services, and may need the network to save its dump.
-check() { [ -d /etc/dsi/boot ] && [ -z "${IN_KDUMP:-}" ]; }
+# A crash kernel runs no services, and may need the network to save its dump. A held kernel has no module, and gets a new
+# initramfs when it is released.
+check() { [ -d /etc/dsi/boot ] && [ -z "${IN_KDUMP:-}" ] && [ ! -e "/boot/dsi-held-$kernel" ]; }
 
 # Under systemd, dracut-systemd runs the hooks.
 depends() { if dracut_module_included systemd; then echo base dracut-systemd; else echo base; fi; }
