@@ -3,7 +3,8 @@ namespace: dsi
 name: cluster
 version: 1.0.0
 description: Installs, enrols and upgrades a DSI cluster, and applies its policy
-repository: https://example.org/dsi
+# scripts/ansible-collection takes it from scripts/contact.conf.
+repository: ""
 readme: README.md
 authors: [The DSI authors]
 license: [GPL-2.0-only, Apache-2.0]

@@ -199,10 +199,35 @@ package_time() { echo "${SOURCE_DATE_EPOCH:-$(git -C "$repo_root" log -1 --forma
 # package_version TIME: a later commit makes a later version, so that apt replaces the one before.
 package_version() { echo "$(sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' "$repo_root/Cargo.toml")+$(date -u -d "@$1" +%Y%m%d%H%M%S)"; }
 
+# contact email|url: that setting of scripts/contact.conf, which may be empty.
+contact() {
+  local value host='[a-z0-9-]+(\.[a-z0-9-]+)+' reserved='[@./](example\.(com|net|org)|example|invalid|localhost|test)(/|$)'
+  local -A form=([email]="^[a-z0-9._+-]+@$host\$" [url]="^https://$host(/[a-z0-9._~/-]*)?\$")
+  value=$(sed -n "s/^$1=//p" "$repo_root/scripts/contact.conf") || exit
+  [[ -z $value || ${value,,} =~ ${form[$1]} ]] || die "scripts/contact.conf: '$value' is not a valid $1"
+  [[ ! $(cut -d/ -f1-3 <<<"${value,,}") =~ $reserved ]] || die "scripts/contact.conf: the domain of '$value' is reserved for examples and tests"
+  echo "$value"
+}
+
+# maintainer: Debian's tools need an address, so a build without one gets a name that cannot exist.
+maintainer() {
+  local email
+  email=$(contact email) || exit
+  echo "The DSI authors <${email:-no-contact@dsi.invalid}>"
+}
+
+# package_control: fills the contact into the debian/control on standard input.
+package_control() {
+  local name url
+  name=$(maintainer) && url=$(contact url) || exit
+  sed "s|@MAINTAINER@|$name|; s|@URL@|$url|; /^Homepage: \$/d"
+}
+
 # package_changelog TIME
 package_changelog() {
-  printf 'dsi (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- The DSI authors <dsi@example.org>  %s\n' \
-    "$(package_version "$1")" "$(date -u -R -d "@$1")"
+  local name
+  name=$(maintainer) || exit
+  printf 'dsi (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$(package_version "$1")" "$name" "$(date -u -R -d "@$1")"
 }
 
 # gpg_time KEY: with SOURCE_DATE_EPOCH, prints the option by which a signature bears that time, or the key's own if that is later.

@@ -17,7 +17,8 @@ Release: 1
 Summary: Mandatory access control for a whole Linux cluster
 License: (GPL-2.0-only OR Apache-2.0) AND Apache-2.0 AND MIT
 Group: System Environment/Daemons
-Packager: The DSI authors
+Packager: %{dsi_maintainer}
+%{?dsi_url:URL: %{dsi_url}}
 Requires: kmod
 Requires: nftables
 Requires: systemd
@@ -123,5 +124,5 @@ fi
 %files server
 
 %changelog
-* %{dsi_date} The DSI authors - %{version}-1
+* %{dsi_date} %{dsi_maintainer} - %{version}-1
 - See /usr/share/doc/dsi/changelog.gz.
