@@ -21,4 +21,12 @@ dsi_backup_directory: /root
 dsi_ctl: [dsictl, --profile, "{{ dsi_profile }}"]
 dsi_listed_as: ["{{ dsi_server_address }}", "{{ dsi_server_address }}:7430", "[{{ dsi_server_address }}]:7430"]
 dsi_online: [leads, votes, stands by]
-dsi_packages: "{{ dsi_node_packages if 'dsi_nodes' in group_names else dsi_server_packages }}"
+dsi_chosen: "{{ dsi_node_packages if 'dsi_nodes' in group_names else dsi_server_packages }}"
+dsi_chosen_list: "{{ [dsi_chosen] | flatten | map('split', ',') | flatten }}"
+dsi_replaces_kernel_metapackage: "{{ dsi_chosen_list | select('match', 'dsi-kernel-') | list | length > 0 }}"
+# The metapackages cover only the newest kernel, and the machine may run an older one.
+dsi_running_kernel_packages: >-
+  {{ ((['linux-headers-' ~ ansible_facts.kernel] if 'dsi-headers' in dsi_chosen_list else [])
+  + (['dsi-module-' ~ ansible_facts.kernel] if dsi_replaces_kernel_metapackage | bool else []))
+  | difference(dsi_chosen_list) }}
+dsi_packages: "{{ dsi_chosen_list + dsi_running_kernel_packages }}"

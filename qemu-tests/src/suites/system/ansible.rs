@@ -1,6 +1,7 @@
 //! Tests the Ansible collection as docs/integrations/ansible.md describes it. `ansible-playbook` runs on the host.
 //!
-//! All three machines are servers. munster and colby are nodes too.
+//! All three machines are servers. munster and colby are nodes too, with prebuilt modules. `scripts/check-apt ansible` tests both
+//! choices of packages with Debian's kernels and DKMS.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -66,6 +67,7 @@ struct Site {
 fn setup(cluster: &mut Cluster) -> TestResult {
     let (dir, release) = (cluster.dir().join("site"), &cluster.images.release);
     let dir = made_by("ansible-site", &[&dir.to_string_lossy(), release])?;
+    let flavour = release.split_once('-').map_or("", |it| it.1);
     let (port, key) = (
         host::free_port()?,
         fs::read(dir.join("key.pub")).map_err(failure)?,
@@ -73,7 +75,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let mut inventory = format!(
         "[dsi_nodes]\nmunster\ncolby dsi_snid=7\n\n[all:vars]\ndsi_cluster_name=shop\ndsi_policy={0}/policy.xml\n\
          dsi_repository=http://{HOST}:{port}/repository\ndsi_repository_key={0}/first/dsi.asc\n\
-         dsi_node_packages=['dsi', 'dsi-module-{release}']\nansible_python_interpreter=/usr/bin/python3\n\n[dsi_servers]\n",
+         dsi_node_packages=['dsi', 'dsi-kernel-{flavour}']\nansible_python_interpreter=/usr/bin/python3\n\n[dsi_servers]\n",
         dir.display()
     );
     for node in cluster.nodes() {
@@ -91,6 +93,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     }
     let script = format!(
         "{SETTLE}; sh -e {GUEST_SERVICES}/system.sh; rm -f /etc/apt/sources.list /etc/apt/apt.conf.d/99needrestart
+         sh -e {GUEST_SERVICES}/kernel-packages.sh {release} {flavour}
          install -D /root/key.pub /root/.ssh/authorized_keys; systemctl start ssh"
     );
     in_parallel(&Vec::from_iter(
