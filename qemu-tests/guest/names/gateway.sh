@@ -10,6 +10,7 @@ head = "$TTL 1\n@ SOA ns admin 1 60 60 60 1\n@ NS ns\nns A 10.77.0.3\n"
 hosts = [(f"h{a}-{b}", a, b) for a in range(60) for b in range(1, 251)]
 with open("/etc/nsd/example.com", "w") as zone:
     zone.write(head + "moving.allowed A 198.18.100.1\nsix.allowed AAAA 2001:db8:5::1\n")
+    zone.write("_http._tcp.allowed SRV 1 1 80 backend\nbackend A 198.18.101.1\n")
     zone.writelines(f"{host}.allowed CNAME {host}.cdn\n{host}.cdn A 198.18.{a}.{b}\n" for host, a, b in hosts)
     # These replies are truncated over UDP.
     zone.writelines(f"large{a}.allowed A 198.18.{110 + a}.{b}\n" for a in range(20) for b in range(1, 121))
@@ -43,6 +44,7 @@ http {
     ssl_certificate /etc/ssl/certs/ssl-cert-snakeoil.pem;
     ssl_certificate_key /etc/ssl/private/ssl-cert-snakeoil.key;
     root /srv/www;
+    location = /address { return 200 "$server_addr\n"; }
     location ~ /info$ { return 200 '{"Name": "gateway"}'; }
   }
 }

@@ -24,6 +24,7 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "glibc-another-name-denied-own-ok" => |c| through(c, "glibc", 1),
+        "haproxy-with-srv-records-over-tcp-across-a-restart-ok" => haproxy,
         "ten-thousand-connections-right-after-their-lookups-ok" => burst,
         "resolved-stub-another-name-denied-own-ok" => |c| through(c, "stub", 2),
         "resolved-nss-another-name-denied-own-ok" => |c| through(c, "nss", 3),
@@ -40,6 +41,13 @@ const POLICY: &str = include_str!("../../../guest/names/policy.xml");
 const GATEWAY: &str = include_str!("../../../guest/names/gateway.sh");
 const FETCH: &str = include_str!("../../../guest/names/fetch");
 const USE_RESOLVER: &str = include_str!("../../../guest/names/use-resolver.sh");
+
+/// It keeps one TCP connection to the name server. No rule names the record's target.
+const HAPROXY: &str =
+    "defaults\n mode http\n timeout connect 30s\n timeout client 30s\n timeout server 30s
+resolvers outside\n nameserver gateway tcp@10.77.0.3:53\n accepted_payload_size 8192
+listen proxy\n bind 127.0.0.1:8099
+ server-template backend 1 _http._tcp.allowed.example.com resolvers outside init-addr none\n";
 
 const APP: &str = "10";
 const CLIENTS: [&str; 5] = ["curl", "python", "go", "java", "apt"];
@@ -219,6 +227,21 @@ fn monitor_alone(cluster: &mut Cluster) -> TestResult {
     apply_with(munster, "resolvers='default'")?;
     clients.are_confined(9)?;
     apply_with(munster, "")
+}
+
+fn haproxy(cluster: &mut Cluster) -> TestResult {
+    let (munster, gateway) = (cluster.node("munster")?, cluster.node("gateway")?);
+    munster.write("/root/haproxy.cfg", HAPROXY)?;
+    let in_zone = |argv: &[&'static str]| [&["dsictl", "run", "--scid", APP, "--"], argv].concat();
+    let proxy = munster.spawn("haproxy", &in_zone(&["haproxy", "-f", "/root/haproxy.cfg"]))?;
+    let fetch = in_zone(&["curl", "-sS", "http://127.0.0.1:8099/address"]);
+    munster.poll(&fetch, "198.18.101.1")?;
+    munster.run(&["systemctl", "restart", "smd"])?.ok()?;
+    let change = "sed -i 's/^backend A .*/backend A 198.18.101.2/' /etc/nsd/example.com && kill -HUP $(cat /run/nsd/nsd.pid)";
+    gateway.sh(change)?.ok()?;
+    munster.poll(&fetch, "198.18.101.2")?;
+    proxy.stop()?;
+    wait_connected(munster, "munster")
 }
 
 fn burst(cluster: &mut Cluster) -> TestResult {
