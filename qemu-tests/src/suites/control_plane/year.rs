@@ -41,8 +41,13 @@ const STEPS: u64 = 61;
 /// The daemons restart until this step, and run undisturbed after it.
 const LAST_RESTART: u64 = 20;
 const HELD_KERNEL: &str = "/boot/dsi-held-99.1-amd64";
-/// The findings that need no action here.
-const HARMLESS: [&str; 3] = ["signing-key-on-node", "key-rotation", "server-behind"];
+/// The findings that need no action here. The machines have no systemd.
+const HARMLESS: [&str; 4] = [
+    "units-unchecked",
+    "signing-key-on-node",
+    "key-rotation",
+    "server-behind",
+];
 
 struct Site<'c> {
     cluster: &'c Cluster,
@@ -81,6 +86,11 @@ impl<'c> Site<'c> {
             node.sh(&format!("ip route replace default via {gateway}"))?
                 .ok()?;
             insmod(node, &[])?;
+        }
+        // The reuse of SnIDs waits for this delay by the time since boot, which the steps do not move.
+        let settings = "mkdir -p /etc/dsi; echo 'identity.trust_delay = \"5s\"' >/etc/dsi/ssd.toml";
+        for name in SERVERS {
+            cluster.node(name)?.sh(settings)?.ok()?;
         }
         let nodes = [("munster", 1), ("brie", 2)];
         let control = Control::start_direct(cluster, "munster", &nodes, Families::Found)?;

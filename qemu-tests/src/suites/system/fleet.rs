@@ -175,14 +175,13 @@ fn waits_with_a_login(cluster: &Cluster, cause: &str) -> TestResult {
 }
 
 fn first_boot(cluster: &mut Cluster) -> TestResult {
-    const BROKEN: &str = "/etc/modprobe.d/broken.conf";
-    cluster
-        .node("colby")?
-        .write(BROKEN, "install dsm /bin/false\n")?;
+    let hide = "mv /lib/modules/$(uname -r)/updates /root";
+    cluster.node("colby")?.sh(hide)?.ok()?;
     cluster.reboot("colby")?;
     let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
     waits_with_a_login(cluster, "the module is not loaded")?;
-    colby.sh(&format!("rm {BROKEN}; modprobe dsm"))?.ok()?;
+    let restore = "mv /root/updates /lib/modules/$(uname -r) && modprobe dsm";
+    colby.sh(restore)?.ok()?;
     waits_with_a_login(cluster, "there is no token")?;
     let id = give_token(cluster, "/root/revoked.token")?;
     json(munster, &format!("pool revoke {id}"))?;
