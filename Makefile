@@ -129,6 +129,7 @@ check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of 
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
 
 check-year: ## move the clocks of three servers, a node and a pool through a year, with traffic; everything that expires must warn first
+check-year: suites = year full-disk
 
 check-pools: setup ## pass 100,000 simulated machines through a pool of 500 SnIDs, across changes of leader
 	@DSI_THOROUGH=1 cargo test --locked --workspace --test integration -- pools::churn --nocapture

@@ -171,6 +171,7 @@ pub const LONG: &[Suite] = &[
     files::handover::SUITE,
     files::posix::SUITE,
     fleet::SUITE,
+    full_disk::SUITE,
     programs::SUITE,
     resolvers::SUITE,
     runtimes::SUITE,

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod administration;
 pub mod audit;
 pub mod failover;
+pub mod full_disk;
 pub mod identity;
 pub mod join_burst;
 pub mod large_map;
