@@ -2,6 +2,7 @@
 
 mod actions;
 mod event_loop;
+mod lease_notice;
 mod manager;
 mod services;
 

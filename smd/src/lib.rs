@@ -27,7 +27,6 @@ pub mod identity;
 pub mod inspection;
 mod interfaces;
 pub mod kernel;
-pub mod lease_notice;
 pub mod leave;
 pub mod machine;
 mod mesh;

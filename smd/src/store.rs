@@ -1,6 +1,7 @@
 //! The manager's state on disk.
 
 pub mod directory;
+mod lease;
 pub mod pending;
 pub mod rollback;
 pub mod selectors;

@@ -45,7 +45,7 @@ pub struct Context {
     /// The managers' reports of the names that zones have looked up.
     pub hosts: Arc<HostNames>,
     /// The room on the servers' disks, and the expiry of their certificates.
-    pub(crate) vitals: crate::concerns::AllVitals,
+    pub(crate) vitals: crate::vitals::AllVitals,
     /// The zones' trust domains, encoded for the managers.
     pub trust_domains: Publisher,
     /// How long nodes accept each other's labels when they reach no server; zero means no limit.

@@ -18,7 +18,6 @@ pub mod app;
 pub mod audit;
 pub mod clock;
 mod compat;
-pub mod concerns;
 pub mod config;
 mod context;
 mod controllers;
@@ -33,6 +32,7 @@ pub mod ops;
 mod session;
 pub mod state;
 pub mod store;
+pub mod vitals;
 
 #[doc(hidden)]
 pub use compat::*;

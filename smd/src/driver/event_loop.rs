@@ -96,7 +96,7 @@ impl<F: FnOnce()> Driver<F> {
         if let Some(Err(error)) = self.machine.policy().map(|it| self.save_selectors(it)) {
             tracing::error!(%error, "cannot store the policy's selectors for the boot guard");
         }
-        let mut lease = crate::lease_notice::Notice::default();
+        let mut lease = super::lease_notice::Notice::default();
         loop {
             self.metrics.show(&self.machine);
             let (left, is_informed) = (self.machine.lease_left(), self.machine.is_informed());

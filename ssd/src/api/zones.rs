@@ -94,7 +94,7 @@ impl Zones for ZoneService {
         } = &self.context;
         let (connected, version) = (managers.connected(), request.get_ref().policy_version);
         let mut findings = zones.findings(&store.state(), &connected, version);
-        findings.concerns = crate::concerns::of_cluster(&self.context);
+        findings.concerns = crate::controllers::concerns::of_cluster(&self.context);
         if request.get_ref().permissive_zones {
             let listed = permissive_zones(&**store, version).await;
             findings.permissive_zones = listed.map_err(Status::internal)?;

@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::health::Health;
-use crate::concerns::{self, earliest_expiry};
 use crate::config;
 use crate::identity::credentials::Credentials;
 use crate::metrics::MemberMetrics;
 use crate::store::{ArbiterStore, GroupStore, Standing, Store as _};
+use crate::vitals::{self, earliest_expiry};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -171,7 +171,7 @@ async fn probe(
         (
             member.view(),
             bytes,
-            concerns::measure(&file, certificate_ends),
+            vitals::measure(&file, certificate_ends),
         )
     };
     tokio::task::spawn_blocking(read).await.ok()

@@ -82,7 +82,7 @@ impl Components {
         });
         let (driven, raising, counted) = (context.clone(), alarms.clone(), metrics.clone());
         tasks.spawn(async move {
-            let watch = || crate::concerns::watch(&driven, &raising, &counted);
+            let watch = || crate::controllers::concerns::watch(&driven, &raising, &counted);
             leadership::while_leading(driven.store.standing(), watch).await;
         });
         let (driven, counted) = (context.clone(), metrics.clone());

@@ -1,5 +1,6 @@
 //! Background tasks that act on changes of the state and on the passing of time.
 
+pub(crate) mod concerns;
 pub mod history_copies;
 pub mod identities;
 mod key_reports;

@@ -16,7 +16,7 @@ pub fn check(directory: &Directory, name: &str, this: &mut Subject<'_>) {
     if let Some(life) = own.and_then(|it| Lifetime::of_certificate(&it.certificate_der).ok()) {
         check_certificate([life.made, life.ends], now, name, this);
     }
-    if let Some(ends) = smd::lease_notice::read(directory) {
+    if let Some(ends) = directory.lease_ends() {
         check_lease(ends, now, this);
     }
 }

@@ -218,7 +218,7 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
     if !has_role("server", &files[0], found) {
         return;
     }
-    for it in ssd::concerns::of_directory(directory) {
+    for it in ssd::vitals::of_directory(directory) {
         found.concern(&it.into());
     }
     let mut this = found.about("this server");

@@ -29,12 +29,12 @@ use tonic::{Code, Status};
 
 use super::election::{PreVote, Voters};
 use super::transfer;
-use crate::concerns::AllVitals;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::sealing;
 use crate::store::log::types::{LogId, Member, Types, Vote};
 use crate::store::log::wire::{self, WireError};
+use crate::vitals::AllVitals;
 
 /// The maximum length of a message between servers. Real messages are much shorter.
 pub const MAX_FROM_SERVER: usize = 16 << 20;

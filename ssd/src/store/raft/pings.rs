@@ -15,10 +15,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::Network;
-use crate::concerns::AllVitals;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::types::{Member, Raft};
 use crate::store::log::wire;
+use crate::vitals::AllVitals;
 
 /// How many pings the leader sends each voter in one heartbeat interval.
 pub const PINGS: u32 = 5;

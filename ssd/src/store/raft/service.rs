@@ -22,7 +22,6 @@ use super::network::{PIECES, SILENCE};
 use super::storage::RaftStorage;
 use super::transfer::{SnapshotReceiver, TransferError};
 use crate::clock::Clock;
-use crate::concerns::AllVitals;
 use crate::identity::ca;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
@@ -30,6 +29,7 @@ use crate::store::disk::Disk;
 use crate::store::log::sealing::{self, UnsealError};
 use crate::store::log::types::{Raft, Vote};
 use crate::store::log::wire::{self, WireError};
+use crate::vitals::AllVitals;
 
 /// The service that the other servers call.
 pub struct PeersService {

@@ -1,9 +1,6 @@
 //! Tells Prometheus and `dsictl doctor` when a node without a server will reject the other nodes.
 
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
-
-use dsi_storage::files;
 
 use crate::metrics::Metrics;
 use crate::store::directory::Directory;
@@ -13,19 +10,9 @@ const TOLERANCE: u64 = 60;
 /// A change of leader writes no file.
 const QUIET: Duration = Duration::from_secs(60);
 
-fn file(directory: &Directory) -> PathBuf {
-    directory.path().join("lease-ends")
-}
-
-/// When the node rejects, or began to reject, all other nodes, in seconds since 1970. `None` if it has a server.
-pub fn read(directory: &Directory) -> Option<i64> {
-    let bytes = files::read(&file(directory), 32).ok()?;
-    str::from_utf8(&bytes).ok()?.trim().parse().ok()
-}
-
 /// What has been published.
 #[derive(Default)]
-pub(crate) struct Notice {
+pub(super) struct Notice {
     /// `None` until the file has been read.
     ends: Option<Option<i64>>,
     /// The time that was left when the server was lost.
@@ -34,7 +21,7 @@ pub(crate) struct Notice {
 
 impl Notice {
     /// Publishes the lease that has `left` to run. One that has expired stays so across restarts, until a server answers.
-    pub(crate) fn update(
+    pub(super) fn update(
         &mut self,
         left: Option<Duration>,
         is_informed: bool,
@@ -43,7 +30,7 @@ impl Notice {
     ) {
         let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let seconds = |it: Duration| i64::try_from(it.as_secs()).unwrap_or(i64::MAX);
-        let before = *self.ends.get_or_insert_with(|| read(directory));
+        let before = *self.ends.get_or_insert_with(|| directory.lease_ends());
         self.length = left.map(|it| self.length.unwrap_or(it));
         let ends = match left {
             _ if is_informed => None,
@@ -56,11 +43,7 @@ impl Notice {
         let is_same = |(a, b): (i64, i64)| a.abs_diff(b) <= TOLERANCE;
         if ends != before && !ends.zip(before).is_some_and(is_same) {
             self.ends = Some(ends);
-            let stored = match ends {
-                Some(ends) => files::write_public(&file(directory), format!("{ends}\n").as_bytes()),
-                None => files::remove(&file(directory)),
-            };
-            if let Err(error) = stored {
+            if let Err(error) = directory.note_lease(ends) {
                 tracing::warn!(%error, "cannot note the lease for `dsictl doctor`");
             }
         }
@@ -78,9 +61,14 @@ mod tests {
         let (directory, hours) = (Directory::new(top.path()), Duration::from_hours);
         let hours_left = |notice: &mut Notice, left, is_informed| {
             notice.update(left, is_informed, &directory, &metrics);
-            assert_eq!(read(&directory).unwrap_or(0), metrics.lease_ends.get());
+            assert_eq!(
+                directory.lease_ends().unwrap_or(0),
+                metrics.lease_ends.get()
+            );
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-            read(&directory).map(|it| (it - now.cast_signed() + 1800) / 3600)
+            directory
+                .lease_ends()
+                .map(|it| (it - now.cast_signed() + 1800) / 3600)
         };
         let notice = &mut Notice::default();
         assert_eq!(hours_left(notice, Some(hours(720)), false), None);
