@@ -202,7 +202,11 @@ fn stopped(cluster: &mut Cluster) -> TestResult {
     power_cycle(cluster)?;
     waits_with_a_login(cluster, "joining as a new node")?;
     give_token(cluster, TOKEN)?;
-    serves_as(cluster, 105)
+    serves_as(cluster, 105)?;
+    let colby = cluster.node("colby")?;
+    colby.run(&["smd", "depart"])?.ok()?;
+    check_eq!(snids(cluster)?, [1], "the nodes");
+    Ok(())
 }
 
 /// The last test has left colby booting as a former member without a token.
@@ -307,7 +311,7 @@ fn ordering_cycle(cluster: &mut Cluster) -> TestResult {
 fn with_network(cluster: &mut Cluster, script: &str, snid: u64) -> TestResult {
     // The current boot does not see a new credential. It may still wait for a token.
     give_token(cluster, CREDENTIAL)?;
-    let script = format!("smd depart || true\n{script}\nsmd reset --force");
+    let script = format!("{script}\nsmd reset --force");
     in_parallel(&[(cluster.node("colby")?, &script)])?;
     cluster.reboot("colby")?;
     serves_as(cluster, snid)?;
