@@ -133,6 +133,8 @@ tests:
       - {series: 'dsi_ssd_leader{instance="good"}', values: 1x20}
       - {series: 'dsi_ssd_pool_token_expiry_timestamp_seconds{pool="good"}', values: 1300000x20}
       - {series: 'dsi_ssd_pool_token_expiry_timestamp_seconds{pool="bad"}', values: 1200000x20}
+      - {series: 'dsi_ssd_administrator_expiry_timestamp_seconds{administrator="good"}', values: 2700000x20}
+      - {series: 'dsi_ssd_administrator_expiry_timestamp_seconds{administrator="bad"}', values: 2500000x20}
       - {series: 'dsi_ssd_disk_free_bytes{instance="good"}', values: 300000000x20}
       - {series: 'dsi_ssd_disk_free_bytes{instance="bad"}', values: 0x20}
       - {series: 'dsi_smd_key_lease_expiry_timestamp_seconds{instance="good"}', values: 0x20}
@@ -142,10 +144,11 @@ tests:
       - {series: 'dsi_smd_server_connected{instance="good"}', values: 1x20}
       - {series: 'dsi_smd_server_connected{instance="bad"}', values: 0x20}
     promql_expr_test:
-      - expr: count by (alertname, instance, pool) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, administrator, instance, pool) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="DsiPoolTokenExpires",pool="bad"}', value: 1}
+          - {labels: '{alertname="DsiAdministratorCertificateExpires",administrator="bad"}', value: 1}
           - {labels: '{alertname="DsiServerDiskLow",instance="bad"}', value: 1}
           - {labels: '{alertname="DsiKeyLeaseExpires",instance="bad"}', value: 1}
           - {labels: '{alertname="DsiNodeCertificateExpires",instance="bad"}', value: 1}

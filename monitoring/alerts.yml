@@ -72,6 +72,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A token of the pool {{ $labels.pool }} expires within 14 days, or has expired. See `dsictl doctor`."
+      - alert: DsiAdministratorCertificateExpires
+        expr: max by (administrator) (dsi_ssd_administrator_expiry_timestamp_seconds) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.administrator }} expires within 30 days, or has expired. See `dsictl doctor`."
       - alert: DsiServerDiskLow
         expr: dsi_ssd_disk_free_bytes < 256 * 1024 ^ 2
         for: 5m

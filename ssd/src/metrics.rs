@@ -128,6 +128,11 @@ pub(crate) struct PoolLabel {
     pub(crate) pool: String,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct AdministratorLabel {
+    pub(crate) administrator: String,
+}
+
 /// A server's counters.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -201,6 +206,7 @@ pub struct Metrics {
     /// Alarms that are not acknowledged.
     pub alarms_open: Family<AlarmLabels, Gauge>,
     pub(crate) token_expiry: Family<PoolLabel, Gauge>,
+    pub(crate) administrator_expiry: Family<AdministratorLabel, Gauge>,
     /// Alarms that were newly raised.
     pub alarms_raised: Family<AlarmLabels, Counter>,
     /// 1 while this server is the leader and runs the detectors.
@@ -399,6 +405,11 @@ impl Metrics {
             "pool_token_expiry_timestamp_seconds",
             "When the next token without a number of uses expires, or when the last did, in seconds since 1970, by `pool`; only on the leader",
             metrics.token_expiry.clone(),
+        );
+        registry.register(
+            "administrator_expiry_timestamp_seconds",
+            "When the certificate of an `administrator` expires, in seconds since 1970; only on the leader",
+            metrics.administrator_expiry.clone(),
         );
         registry.register(
             "alarms_raised",

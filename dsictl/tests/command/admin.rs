@@ -4,11 +4,12 @@
 
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Stdio},
     time::{Duration, SystemTime},
 };
 
+use dsi_api::v1::{self, zones_client::ZonesClient};
 use dsi_pki::{Authority, Identity, Lifetime, PrivateKey};
 use ssd::ops::renew_administrator::renew_administrator;
 
@@ -217,24 +218,57 @@ fn a_node_token_cannot_enrol_an_administrator() {
     assert!(refused.stderr.contains("dsictl admin add"), "{refused:?}");
 }
 
+impl World {
+    /// A client's certificate as if it had been issued so many days ago.
+    pub fn reissued(&self, certificate: &Path, key: &Path, days: u32) -> Vec<u8> {
+        let read = |path: &Path| fs::read(path).unwrap();
+        let der = |path: &Path| dsi_pki::certificate_from_pem(&read(path)).unwrap();
+        let private = |path: &Path| PrivateKey::from_pem(&read(path)).unwrap();
+        let server = &self.cluster.first.directory;
+        let (ca, ca_key) = (der(&server.join("ca.pem")), private(&server.join("ca.key")));
+        let who = Identity::of_certificate(&der(certificate)).unwrap();
+        let then = SystemTime::now() - Duration::from_hours(24) * days;
+        let issued = (Authority::load(ca, ca_key).unwrap()).issue_client(&who, &private(key), then);
+        dsi_pki::certificate_pem(&issued.unwrap()).into()
+    }
+}
+
+/// Makes the first administrator's certificate so many days old, and returns it.
+fn backdate(world: &World, days: u32) -> Vec<u8> {
+    let [path, key] = ["admin.pem", "admin.key"].map(|it| world.cluster.file(it));
+    let pem = world.reissued(&path, &key, days);
+    fs::write(path, &pem).unwrap();
+    pem
+}
+
+#[test]
+fn a_certificate_that_runs_out_is_reported_until_it_is_renewed() {
+    let world = World::start();
+    backdate(&world, 340);
+    // This client does not renew.
+    let concerns = || {
+        world.runtime.block_on(async {
+            let mut client = ZonesClient::new(world.cluster.leader().await);
+            let request = v1::GetZoneFindingsRequest::default();
+            let reports = client.get_zone_findings(request).await;
+            reports.unwrap().into_inner().concerns
+        })
+    };
+    dsi_testing::block_until("the certificate is reported", || {
+        let mut all = concerns().into_iter();
+        all.any(|it| it.kind == "administrator-certificate" && it.message.contains("expires at"))
+    });
+    world.dsictl(&["status"]).ends(0);
+    dsi_testing::block_until("it is no longer reported", || concerns().is_empty());
+}
+
 #[test]
 fn a_certificate_renews_automatically_and_an_expired_one_is_renewed_on_a_server() {
     let world = World::start();
     world.dsictl(&["status"]).ends(0);
     let path = world.cluster.file("admin.pem");
     let read = || fs::read(&path).unwrap();
-    let pem = |name: &str| fs::read(world.cluster.first.directory.join(name)).unwrap();
-    let ca = dsi_pki::certificate_from_pem(&pem("ca.pem")).unwrap();
-    let authority = Authority::load(ca, PrivateKey::from_pem(&pem("ca.key")).unwrap()).unwrap();
-    let key = fs::read(world.cluster.file("admin.key")).unwrap();
-    let key = PrivateKey::from_pem(&key).unwrap();
-    let age = |days: u32| {
-        let own = Identity::of_certificate(&dsi_pki::certificate_from_pem(&read()).unwrap());
-        let then = SystemTime::now() - Duration::from_secs(24 * 60 * 60) * days;
-        let der = authority.issue_client(&own.unwrap(), &key, then).unwrap();
-        fs::write(&path, dsi_pki::certificate_pem(&der)).unwrap();
-        read()
-    };
+    let age = |days| backdate(&world, days);
     let young = age(100);
     world.dsictl(&["status"]).ends(0);
     assert_eq!(read(), young);

@@ -7,6 +7,8 @@ impl Concern {
     pub const TOKEN_EXPIRY: &str = "token-expiry";
     /// A server has not renewed its certificate.
     pub const SERVER_CERTIFICATE: &str = "server-certificate";
+    /// An administrator has not connected for so long that their certificate runs out.
+    pub const ADMINISTRATOR_CERTIFICATE: &str = "administrator-certificate";
     /// A server's disk is full, or nearly so.
     pub const DISK_FULL: &str = "disk-full";
     /// A node will not boot its newest kernel.
@@ -17,6 +19,7 @@ impl Concern {
         let all = [
             Self::TOKEN_EXPIRY,
             Self::SERVER_CERTIFICATE,
+            Self::ADMINISTRATOR_CERTIFICATE,
             Self::DISK_FULL,
             Self::KERNEL_HELD,
         ];

@@ -254,6 +254,7 @@ impl Keeper {
             self.note(act, &status).await;
             return Err(status);
         }
+        self.context.history.note_expiry(&caller.key, caller.ends);
         let journalled = Arc::new(Mutex::new(act.clone()));
         let acting = AdminAction {
             act,

@@ -1,15 +1,18 @@
 //! What will stop working unless an administrator acts. `doctor` and `status` list it, and the leader raises an alarm.
 
 use std::collections::HashSet;
+use std::hash::Hash;
 use std::time::Duration;
 
 use dsi_api::v1::{Alarm, Concern, Severity};
 use dsi_api::zones::MAX_LISTED;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::sleep;
 
 use crate::context::Context;
 use crate::detection::AlarmStore;
-use crate::metrics::{Metrics, PoolLabel};
+use crate::metrics::{AdministratorLabel, Metrics, PoolLabel};
 use crate::state::State;
 use crate::state::pools::{PoolToken, token_id};
 use crate::vitals::{DAY, concern, expiry, of_server};
@@ -17,6 +20,8 @@ use crate::vitals::{DAY, concern, expiry, of_server};
 const TICK: Duration = Duration::from_secs(1);
 /// How long before its expiry a pool's token is reported.
 const TOKEN_NOTICE: i64 = 14 * DAY;
+/// The same for an administrator's certificate.
+const ADMINISTRATOR_NOTICE: i64 = 30 * DAY;
 
 /// The token that a pool's new machines may miss next, and whether it still admits them: the valid one that expires first, or
 /// else the last one. A token with a number of uses is meant to run out.
@@ -54,9 +59,38 @@ fn of_pool(state: &State, pool: &str, now: i64) -> Option<Concern> {
     ))
 }
 
+/// Each administrator whose certificate the servers know, and when it expires.
+fn administrator_expiries(context: &Context) -> Vec<(AdministratorLabel, i64)> {
+    let members = context.store.state().administrators().members().clone();
+    let known = members.into_iter().filter_map(|(administrator, it)| {
+        let ends = context.history.expiry_of(&it.key)?;
+        Some((AdministratorLabel { administrator }, ends))
+    });
+    known.collect()
+}
+
+/// It is never urgent: the cluster works without that administrator.
+fn of_administrator(name: &str, ends: i64, now: i64) -> Option<Concern> {
+    let renewal = match ends.saturating_sub(now) {
+        ADMINISTRATOR_NOTICE.. => return None,
+        1.. => "have them run `dsictl status`, which renews it",
+        _ => "run `ssd renew-administrator` on a server",
+    };
+    Some(concern(
+        Concern::ADMINISTRATOR_CERTIFICATE,
+        &format!("administrator {name}"),
+        false,
+        [
+            format!("has a certificate that {}", expiry(ends, now)),
+            format!("{renewal}, or run `dsictl admin remove {name}`"),
+        ],
+    ))
+}
+
 /// All concerns that the leader knows of, by kind.
 pub(crate) fn of_cluster(context: &Context) -> Vec<Concern> {
     let held = context.zones.held_kernels(MAX_LISTED);
+    let administrators = administrator_expiries(context).into_iter();
     let (state, now) = (context.store.state(), context.clock.unix_ms() / 1000);
     let servers = state.servers().members().iter();
     let mut found = Vec::from_iter(servers.flat_map(|(id, it)| {
@@ -64,6 +98,9 @@ pub(crate) fn of_cluster(context: &Context) -> Vec<Concern> {
     }));
     let pools = state.pools().by_name.keys();
     found.extend(pools.filter_map(|pool| of_pool(&state, pool, now)));
+    found.extend(
+        administrators.filter_map(|(it, ends)| of_administrator(&it.administrator, ends, now)),
+    );
     found.extend(held.into_iter().filter_map(|(snid, releases)| {
         let subject = format!("node {}", state.nodes().get(&snid)?.name);
         let message = format!(
@@ -90,12 +127,13 @@ struct Shown<'a>(&'a Metrics);
 impl Drop for Shown<'_> {
     fn drop(&mut self) {
         self.0.token_expiry.clear();
+        self.0.administrator_expiry.clear();
     }
 }
 
 /// Raises an alarm for each new concern, and for each that has become urgent. Runs on the leader.
 pub(crate) async fn watch(context: &Context, alarms: &AlarmStore, metrics: &Metrics) {
-    let (mut known, mut ends) = (HashSet::new(), Vec::new());
+    let (mut known, mut tokens, mut administrators) = (HashSet::new(), Vec::new(), Vec::new());
     let _shown = Shown(metrics);
     loop {
         sleep(TICK).await;
@@ -108,14 +146,24 @@ pub(crate) async fn watch(context: &Context, alarms: &AlarmStore, metrics: &Metr
             }
             known.extend(alike.iter().map(key));
         }
-        let current = token_expiries(context);
-        if current != ends {
-            metrics.token_expiry.clear();
-            for (pool, end) in &current {
-                metrics.token_expiry.get_or_create(pool).set(*end);
-            }
-            ends = current;
+        show(&metrics.token_expiry, &mut tokens, token_expiries(context));
+        let ends = administrator_expiries(context);
+        show(&metrics.administrator_expiry, &mut administrators, ends);
+    }
+}
+
+/// Replaces the gauges of a family if their values have changed.
+fn show<L: Clone + Eq + Hash>(
+    family: &Family<L, Gauge>,
+    shown: &mut Vec<(L, i64)>,
+    current: Vec<(L, i64)>,
+) {
+    if current != *shown {
+        family.clear();
+        for (label, value) in &current {
+            family.get_or_create(label).set(*value);
         }
+        *shown = current;
     }
 }
 

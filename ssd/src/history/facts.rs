@@ -24,6 +24,8 @@ pub(super) enum Kind {
     Began = b'b',
     /// An exporter's position in the history, by the exporter's name.
     Cursor = b'c',
+    /// This fact's version is the latest expiry of a certificate for an administrator's key, in seconds since 1970.
+    Expiry = b'e',
     /// This fact's version is the time since which no flow has expired on any server.
     FlowHorizon = b'f',
     /// This fact's version is the time since which no rule use has expired on any server.

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A server appends only to streams of its own and copies all others, so no two servers ever write the same record number
-//! and they need no consensus. Alarm states, rule uses and export cursors are `facts`, which merge by version.
+//! and they need no consensus. Alarm states, rule uses, export cursors and the expiries of
+//! administrators' certificates are `facts`, which merge by version.
 
 mod block;
 mod events;
@@ -333,6 +334,33 @@ impl History {
         let change = self.own_change(vec![HistoryRecord { body }]);
         // The history's writer thread logs and counts its failures.
         self.submit(change, Box::new(drop));
+    }
+
+    /// When the last certificate that a server has issued or seen for an administrator's key expires.
+    pub(crate) fn expiry_of(&self, key: &str) -> Option<i64> {
+        let opened = self.0.shared.file.read().clone().ok()?;
+        let facts = opened.facts.read();
+        Some(facts.get(&Kind::Expiry.key(key.as_bytes()))?.version)
+    }
+
+    /// Queues the expiry of an administrator's certificate, unless a later one is known.
+    pub(crate) fn note_expiry(&self, key: &str, ends: i64) {
+        if self.expiry_of(key) < Some(ends) {
+            let mut fact = Kind::Expiry.at(ends);
+            fact.key.extend(key.as_bytes());
+            let change = Change {
+                merged: vec![fact],
+                ..Change::default()
+            };
+            self.submit(change, Box::new(drop));
+        }
+    }
+
+    /// The same for a certificate that was just issued.
+    pub(crate) fn note_issued(&self, der: &[u8]) {
+        if let (Ok(key), Ok(ends)) = (dsi_pki::key_sha256(der), dsi_pki::not_after(der)) {
+            self.note_expiry(&hex::encode(key), ends);
+        }
     }
 
     /// Runs a blocking method on a thread where that is allowed.

@@ -195,6 +195,7 @@ impl AdminService {
         let command = act.command(Command::Nothing);
         let noted = self.context.store.propose(command, None).await;
         noted.map_err(|error| status_of(&error))?;
+        self.context.history.note_issued(&renewed);
         tracing::info!(administrator, "administrator certificate renewed");
         Ok(renewed)
     }

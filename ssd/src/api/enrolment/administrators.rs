@@ -74,6 +74,7 @@ impl EnrolmentService {
         // Return the administrator's certificate only after their token has been spent.
         let joined = self.context.store.propose(command, None).await;
         joined.map_err(|error| status_of(&error))?;
+        self.context.history.note_issued(&certificate_der);
         tracing::info!(administrator = name, "administrator joined");
         Ok(JoinAdministratorResponse {
             certificate_der,
