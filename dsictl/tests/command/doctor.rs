@@ -192,6 +192,22 @@ fn node_is_checked_without_a_profile() {
         assert_eq!(report.contains(&warning), is_reported, "{report}");
     }
 
+    fs::write(node.join("lease-ends"), "1").unwrap();
+    // The key's file also holds the certificate.
+    let key = node.join("node.key");
+    let original = fs::read(&key).unwrap();
+    let mut expired = world.reissued(&key, &key, 400);
+    expired.extend(&original);
+    fs::write(&key, expired).unwrap();
+    let (problems, report) = check("");
+    for code in ["key-lease", "node-certificate"] {
+        let finding = format!("this node: {code}");
+        assert!(problems.contains(&finding), "{report}");
+    }
+    assert!(report.contains("certificate expired at"), "{report}");
+    fs::remove_file(node.join("lease-ends")).unwrap();
+    fs::write(key, original).unwrap();
+
     let (problems, report) = check("metrics = false\nrelay_listen = 7");
     assert_eq!(problems, ["this node: manager-configuration", stopped]);
     assert!(
