@@ -7,6 +7,7 @@ usage: client.py STEP...
   ask-tcp/NAME/SERVER             the same over TCP
   burst/PATTERN/PORT/COUNT        looks up and connects to COUNT names; {} in PATTERN stands for C-D of an address
   start/HOST/PORT                 starts to connect without blocking, and fails unless that is still in progress
+  keep-starting/HOST/PORT         starts to connect again and again, and prints `started N`
   blocking/HOST/PORT              as tcp, with a blocking socket
   follow/FILE/SERVER              asks over one TCP connection for the name in /run/FILE, and reconnects after a reset
   hold/HOST/PORT                  prints `echo N` for each message on one connection, until that ends
@@ -76,6 +77,13 @@ def run(kind: str, host: str, place: str, count: str = "1") -> None:
             peer.setblocking(False)
             if (error := peer.connect_ex((host, int(place)))) != errno.EINPROGRESS:
                 raise OSError(error, "not in progress")
+    elif kind == "keep-starting":
+        for n in itertools.count():
+            with socket.socket() as peer:
+                peer.setblocking(False)
+                peer.connect_ex((host, int(place)))
+                print("started", n, flush=True)
+                time.sleep(0.05)
     elif kind == "blocking":
         with socket.socket() as peer:
             peer.setblocking(True)

@@ -35,6 +35,7 @@ pub const SUITE: Suite = Suite {
         "without-the-manager-unknown-denied-known-ok" => without_manager,
         "address-beside-a-service-denied-its-target-ok" => service,
         "connect-returns-while-the-manager-hangs-unknown-denied-known-ok" => never_sleeps,
+        "connections-held-across-a-replacement-unknown-denied-known-ok" => held_syns,
         "lookups-on-one-connection-across-a-restart-ok" => one_connection,
         // These come last, because the many names that they leave slow every change of the policy.
         "connection-without-its-rule-aborted-without-its-address-ok" => outlives,
@@ -462,6 +463,27 @@ fn never_sleeps(cluster: &mut Cluster) -> TestResult {
     colby.sh("kill -CONT $(pidof smd)")?.ok()?;
     hung?;
     until_ok(colby, "tcp/plain-198-18-7-4.allowed.example.com/80")
+}
+
+/// The module that is unloaded still has the first packets of these connections.
+fn held_syns(cluster: &mut Cluster) -> TestResult {
+    let colby = enforce(cluster, &policy("", RULE))?;
+    expect(
+        colby,
+        APP,
+        "tcp/plain-198-18-7-11.allowed.example.com/80 ok",
+    )?;
+    colby.sh("kill -STOP $(pidof smd)")?.ok()?;
+    let starts = colby.spawn("starts", &client(APP, &["keep-starting/198.18.7.12/80"]));
+    let replaced = starts.and_then(|starts| {
+        starts.wait_line("started 20")?;
+        replace_module(colby).map(|()| starts.stop())?
+    });
+    colby.sh("kill -CONT $(pidof smd)")?.ok()?;
+    replaced?;
+    let steps = "tcp/198.18.7.11/80 ok\ntcp/198.18.7.12/80 denied";
+    expect(colby, APP, steps)?;
+    until_ok(colby, "tcp/plain-198-18-7-12.allowed.example.com/80")
 }
 
 fn one_connection(cluster: &mut Cluster) -> TestResult {
