@@ -40,6 +40,8 @@ const STEP_DAYS: u64 = 6;
 const STEPS: u64 = 61;
 /// The daemons restart until this step, and run undisturbed after it.
 const LAST_RESTART: u64 = 20;
+/// The command of an administrator who runs it only when `doctor` asks for that.
+const BOB: &str = "dsictl --profile /root/bob";
 const HELD_KERNEL: &str = "/boot/dsi-held-99.1-amd64";
 /// The findings that need no action here. The machines have no systemd.
 const HARMLESS: [&str; 4] = [
@@ -88,9 +90,13 @@ impl<'c> Site<'c> {
             insmod(node, &[])?;
         }
         // The reuse of SnIDs waits for this delay by the time since boot, which the steps do not move.
-        let settings = "mkdir -p /etc/dsi; echo 'identity.trust_delay = \"5s\"' >/etc/dsi/ssd.toml";
+        // What is limited by size and not by age gets limits that this small cluster reaches.
+        let settings =
+            "identity.trust_delay = '5s'\naudit.ring_events = 100\naudit.file_bytes = 65536\n";
         for name in SERVERS {
-            cluster.node(name)?.sh(settings)?.ok()?;
+            let server = cluster.node(name)?;
+            server.sh("mkdir -p /etc/dsi")?.ok()?;
+            server.write("/etc/dsi/ssd.toml", settings)?;
         }
         let nodes = [("munster", 1), ("brie", 2)];
         let control = Control::start_direct(cluster, "munster", &nodes, Families::Found)?;
@@ -112,6 +118,10 @@ impl<'c> Site<'c> {
             munster,
             "pool create web --snids 100-105 --leave-at-shutdown",
         )?;
+        let idle = format!(
+            "dsictl admin add bob --role read --out /root/bob.token && {BOB} admin join --token-file /root/bob.token"
+        );
+        munster.sh(&idle)?.ok()?;
         let mut site = Self {
             cluster,
             control,
@@ -215,6 +225,7 @@ impl<'c> Site<'c> {
     /// The kilobytes of each daemon's memory and of its directory, and of the kernel's slabs on the nodes.
     fn usage(&self) -> Result<Vec<(String, u64)>, Failure> {
         let script = "for it in $(pidof ssd smd); do echo $(cat /proc/$it/comm) $(awk '/RssAnon/ {print $2}' /proc/$it/status); done | sort
+            for it in /var/lib/dsi/server/*.redb; do [ ! -e $it ] || echo ${it##*/} $(du -k $it | cut -f 1); done
             echo disk $(du -sk /var/lib/dsi /run/dsi 2>/dev/null | awk '{sum += $1} END {print sum}')
             echo slabs $(awk '/SUnreclaim/ {print $2}' /proc/meminfo)";
         let mut all = Vec::new();
@@ -278,7 +289,7 @@ fn year(cluster: &mut Cluster) -> TestResult {
     ];
     probes.iter().try_for_each(probed)?;
     gateway.write("/run/exact", "198.18.0.2")?;
-    let (mut tokens, mut usage) = (0, Vec::new());
+    let (mut tokens, mut usage, mut reminded) = (0, Vec::new(), Vec::new());
     for step in 1..=STEPS {
         if step == STEPS / 2 {
             brie.sh(&format!("mkdir -p /boot; touch {HELD_KERNEL}"))?
@@ -307,6 +318,10 @@ fn year(cluster: &mut Cluster) -> TestResult {
             json(munster, &format!("pool revoke {id}"))?;
             tokens += 1;
         }
+        if warnings.remove("administrator-certificate") {
+            reminded.push(site.day);
+            munster.sh(&format!("{BOB} status"))?.ok()?;
+        }
         check_eq!(
             warnings.remove("kernel-held"),
             step == STEPS / 2,
@@ -323,7 +338,7 @@ fn year(cluster: &mut Cluster) -> TestResult {
         if step % 5 == 0 {
             site.replace_member(step % 15 != 0)?;
         }
-        if [41, STEPS].contains(&step) {
+        if [41, 51, STEPS].contains(&step) {
             usage.push(site.usage()?);
         }
     }
@@ -333,10 +348,11 @@ fn year(cluster: &mut Cluster) -> TestResult {
         tokens >= 12 && epoch > Some(2),
         "{tokens} tokens, key epoch {epoch:?}"
     );
-    println!("     kilobytes on days 246 and 366: {usage:?}");
-    for ((what, before), (_, after)) in usage[0].iter().zip(&usage[1]) {
+    check_eq!(reminded, [336], "the days with a warning for bob");
+    println!("     kilobytes on days 246, 306 and 366: {usage:?}");
+    for ((what, before), (_, after)) in usage[0].iter().zip(&usage[2]) {
         check!(
-            *after <= before + before / 4 + 1024,
+            *after <= before + before / 10 + 512,
             "{what} grew from {before} to {after} kB in the last third"
         );
     }
