@@ -57,6 +57,8 @@ pub(crate) enum Event {
     Resealed,
     /// All sockets were checked after a change of the node map.
     MapSweep,
+    /// A change of pods' addresses has invalidated the cached verdicts.
+    PodInvalidation,
     /// One for each reason: refused.
     Refused,
 }
@@ -95,6 +97,7 @@ const NAMES: [&str; REFUSED as usize] = [
     "unmapped",
     "resealed",
     "map-sweeps",
+    "pod-invalidations",
 ];
 
 /// It has happened once more.

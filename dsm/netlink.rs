@@ -366,6 +366,17 @@ pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
     change_addresses(|map| map.set_networks(snid, list))
 }
 
+/// `pods-set`.
+pub(crate) fn pods_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let entries = request.bytes(attribute::PODS_ENTRIES).unwrap_or_default();
+    let stamp = need_number(request, attribute::PODS_STAMP, "stamp")?;
+    let prunes = request.number(attribute::PODS_PRUNE) == Some(1);
+    let mut map = nodes::MAP.lock();
+    let pods = &mut map.as_mut().ok_or(Refusal::NoMemory)?.pods;
+    IS_SWEEP_DUE.fetch_or(pods.set(entries, stamp, prunes)?, Ordering::Release);
+    Ok(())
+}
+
 /// `transport-set`.
 pub(crate) fn transport_set(request: &Request<'_>) -> Result<(), Refusal> {
     match request.number(attribute::TRANSPORT_LABEL_OPTION) {

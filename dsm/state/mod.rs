@@ -17,6 +17,7 @@ pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod objects;
 pub(crate) mod owners;
+mod pods;
 pub(crate) mod policy;
 pub(crate) mod program_signer;
 pub(crate) mod records;

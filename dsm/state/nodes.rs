@@ -8,6 +8,7 @@
 
 pub(crate) mod handover;
 
+use super::pods::{self, Pods};
 use super::{snid_map::SnIdMap, snid_set::SnIdSet};
 use crate::engine::{label, Peer, ScId, SnId};
 use crate::refusal::Refusal;
@@ -133,9 +134,14 @@ pub(crate) fn get<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
 
 #[inline(never)]
 fn by_network<'a>(address: IpAddr, held: &'a Held<'_>) -> Option<&'a Node> {
-    let routed = networks::owner(Kind::Routed, address, held);
     let private = || networks::owner(Kind::Private, address, held).map(|_| own());
-    by_id(routed.or_else(private)?, held)
+    by_id(routed_to(address, held).or_else(private)?, held)
+}
+
+/// The node that has a pod with this address, or a routed network around it.
+#[inline(always)]
+fn routed_to(address: IpAddr, held: &Held<'_>) -> Option<SnId> {
+    pods::owner(address, held).or_else(|| networks::owner(Kind::Routed, address, held))
 }
 
 /// Looks up a node, which may be the local one, by its SnID. Any context.
@@ -147,8 +153,7 @@ pub(crate) fn by_id<'a>(snid: SnId, held: &'a Held<'_>) -> Option<&'a Node> {
 /// Whether the whole cluster knows an address as a node's, so that every node labels the packets
 /// that it sends there. This is false for loopback, for example. Any context.
 pub(crate) fn is_listed(address: IpAddr, held: &Held<'_>) -> bool {
-    exact(address, held).is_some_and(|node| node.listed)
-        || networks::owner(Kind::Routed, address, held).is_some()
+    exact(address, held).is_some_and(|node| node.listed) || routed_to(address, held).is_some()
 }
 
 /// Whether an address belongs to no node. Any context.
@@ -249,6 +254,7 @@ pub(crate) struct NodeSet {
 pub(crate) struct Map {
     table: Table,
     networks: Networks,
+    pub(crate) pods: Pods,
     nodes: SnIdMap<Record>,
     /// The addresses of this node's interfaces, and loopback, without duplicates.
     local: KVec<IpAddr>,
@@ -335,6 +341,7 @@ impl Map {
                 ids: Writer::new(&BY_ID)?,
             },
             networks: Networks::new()?,
+            pods: Pods::new()?,
             nodes: SnIdMap::new(),
             local: KVec::new(),
             snid: SnId::NONE,

@@ -23,6 +23,9 @@ pub(crate) mod attribute {
     pub(crate) const NODE_ADDRESS: u16 = b::DSI_A_NODE_ADDRESS as u16;
     pub(crate) const NODE_KEY_EPOCH: u16 = b::DSI_A_NODE_KEY_EPOCH as u16;
     pub(crate) const NODE_TX_KEY: u16 = b::DSI_A_NODE_TX_KEY as u16;
+    pub(crate) const PODS_ENTRIES: u16 = b::DSI_A_PODS_ENTRIES as u16;
+    pub(crate) const PODS_STAMP: u16 = b::DSI_A_PODS_STAMP as u16;
+    pub(crate) const PODS_PRUNE: u16 = b::DSI_A_PODS_PRUNE as u16;
     pub(crate) const NETWORKS_SNID: u16 = b::DSI_A_NETWORKS_SNID as u16;
     pub(crate) const NETWORKS_NETWORKS: u16 = b::DSI_A_NETWORKS_NETWORKS as u16;
     pub(crate) const NETWORKS_UNLISTED: u16 = b::DSI_A_NETWORKS_UNLISTED as u16;

@@ -119,6 +119,12 @@ attribute-sets:
       - {name: networks, type: binary, doc: "17 bytes each: an IPv6 or IPv4-mapped address, and the length of the prefix within its 128 bits"}
       - {name: unlisted, type: binary, doc: "In the same format: addresses that the node reports and the server has not accepted"}
   -
+    name: pods
+    attributes:
+      - {name: entries, type: binary, doc: "18 bytes each: an IPv6 or IPv4-mapped address, and its node's SnID in host order, or 0 to remove it"}
+      - {name: stamp, type: u32, doc: "Kept with each of these addresses"}
+      - {name: prune, type: u32, doc: "1: first remove all addresses that have another stamp"}
+  -
     name: transport
     attributes:
       - {name: label-option, type: u32, doc: "IPv4 option number of outgoing labels; incoming labels may have this number or 158"}
@@ -248,6 +254,7 @@ operations:
     - {name: hosts-set, doc: "Add, replace or remove addresses of host names", attribute-set: hosts, do: {request: {attributes: [entries]}}}
     - {name: hosts-get, doc: "Dump the addresses of host names, each with the time of its last use", attribute-set: records, dump: {reply: {attributes: [data]}}}
     - {name: dns-reset, doc: "Abort TCP connections to port 53, so that their clients connect again; entries holds their values of stream", attribute-set: hosts, do: {request: {attributes: [entries]}}}
+    - {name: pods-set, doc: "Add, move or remove addresses of pods; cached verdicts stay valid unless one of the addresses was looked up", attribute-set: pods, do: {request: {attributes: [entries, stamp, prune]}}}
 
 mcast-groups:
   list:

@@ -50,7 +50,8 @@ pub(crate) fn export(sink: &mut Sink) -> Result {
             );
         }
     }
-    map.networks.export(sink)
+    map.networks.export(sink)?;
+    map.pods.export(sink)
 }
 
 /// Applies one record of node IDs, addresses, keys or IP networks that the old module has passed on
@@ -67,6 +68,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
             map.cluster = sixteen.copied();
             map.set_snid(snid)
         }
+        kind::POD => map.pods.set(record.bytes, first as u32, false).map(drop),
         kind::SECRET => map.set_key(first as u32, secret(), second != 0),
         kind::NODE => {
             let mut addresses = KVec::new();

@@ -431,6 +431,12 @@ static const struct nla_policy networks_policy[] = {
 	[DSI_A_NETWORKS_UNLISTED] = { .type = NLA_BINARY },
 };
 
+static const struct nla_policy pods_policy[] = {
+	[DSI_A_PODS_ENTRIES] = { .type = NLA_BINARY },
+	[DSI_A_PODS_STAMP] = { .type = NLA_U32 },
+	[DSI_A_PODS_PRUNE] = NLA_POLICY_MAX(NLA_U32, 1),
+};
+
 static const struct nla_policy transport_policy[] = {
 	[DSI_A_TRANSPORT_LABEL_OPTION] = { .type = NLA_U32 },
 	[DSI_A_TRANSPORT_PROBING] = NLA_POLICY_MAX(NLA_U32, 1),
@@ -968,6 +974,7 @@ static const struct genl_split_ops ops[] = {
 	MANAGER_DO(DSI_CMD_HOSTS_SET, do_command, hosts_policy),
 	RECORDS_DUMP(DSI_CMD_HOSTS_GET),
 	MANAGER_DO(DSI_CMD_DNS_RESET, do_command, hosts_policy),
+	MAP_DO(DSI_CMD_PODS_SET, do_command, pods_policy),
 };
 
 static const struct genl_multicast_group groups[] = {

@@ -38,6 +38,7 @@ enum {
 	DSI_CMD_HOSTS_SET = 32,
 	DSI_CMD_HOSTS_GET = 33,
 	DSI_CMD_DNS_RESET = 34,
+	DSI_CMD_PODS_SET = 35,
 };
 
 enum {
@@ -92,6 +93,12 @@ enum {
 	DSI_A_NETWORKS_SNID = 1,
 	DSI_A_NETWORKS_NETWORKS = 2,
 	DSI_A_NETWORKS_UNLISTED = 3,
+};
+
+enum {
+	DSI_A_PODS_ENTRIES = 1,
+	DSI_A_PODS_STAMP = 2,
+	DSI_A_PODS_PRUNE = 3,
 };
 
 enum {

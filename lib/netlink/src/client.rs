@@ -19,20 +19,24 @@ use crate::{
     records::{Level, Records, SocketEntry, read_records, read_sockets},
     reply::{NodeEntry, Status, TaskEntry, read_node, read_status, read_task, required},
     spec::{
-        config, key, levels, networks, node, operation, operation_name, policy, records, status,
-        task, transport,
+        config, key, levels, networks, node, operation, operation_name, pods, policy, records,
+        status, task, transport,
     },
 };
+
+/// An IPv6 or IPv4-mapped address.
+fn mapped(address: IpAddr) -> [u8; 16] {
+    match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+        IpAddr::V6(address) => address.octets(),
+    }
+}
 
 /// Encodes networks for `networks-set`.
 fn encode_networks(networks: &[IpNet]) -> Result<Vec<u8>, NetlinkError> {
     let mut bytes = Vec::with_capacity(17 * networks.len());
     for network in networks {
-        let address = match network.network() {
-            IpAddr::V4(address) => address.to_ipv6_mapped(),
-            IpAddr::V6(address) => address,
-        };
-        bytes.extend(address.octets());
+        bytes.extend(mapped(network.network()));
         bytes.push(128 - network.max_prefix_len() + network.prefix_len());
     }
     if !bytes.is_empty() {
@@ -260,6 +264,31 @@ impl Netlink {
     pub fn private_networks_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         let request = Payload::new(operation::NETWORKS_SET);
         self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
+    }
+
+    /// Gives each pod's address to a node, or removes it if the SnID is 0. The module keeps `stamp` with it.
+    ///
+    /// # Errors
+    /// Refused if there are too many, or the module is too old. Some of the addresses may then be set.
+    pub fn pods_set(&mut self, entries: &[(IpAddr, u16)], stamp: u32) -> Result<(), NetlinkError> {
+        entries.chunks(CHUNK / 18).try_for_each(|entries| {
+            let mut bytes = Vec::new();
+            for (address, snid) in entries {
+                bytes.extend(mapped(*address));
+                bytes.extend(snid.to_ne_bytes());
+            }
+            let request = Payload::new(operation::PODS_SET).u32(pods::STAMP, stamp);
+            self.order(request.bytes(pods::ENTRIES, &bytes))
+        })
+    }
+
+    /// Removes the pods' addresses that were set with another stamp.
+    ///
+    /// # Errors
+    /// Refused if the module is too old.
+    pub fn pods_prune(&mut self, stamp: u32) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::PODS_SET).u32(pods::STAMP, stamp);
+        self.order(request.u32(pods::PRUNE, 1))
     }
 
     /// Sets the IPv4 option number of outgoing labels. With `probing`, only [verified](Self::paths_set) nodes get

@@ -9,6 +9,10 @@ pub const MAX_NETWORKS: usize = 64;
 pub const MAX_UNLISTED: usize = 64;
 /// Private networks of one node, such as those of its containers.
 pub const MAX_PRIVATE: usize = 1024;
+/// Addresses of one node's pods that have a route each.
+pub const MAX_PODS: usize = 1024;
+/// The same in the whole cluster.
+pub const MAX_CLUSTER_PODS: usize = 1 << 20;
 
 /// A WireGuard device of the initial network namespace is DSI's tunnel if its name starts with this.
 pub const TUNNEL_PREFIX: &str = "dsi";

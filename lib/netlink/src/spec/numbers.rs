@@ -35,6 +35,7 @@ pub(crate) mod operation {
     pub(crate) const HOSTS_SET: u8 = 32;
     pub(crate) const HOSTS_GET: u8 = 33;
     pub(crate) const DNS_RESET: u8 = 34;
+    pub(crate) const PODS_SET: u8 = 35;
 
     pub(crate) const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -71,6 +72,7 @@ pub(crate) mod operation {
         ("hosts-set", 32),
         ("hosts-get", 33),
         ("dns-reset", 34),
+        ("pods-set", 35),
     ];
 }
 
@@ -126,6 +128,12 @@ pub(crate) mod networks {
     pub(crate) const SNID: u16 = 1;
     pub(crate) const NETWORKS: u16 = 2;
     pub(crate) const UNLISTED: u16 = 3;
+}
+
+pub(crate) mod pods {
+    pub(crate) const ENTRIES: u16 = 1;
+    pub(crate) const STAMP: u16 = 2;
+    pub(crate) const PRUNE: u16 = 3;
 }
 
 pub(crate) mod transport {
