@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "dsi/v1/network.proto",
     "dsi/v1/types.proto",
     "dsi/v1/flows.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 12] = [
     "dsi/v1/admin.proto",
     "dsi/v1/zones.proto",
     "dsi/v1/pools.proto",
+    "dsi/v1/pods.proto",
     "dsi/peers/v1/peers.proto",
     "spiffe/workload.proto",
 ];

@@ -44,6 +44,8 @@ pub struct Context {
     pub zones: Arc<ZoneReports>,
     /// The managers' reports of the names that zones have looked up.
     pub hosts: Arc<HostNames>,
+    /// The addresses of pods; only on the leader.
+    pub(crate) pods: Arc<parking_lot::Mutex<crate::distribution::pods::Directory>>,
     /// The room on the servers' disks, and the expiry of their certificates.
     pub(crate) vitals: crate::vitals::AllVitals,
     /// The zones' trust domains, encoded for the managers.

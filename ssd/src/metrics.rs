@@ -205,6 +205,7 @@ pub struct Metrics {
     pub export_failures: Family<ExporterName, Counter>,
     /// Alarms that are not acknowledged.
     pub alarms_open: Family<AlarmLabels, Gauge>,
+    pub(crate) pod_addresses: Gauge,
     pub(crate) token_expiry: Family<PoolLabel, Gauge>,
     pub(crate) administrator_expiry: Family<AdministratorLabel, Gauge>,
     /// Alarms that were newly raised.
@@ -400,6 +401,11 @@ impl Metrics {
             "alarms_open",
             "Alarms that are not acknowledged, by `kind` and `severity`; only on the leader",
             metrics.alarms_open.clone(),
+        );
+        registry.register(
+            "pod_addresses",
+            "Addresses of pods that have a route each; only on the leader",
+            metrics.pod_addresses.clone(),
         );
         registry.register(
             "pool_token_expiry_timestamp_seconds",

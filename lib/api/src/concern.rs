@@ -9,6 +9,8 @@ impl Concern {
     pub const SERVER_CERTIFICATE: &str = "server-certificate";
     /// An administrator has not connected for so long that their certificate runs out.
     pub const ADMINISTRATOR_CERTIFICATE: &str = "administrator-certificate";
+    /// A node's manager is too old to follow the addresses of pods.
+    pub const PODS_UNKNOWN: &str = "pods-unknown";
     /// A server's disk is full, or nearly so.
     pub const DISK_FULL: &str = "disk-full";
     /// A node will not boot its newest kernel.
@@ -20,6 +22,7 @@ impl Concern {
             Self::TOKEN_EXPIRY,
             Self::SERVER_CERTIFICATE,
             Self::ADMINISTRATOR_CERTIFICATE,
+            Self::PODS_UNKNOWN,
             Self::DISK_FULL,
             Self::KERNEL_HELD,
         ];

@@ -11,6 +11,7 @@ pub mod inspection;
 mod lapse;
 pub mod network;
 mod node_map;
+pub mod pods;
 pub mod revocation;
 pub mod roles;
 mod roots;

@@ -163,6 +163,12 @@ const POOL_METHODS: [(&str, Role); 7] = [
     ("SetPool", Role::Operate),
 ];
 
+/// The required roles for the administrators' service of pods.proto.
+const KUBERNETES_METHODS: [(&str, Role); 2] = [
+    ("GetKubernetes", Role::Read),
+    ("SetKubernetes", Role::Operate),
+];
+
 /// The role that a method requires.
 pub fn needed(method: &str) -> Option<Role> {
     let mut all = METHODS
@@ -170,6 +176,7 @@ pub fn needed(method: &str) -> Option<Role> {
         .chain(&AUDIT_METHODS)
         .chain(&ZONE_METHODS)
         .chain(&POOL_METHODS)
+        .chain(&KUBERNETES_METHODS)
         .chain(&IDENTITY_METHODS);
     let found = all.find(|(name, _)| *name == method);
     found.map(|(_, role)| *role)
@@ -204,6 +211,9 @@ mod tests {
         let mut pools = methods(include_str!("../../../proto/dsi/v1/pools.proto"));
         pools.retain(|method| method.contains("Pool"));
         assert_eq!(POOL_METHODS.map(|(name, _)| name), *pools);
+        let mut pods = methods(include_str!("../../../proto/dsi/v1/pods.proto"));
+        pods.retain(|method| *method != "SyncPods");
+        assert_eq!(KUBERNETES_METHODS.map(|(name, _)| name), *pods);
     }
 
     #[test]

@@ -25,6 +25,7 @@ use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
 use crate::state::journal::Act;
+use crate::state::kubernetes::{Kubernetes, KubernetesRequest};
 use crate::state::pools::{PoolCommand, PoolRequest};
 use crate::state::roles::{self, Role};
 use crate::state::{Command, Rejection};
@@ -115,6 +116,16 @@ impl AdminAction {
             act,
             takes,
             command,
+        }
+    }
+
+    /// The same for the Kubernetes settings.
+    pub(crate) fn for_kubernetes(&self, settings: Option<Kubernetes>) -> KubernetesRequest {
+        let (act, takes) = (self.act.clone(), self.takes);
+        KubernetesRequest {
+            act,
+            takes,
+            settings,
         }
     }
 

@@ -26,19 +26,21 @@ pub struct ZoneService {
     pub shutdown: CancellationToken,
 }
 
-impl ZoneService {
-    /// The calling node and its address, if the call came on the connection of its manager's stream.
-    fn admitted<T>(&self, request: &Request<T>) -> Result<(SnId, SocketAddr), Status> {
-        // The certificate is not checked again: the connection outlives a renewal, and its old certificate would then
-        // look like a copy. The connection has been admitted, and its stream ends when the node loses that right.
-        let CallingNode { snid, .. } = extension(request)?;
-        let Context {
-            managers, zones, ..
-        } = &self.context;
-        let peer = request.remote_addr();
-        let peer = peer.filter(|it| managers.is_connected(snid) && zones.has_stream(snid, *it));
-        Ok((snid, peer.ok_or_else(other_connection)?))
-    }
+/// The calling node and its address, if the call came on the connection of its manager's stream.
+pub(super) fn admitted<T>(
+    context: &Context,
+    request: &Request<T>,
+) -> Result<(SnId, SocketAddr), Status> {
+    // The certificate is not checked again: the connection outlives a renewal, and its old certificate would then
+    // look like a copy. The connection has been admitted, and its stream ends when the node loses that right.
+    let CallingNode { snid, .. } = extension(request)?;
+    let peer = request.remote_addr();
+    let peer = peer.filter(|it| has_stream(context, snid, *it));
+    Ok((snid, peer.ok_or_else(other_connection)?))
+}
+
+pub(super) fn has_stream(context: &Context, snid: SnId, peer: SocketAddr) -> bool {
+    context.managers.is_connected(snid) && context.zones.has_stream(snid, peer)
 }
 
 fn other_connection() -> Status {
@@ -51,7 +53,7 @@ impl ZoneReports for ZoneService {
         &self,
         request: Request<v1::ZoneReport>,
     ) -> Result<Response<RestartOrder>, Status> {
-        let (snid, peer) = self.admitted(&request)?;
+        let (snid, peer) = admitted(&self.context, &request)?;
         let report = request.into_inner();
         let version = report.policy_version;
         let waiting = report.units.iter();
@@ -74,7 +76,7 @@ impl ZoneReports for ZoneService {
         &self,
         request: Request<v1::Hosts>,
     ) -> Result<Response<v1::ReportHostsResponse>, Status> {
-        let (snid, _) = self.admitted(&request)?;
+        let (snid, _) = admitted(&self.context, &request)?;
         self.context.hosts.store(snid, request.into_inner().hosts);
         Ok(Response::new(v1::ReportHostsResponse::default()))
     }

@@ -13,8 +13,10 @@ use dsi_api::v1::enrolment_server::EnrolmentServer;
 use dsi_api::v1::flows_server::FlowsServer;
 use dsi_api::v1::identities_server::IdentitiesServer;
 use dsi_api::v1::inspection_server::InspectionServer;
+use dsi_api::v1::kubernetes_server::KubernetesServer;
 use dsi_api::v1::manager_server::ManagerServer;
 use dsi_api::v1::membership_server::MembershipServer;
+use dsi_api::v1::pod_addresses_server::PodAddressesServer;
 use dsi_api::v1::pools_server::PoolsServer;
 use dsi_api::v1::zone_reports_server::ZoneReportsServer;
 use dsi_api::v1::zones_server::ZonesServer;
@@ -41,9 +43,11 @@ use crate::api::history_peers::HistoryPeersService;
 use crate::api::identities::IdentityService;
 use crate::api::inspection::InspectionService;
 use crate::api::interceptors::{only_administrators, only_managers, only_servers};
+use crate::api::kubernetes::KubernetesService;
 use crate::api::manager::{ManagerService, PreEncoded};
 use crate::api::membership::MembershipService;
 use crate::api::node_certificates::NodeCertificates;
+use crate::api::pods::PodService;
 use crate::api::pools::PoolService;
 use crate::api::zone_cas::ZoneCas;
 use crate::api::zones::ZoneService;
@@ -115,6 +119,12 @@ impl Components {
         };
         let reports =
             ZoneReportsServer::new(zones.clone()).max_decoding_message_size(MAX_FROM_MANAGER);
+        let pods = PodAddressesServer::new(PodService {
+            context: context.clone(),
+            shutdown: shutdown.clone(),
+        })
+        .max_decoding_message_size(MAX_FROM_MANAGER);
+        let kubernetes = KubernetesServer::new(KubernetesService(context.clone()));
         let alarms = AlarmsServer::new(AlarmService {
             context: context.clone(),
             alarms: self.alarms.clone(),
@@ -168,6 +178,8 @@ impl Components {
             .add_service(self.for_administrators(inspection))
             .add_service(self.for_administrators(ZonesServer::new(zones)))
             .add_service(self.for_administrators(pools))
+            .add_service(self.for_administrators(kubernetes))
+            .add_service(InterceptedService::new(pods, only_managers.clone()))
             .add_service(InterceptedService::new(membership, only_managers.clone()))
             .add_service(InterceptedService::new(reports, only_managers.clone()))
             .add_service(InterceptedService::new(manager, only_managers))

@@ -108,6 +108,7 @@ impl Server {
             inspections: Arc::default(),
             zones: Arc::default(),
             hosts: Arc::default(),
+            pods: Arc::default(),
             presence: Arc::default(),
             trust_domains: watch::Sender::default(),
             deliveries: Deliveries::new(shared.clone(), metrics.clone(), PATIENCE),

@@ -87,6 +87,11 @@ impl Components {
         });
         let (driven, counted) = (context.clone(), metrics.clone());
         tasks.spawn(async move {
+            let keep = || crate::controllers::pods::drive(&driven, &counted);
+            leadership::while_leading(driven.store.standing(), keep).await;
+        });
+        let (driven, counted) = (context.clone(), metrics.clone());
+        tasks.spawn(async move {
             let detect = || detection::run(&driven, &alarms, &settings, &counted);
             leadership::while_leading(driven.store.standing(), detect).await;
         });

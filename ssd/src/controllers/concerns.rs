@@ -87,13 +87,42 @@ fn of_administrator(name: &str, ends: i64, now: i64) -> Option<Concern> {
     ))
 }
 
+/// The nodes that have been connected for a while, and do not follow the addresses of pods although they must.
+fn without_pods(context: &Context) -> Vec<Concern> {
+    if context.store.state().kubernetes().is_none() {
+        return Vec::new();
+    }
+    let connected = context.managers.connected().into_keys();
+    let old = context.pods.lock().without_stream(connected);
+    let describe = |snid| {
+        let subject = format!("node {}", context.store.state().nodes().get(&snid)?.name);
+        let texts = [
+            "treats other nodes' pods as `outside`, because its manager is too old",
+            "upgrade its dsi package",
+        ];
+        let mut it = concern(
+            Concern::PODS_UNKNOWN,
+            &subject,
+            true,
+            texts.map(str::to_owned),
+        );
+        it.snid = snid;
+        Some(it)
+    };
+    old.into_iter()
+        .take(MAX_LISTED)
+        .filter_map(describe)
+        .collect()
+}
+
 /// All concerns that the leader knows of, by kind.
 pub(crate) fn of_cluster(context: &Context) -> Vec<Concern> {
     let held = context.zones.held_kernels(MAX_LISTED);
     let administrators = administrator_expiries(context).into_iter();
+    let mut found = without_pods(context);
     let (state, now) = (context.store.state(), context.clock.unix_ms() / 1000);
     let servers = state.servers().members().iter();
-    let mut found = Vec::from_iter(servers.flat_map(|(id, it)| {
+    found.extend(servers.flat_map(|(id, it)| {
         of_server(&format!("server {}", it.name), context.vitals.get(*id), now)
     }));
     let pools = state.pools().by_name.keys();

@@ -7,6 +7,7 @@ mod key_reports;
 pub mod key_rotation;
 pub mod leadership;
 pub mod network;
+pub(crate) mod pods;
 pub mod pools;
 pub mod rollback;
 pub mod server_certificate;

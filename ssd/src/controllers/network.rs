@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_engine::image::{Image, ImageError, OutsideEntry};
@@ -34,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Why the managers' network reports were not stored.
 #[derive(Debug, thiserror::Error)]
-enum ReportError {
+pub(super) enum ReportError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(transparent)]
@@ -45,14 +46,14 @@ enum ReportError {
 
 /// The networks that a policy names for `outside`.
 #[derive(Default)]
-struct OutsideRules {
+pub(super) struct OutsideRules {
     version: u64,
-    networks: PrefixMap<()>,
+    pub(super) networks: Arc<PrefixMap<()>>,
 }
 
 impl OutsideRules {
     /// Loads the networks of the active policy, unless they are already loaded.
-    async fn refresh(&mut self, context: &Context) -> Result<(), ReportError> {
+    pub(super) async fn refresh(&mut self, context: &Context) -> Result<(), ReportError> {
         let version = context.store.state().newest_policy();
         if version == self.version {
             return Ok(());
@@ -63,7 +64,7 @@ impl OutsideRules {
             None => Ok(PrefixMap::default()),
         });
         let networks = read.await.map_err(|_| StoreError::Stopped)?;
-        let networks = networks.map_err(ReportError::Image)?;
+        let networks = Arc::new(networks.map_err(ReportError::Image)?);
         *self = Self { version, networks };
         Ok(())
     }
@@ -169,6 +170,7 @@ async fn store_reports(
         rules.refresh(context).await?;
     }
     let now_unix_ms = context.clock.unix_ms();
+    let withheld = withhold_pods(context, &mut reports);
     {
         let state = context.store.state();
         for report in &mut reports {
@@ -196,7 +198,7 @@ async fn store_reports(
     *checked = versions.filter(|_| reports.is_empty());
     let mut stored = Stored {
         reports: reports.len(),
-        ..Stored::default()
+        refused: withheld,
     };
     if !reports.is_empty() {
         let command = Command::Network(NetworkCommand::Report {
@@ -205,13 +207,35 @@ async fn store_reports(
         });
         let outcome = context.store.propose(command, None).await?;
         if let Outcome::NetworkChanged { refused, .. } = outcome {
-            stored.refused = refused;
+            stored.refused.extend(refused);
         }
     }
     for (snid, serial) in serials {
         context.reports.stored(snid, serial);
     }
     Ok(stored)
+}
+
+/// Takes the new claims that cover another node's pods out of the reports, because the state machine knows no pods.
+fn withhold_pods(context: &Context, reports: &mut [NodeReport]) -> Vec<(SnId, IpNet, Refusal)> {
+    let mut withheld = Vec::new();
+    for report in reports {
+        let (snid, Some(addresses)) = (report.snid, &mut report.addresses) else {
+            continue;
+        };
+        addresses.retain(|it| {
+            let rival = context.pods.lock().rival(snid, it.net);
+            let has = || {
+                let state = context.store.state();
+                let node = state.nodes().get(&snid);
+                node.is_some_and(|node| state.node_network(node).has(&node.addresses, it.net))
+            };
+            let rival = rival.filter(|_| !has());
+            withheld.extend(rival.map(|owner| (snid, it.net, Refusal::Taken(owner))));
+            rival.is_none()
+        });
+    }
+    withheld
 }
 
 /// The networks that a node claims but does not have, if any. Only these depend on the policy.

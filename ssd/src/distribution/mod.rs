@@ -13,6 +13,7 @@ pub mod limits;
 pub(crate) mod network_reports;
 pub(crate) mod node_map;
 pub(crate) mod notices;
+pub(crate) mod pods;
 pub mod policy_check;
 pub(crate) mod presence;
 pub mod registry;

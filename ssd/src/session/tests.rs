@@ -227,6 +227,7 @@ impl PendingDelivery {
             inspections: Arc::default(),
             zones: Arc::default(),
             hosts: Arc::default(),
+            pods: Arc::default(),
             presence: Arc::default(),
             trust_domains: watch::Sender::default(),
             store: store.clone(),

@@ -29,8 +29,11 @@ pub const KEY_REPORTS: u32 = 7;
 /// The store format that adds pools.
 pub const POOLS: u32 = 8;
 
+/// The store format that adds the Kubernetes settings.
+pub const KUBERNETES: u32 = 9;
+
 /// The newest store format that this release supports.
-pub const NEWEST: u32 = POOLS;
+pub const NEWEST: u32 = KUBERNETES;
 
 /// The newest store format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a
 /// number.

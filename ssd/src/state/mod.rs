@@ -17,6 +17,7 @@ pub mod format;
 pub mod identities;
 pub mod journal;
 mod keys;
+pub(crate) mod kubernetes;
 pub mod network;
 mod nodes;
 mod policies;
@@ -25,6 +26,7 @@ pub mod quarantine;
 pub mod receipts;
 mod rejection;
 pub mod retention;
+pub(crate) mod rows;
 pub mod servers;
 mod signers;
 mod snids;
@@ -37,6 +39,7 @@ pub use change::Change;
 pub use command::{Command, Outcome};
 pub use dsi_api::roles;
 pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret};
+pub use kubernetes::KubernetesRequest;
 pub use nodes::{MAX_ADDRESSES, Node};
 pub use policies::{Canary, Deadline, Pending, PolicyRecord, Standing, Trial};
 pub use pools::{PoolRejection, PoolRequest};
@@ -98,6 +101,7 @@ pub struct State {
     receipts: BTreeMap<u64, receipts::Receipt>,
     retention: Option<u32>,
     pools: pools::Pools,
+    kubernetes: Option<kubernetes::Kubernetes>,
     touched: touched::Touched,
 }
 
@@ -127,6 +131,7 @@ impl State {
             receipts: BTreeMap::new(),
             retention: None,
             pools: pools::Pools::default(),
+            kubernetes: None,
             touched: touched::Touched::default(),
         }
     }

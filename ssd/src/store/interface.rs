@@ -11,7 +11,9 @@ use tokio::sync::{mpsc, watch};
 use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Command, Outcome, PoolRejection, PoolRequest, Rejection, State, format};
+use crate::state::{
+    Command, KubernetesRequest, Outcome, PoolRejection, PoolRequest, Rejection, State, format,
+};
 
 /// Files of a policy as they were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,6 +140,12 @@ pub trait Store: Send + Sync + 'static {
         Err(StoreError::OldServers {
             format: format::POOLS,
         })
+    }
+
+    /// The same for the Kubernetes settings.
+    async fn propose_kubernetes(&self, _: KubernetesRequest) -> Result<Outcome, ProposeError> {
+        let format = format::KUBERNETES;
+        Err(StoreError::OldServers { format }.into())
     }
 
     /// The current state. Hold the guard only briefly, because it blocks proposals.

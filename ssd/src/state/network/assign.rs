@@ -49,6 +49,34 @@ impl Grants {
     }
 }
 
+impl Refusal {
+    /// Why a node may not have `net`, whatever the other nodes have. `rule` is the narrowest network of a rule for `outside`
+    /// that overlaps it, and `is_bound` says that the node's token has fixed its addresses.
+    pub(crate) fn of_claim(
+        net: IpNet,
+        all_accepted: &PrefixMap<()>,
+        rule: Option<IpNet>,
+        is_bound: bool,
+    ) -> Option<Self> {
+        let accepted = all_accepted.covering(net).next();
+        if let Some(rule) = rule {
+            // A policy rule for `outside` that covers a whole accepted network does not single out the address, and
+            // must not block renumbering.
+            let is_general = match accepted {
+                Some((accepted, ())) => rule.contains(&accepted),
+                None => all_accepted.within(rule).next().is_some(),
+            };
+            if is_host(rule) || !is_general {
+                return Some(Self::Named(rule));
+            }
+        }
+        if is_bound {
+            return Some(Self::Bound);
+        }
+        accepted.is_none().then_some(Self::NotAccepted)
+    }
+}
+
 struct Rules<'a> {
     network: &'a Network,
     accepted: PrefixMap<()>,
@@ -60,24 +88,9 @@ impl Rules<'_> {
         if !claim.reported {
             return None;
         }
-        let accepted = self.accepted.covering(claim.net).next();
-        if let Some(&rule) = member.record.named.get(&claim.net)
-            && !member.has(claim.net)
-        {
-            // A policy rule for `outside` that covers a whole accepted network does not single out the address, and
-            // must not block renumbering.
-            let is_general = match accepted {
-                Some((accepted, ())) => rule.contains(&accepted),
-                None => self.accepted.within(rule).next().is_some(),
-            };
-            if is_host(rule) || !is_general {
-                return Some(Refusal::Named(rule));
-            }
-        }
-        if member.record.bound {
-            return Some(Refusal::Bound);
-        }
-        accepted.is_none().then_some(Refusal::NotAccepted)
+        let rule = member.record.named.get(&claim.net).copied();
+        let rule = rule.filter(|_| !member.has(claim.net));
+        Refusal::of_claim(claim.net, &self.accepted, rule, member.record.bound)
     }
 
     /// The priority of a node's claim to an address or network; none for a new claim of a quarantined node.

@@ -19,8 +19,9 @@ use subtle::ConstantTimeEq as _;
 pub use self::command::PoolRequest;
 pub(crate) use self::command::{Joiner, PoolCommand};
 pub use self::rejection::PoolRejection;
-use self::token_keys::Rollover;
+pub(super) use self::token_keys::Rollover;
 use super::roles::Role;
+use super::rows::Row;
 use super::{Node, SnId, State};
 
 /// What an administrator sets.
@@ -68,15 +69,6 @@ pub(crate) struct Holder {
     pub(crate) from: String,
     /// When its first certificate was issued, in seconds since 1970.
     pub(crate) certified: i64,
-}
-
-/// A stored record, by its key. None deletes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Row {
-    Pool(String, Option<Pool>),
-    Token(String, Option<PoolToken>),
-    Holder(SnId, Option<Holder>),
-    Rollover(String, Option<Rollover>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -142,21 +134,6 @@ impl State {
             Err(PoolRejection::TokenUsedUp(pool))
         } else {
             Ok(())
-        }
-    }
-
-    pub(crate) fn absorb_row(&mut self, row: Row) {
-        fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
-            match value {
-                Some(value) => map.insert(key, value),
-                None => map.remove(&key),
-            };
-        }
-        match row {
-            Row::Pool(name, pool) => set(&mut self.pools.by_name, name, pool),
-            Row::Token(id, token) => set(&mut self.pools.tokens, id, token),
-            Row::Holder(snid, holder) => set(&mut self.pools.holders, snid, holder),
-            Row::Rollover(key, rollover) => set(&mut self.pools.rollovers, key, rollover),
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::store::schema::records::{
 use crate::store::schema::tables::{
     JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
 };
-use crate::store::schema::{identities, pools};
+use crate::store::schema::{identities, rows};
 
 impl Disk {
     /// Applies committed entries in log order.
@@ -203,7 +203,7 @@ pub(super) fn persist_update(
     for change in changes {
         persist(transaction, change, files)?;
     }
-    rows.iter().try_for_each(|row| pools::put(transaction, row))
+    rows.iter().try_for_each(|row| rows::put(transaction, row))
 }
 
 pub(super) fn persist(

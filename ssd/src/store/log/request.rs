@@ -10,14 +10,16 @@ use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::types::Answer;
-use crate::state::pools::Row;
-use crate::state::{Change, Command, PoolRequest, State, format};
+use crate::state::rows::Row;
+use crate::state::{Change, Command, KubernetesRequest, Outcome, PoolRequest, State, format};
 
 /// A request to the state machine. A variant's name must differ from those of [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Request {
     /// A request about a pool.
     Pools(Box<PoolRequest>),
+    /// A request about the Kubernetes settings.
+    Kubernetes(Box<KubernetesRequest>),
     /// A command.
     #[serde(untagged)]
     Command(Box<Command>),
@@ -31,6 +33,7 @@ impl Request {
     pub fn format(&self) -> u32 {
         match self {
             Self::Pools(_) => format::POOLS,
+            Self::Kubernetes(_) => format::KUBERNETES,
             Self::Command(command) => command.format(),
         }
     }
@@ -41,6 +44,10 @@ impl Request {
             Self::Pools(request) => match state.decide_pools(request) {
                 Ok(update) => (Answer::Pools(Ok(())), Some(update)),
                 Err(rejection) => (Answer::Pools(Err(rejection)), None),
+            },
+            Self::Kubernetes(request) => match state.decide_kubernetes(request) {
+                Ok(update) => (Answer::Command(Ok(Outcome::Noted)), Some(update)),
+                Err(rejection) => (Answer::Command(Err(rejection)), None),
             },
             Self::Command(command) => match state.decide(command) {
                 Ok((outcome, changes)) => {
@@ -82,6 +89,7 @@ impl<'de> Visitor<'de> for RequestVisitor {
         let (name, content): (String, _) = data.variant()?;
         match name.as_str() {
             "Pools" => content.newtype_variant().map(Request::Pools),
+            "Kubernetes" => content.newtype_variant().map(Request::Kubernetes),
             _ => Box::deserialize(EnumAccessDeserializer::new(NamedVariant { name, content }))
                 .map(Request::Command),
         }

@@ -28,7 +28,9 @@ use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::network;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{Cluster, Command, Outcome, PoolRejection, PoolRequest, State, format};
+use crate::state::{
+    Cluster, Command, KubernetesRequest, Outcome, PoolRejection, PoolRequest, State, format,
+};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::disk::policies::PolicyPayload;
@@ -348,7 +350,15 @@ impl GroupStore {
         command: Command,
         files: &PolicyPayload,
     ) -> Result<Outcome, ProposeError> {
-        let request = Request::Command(Box::new(command));
+        self.outcome_of(Request::Command(Box::new(command)), files)
+            .await
+    }
+
+    async fn outcome_of(
+        &self,
+        request: Request,
+        files: &PolicyPayload,
+    ) -> Result<Outcome, ProposeError> {
         match self.commit(request, files).await? {
             Answer::Command(outcome) => Ok(outcome?),
             // Parts of the command's files are missing, because the leader changed while they were written.
@@ -359,6 +369,14 @@ impl GroupStore {
 
 #[tonic::async_trait]
 impl Store for GroupStore {
+    async fn propose_kubernetes(
+        &self,
+        request: KubernetesRequest,
+    ) -> Result<Outcome, ProposeError> {
+        let request = Request::Kubernetes(Box::new(request));
+        self.outcome_of(request, &PolicyPayload::default()).await
+    }
+
     async fn propose_pools(
         &self,
         request: PoolRequest,

@@ -3,6 +3,6 @@
 pub mod deltas;
 pub(crate) mod identities;
 pub mod network;
-pub(crate) mod pools;
 pub mod records;
+pub(crate) mod rows;
 pub mod tables;

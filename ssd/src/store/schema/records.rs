@@ -8,7 +8,7 @@ use dsi_bundle::signers::Signers;
 use serde::de::{DeserializeOwned, Error as _};
 
 use super::network::CLUSTER_ROW;
-use super::{identities, pools};
+use super::{identities, rows};
 use crate::state::administrators::Administrators;
 use crate::state::journal::Line;
 use crate::state::servers::Servers;
@@ -156,7 +156,7 @@ impl Records {
         changes.extend(self.journal.clone().map(Change::Journal));
         changes.into_iter().for_each(|change| state.absorb(change));
         for (key, bytes) in &self.meta {
-            if let Some(row) = pools::read(key, bytes)? {
+            if let Some(row) = rows::read(key, bytes)? {
                 state.absorb_row(row);
             }
         }

@@ -1,10 +1,10 @@
-//! The pools' rows in the table of singleton records, under keys such as `pool/web`.
+//! The rows of pools and of Kubernetes in the table of singleton records, under keys such as `pool/web`.
 
 use redb::WriteTransaction;
 
 use super::records::{Damage, record};
 use super::tables::{META, json};
-use crate::state::pools::Row;
+use crate::state::rows::Row;
 
 pub(crate) fn put(to: &WriteTransaction, row: &Row) -> Result<(), redb::Error> {
     let (key, value) = match row {
@@ -12,6 +12,7 @@ pub(crate) fn put(to: &WriteTransaction, row: &Row) -> Result<(), redb::Error> {
         Row::Token(id, it) => (format!("pool-token/{id}"), it.as_ref().map(json)),
         Row::Holder(snid, it) => (format!("pool-holder/{snid}"), it.as_ref().map(json)),
         Row::Rollover(id, it) => (format!("pool-rollover/{id}"), it.as_ref().map(json)),
+        Row::Kubernetes(it) => ("settings/kubernetes".to_owned(), it.as_ref().map(json)),
     };
     let mut table = to.open_table(META)?;
     match value {
@@ -21,7 +22,7 @@ pub(crate) fn put(to: &WriteTransaction, row: &Row) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// The row under a key; none if the key is not about pools.
+/// The row under a key; none if the key is not a row's.
 pub(super) fn read(key: &str, bytes: &[u8]) -> Result<Option<Row>, Damage> {
     Ok(Some(match key.split_once('/') {
         Some(("pool", name)) => Row::Pool(name.to_owned(), Some(record("meta", key, bytes)?)),
@@ -33,6 +34,7 @@ pub(super) fn read(key: &str, bytes: &[u8]) -> Result<Option<Row>, Damage> {
         Some(("pool-rollover", id)) => {
             Row::Rollover(id.to_owned(), Some(record("meta", key, bytes)?))
         }
+        Some(("settings", "kubernetes")) => Row::Kubernetes(Some(record("meta", key, bytes)?)),
         _ => return Ok(None),
     }))
 }

@@ -1,0 +1,88 @@
+//! The `Kubernetes` gRPC service: shows and changes the cluster's Kubernetes settings.
+
+use dsi_api::v1::{self, kubernetes_server};
+use ipnet::IpNet;
+use tonic::{Request, Response, Status};
+
+use super::authz::AdminAction;
+use super::status::{invalid, status_of};
+use crate::context::Context;
+use crate::state::State;
+use crate::state::kubernetes::Kubernetes;
+use crate::state::network::{is_usable, parse};
+
+const MAX_SERVICE_RANGES: usize = 16;
+
+pub(crate) struct KubernetesService(pub(crate) Context);
+
+/// A node takes all of a Service range for its own, so no other machine of the cluster may be in one.
+fn service_range(text: &str, state: &State) -> Result<IpNet, Status> {
+    let range = parse(text).map_err(invalid)?;
+    let mut accepted = state.network().into_iter().flat_map(|it| &it.accepted);
+    let why = if !is_usable(range) {
+        "is no unicast network of at most /8".to_owned()
+    } else if let Some(node) = state.owners(range).next() {
+        format!("has an address of node {}", node.name)
+    } else if let Some(net) = accepted.find(|it| range.contains(*it)) {
+        format!("contains the accepted network {net}")
+    } else {
+        return Ok(range);
+    };
+    Err(invalid(format!("the Service range {range} {why}")))
+}
+
+impl KubernetesService {
+    fn settings(&self, asked: &v1::KubernetesSettings) -> Result<Kubernetes, Status> {
+        if !(1..=MAX_SERVICE_RANGES).contains(&asked.services.len()) {
+            let why = format!("there must be 1 to {MAX_SERVICE_RANGES} Service ranges");
+            return Err(invalid(why));
+        }
+        let mut old = Vec::from_iter(self.0.managers.connected().into_keys());
+        let directory = self.0.pods.lock();
+        old.retain(|snid| !directory.has_stream(*snid));
+        drop(directory);
+        let state = self.0.store.state();
+        if let Some(node) = old.iter().find_map(|snid| state.nodes().get(snid)) {
+            return Err(Status::failed_precondition(format!(
+                "node {} does not follow the addresses of pods; upgrade its dsi package",
+                node.name
+            )));
+        }
+        let services = asked.services.iter().map(|it| service_range(it, &state));
+        let services = services.collect::<Result<_, _>>()?;
+        Ok(Kubernetes { services })
+    }
+
+    fn state(&self) -> Response<v1::KubernetesState> {
+        let mut shown = v1::KubernetesState::default();
+        shown.pod_addresses = self.0.pods.lock().addresses() as u32;
+        let settings = self.0.store.state().kubernetes().cloned();
+        shown.settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
+        Response::new(shown)
+    }
+}
+
+#[tonic::async_trait]
+impl kubernetes_server::Kubernetes for KubernetesService {
+    async fn get_kubernetes(
+        &self,
+        _: Request<v1::GetKubernetesRequest>,
+    ) -> Result<Response<v1::KubernetesState>, Status> {
+        Ok(self.state())
+    }
+
+    async fn set_kubernetes(
+        &self,
+        request: Request<v1::SetKubernetesRequest>,
+    ) -> Result<Response<v1::KubernetesState>, Status> {
+        let (_, action) = AdminAction::of(&request)?;
+        let asked = request.into_inner().settings;
+        let services = asked.as_ref().map(|it| it.services.join(" "));
+        let action = action.with_argument("services", services.unwrap_or_default());
+        let settings = asked.map(|it| self.settings(&it)).transpose()?;
+        let proposal = action.for_kubernetes(settings);
+        let stored = self.0.store.propose_kubernetes(proposal).await;
+        stored.map_err(|error| status_of(&error))?;
+        Ok(self.state())
+    }
+}

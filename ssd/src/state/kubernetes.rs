@@ -1,0 +1,41 @@
+//! The settings that `dsictl net kubernetes` stores.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::journal::Act;
+use super::roles::Role;
+use super::rows::Row;
+use super::{Change, Command, Rejection, State};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Kubernetes {
+    /// The ranges of Services, which are private networks on each node that has a kubelet.
+    pub(crate) services: Vec<IpNet>,
+}
+
+/// A request to replace or remove the Kubernetes settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KubernetesRequest {
+    /// The journal entry.
+    pub(crate) act: Act,
+    /// The role that its author needs.
+    pub(crate) takes: Role,
+    pub(crate) settings: Option<Kubernetes>,
+}
+
+impl State {
+    pub(crate) fn kubernetes(&self) -> Option<&Kubernetes> {
+        self.kubernetes.as_ref()
+    }
+
+    pub(crate) fn decide_kubernetes(
+        &self,
+        request: &KubernetesRequest,
+    ) -> Result<(Vec<Change>, Vec<Row>), Rejection> {
+        // This checks the role, and makes the journal entry.
+        let act = request.act.clone();
+        let (_, entry) = self.decide(&act.command(Some(request.takes), Command::Nothing))?;
+        Ok((entry, vec![Row::Kubernetes(request.settings.clone())]))
+    }
+}
