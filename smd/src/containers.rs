@@ -15,6 +15,7 @@ use self::host::Host;
 use self::identify::Identifier;
 use self::proxy::{Proxy, Unmoved};
 use crate::metrics::Metrics;
+use crate::pods::Pods;
 use crate::service_link::ServiceLink;
 use crate::supervisor::Service;
 
@@ -98,6 +99,7 @@ pub(crate) fn start(
     snid: u32,
     link: ServiceLink,
     unselected: Arc<Unselected>,
+    pods: Arc<Pods>,
     metrics: &Arc<Metrics>,
     watchdog: &Watchdog,
 ) -> io::Result<()> {
@@ -108,6 +110,7 @@ pub(crate) fn start(
         identifier: THIS_NODE.clone(),
         link,
         unselected,
+        pods,
         metrics: metrics.containers.clone(),
         service: Service::announce("containers", metrics).watched_by(watchdog),
         state: Default::default(),

@@ -34,6 +34,7 @@ pub mod metrics;
 mod nft;
 pub mod peers;
 mod perimeter;
+mod pods;
 pub mod preflight;
 mod recent;
 pub mod scan;

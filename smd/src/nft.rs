@@ -46,6 +46,15 @@ impl Table {
 
     /// Loads a definition, unless the kernel still has it.
     pub(super) async fn ensure(&mut self, definition: &str) -> Result<(), NftError> {
+        self.ensure_with(definition, String::new).await
+    }
+
+    /// The same for a table with sets that [`Self::change`] keeps current. `fill` returns the commands that fill them.
+    pub(super) async fn ensure_with(
+        &mut self,
+        definition: &str,
+        fill: impl FnOnce() -> String,
+    ) -> Result<(), NftError> {
         if let Some((loaded, listing)) = &self.loaded
             && loaded == definition
         {
@@ -64,12 +73,23 @@ impl Table {
         {
             tracing::warn!(%error, file = %marker.display(), "cannot record that an nftables table is loaded");
         }
-        self.replace(definition).await?;
+        self.replace(&format!("{definition}{}", fill())).await?;
         self.loaded = Some((definition.to_owned(), self.list().await?));
         if is_first {
             tracing::info!("loaded the nftables table {}", self.name);
         }
         Ok(())
+    }
+
+    /// Changes elements of the loaded table's sets. Without `commands`, or if they fail, it returns false, and the next call of
+    /// [`Self::ensure_with`] loads the table again.
+    pub(super) async fn change(&mut self, commands: Option<String>) -> bool {
+        let is_changed = match commands.filter(|_| self.loaded.is_some()) {
+            Some(commands) => self.nft(&["--file", "-"], commands).await.is_ok(),
+            None => false,
+        };
+        self.loaded.take_if(|_| !is_changed);
+        is_changed
     }
 
     /// Removes the table, if this or an earlier manager may have loaded it.

@@ -9,15 +9,17 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsi_engine::{Moment, Phase, SnId};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::removal::remove;
 use self::ruleset::{Ruleset, TABLE};
 use crate::nft::Table;
+use crate::pods::Pods;
 use crate::service_link::ServiceLink;
 
 /// The fail-safe port until a server has sent its list.
@@ -32,6 +34,7 @@ pub(crate) struct Perimeter {
     /// This node's SnID.
     pub(crate) snid: u32,
     pub(crate) link: ServiceLink,
+    pub(crate) pods: Arc<Pods>,
     /// The management and fail-safe ports.
     pub(crate) tcp_ports: watch::Receiver<BTreeSet<u16>>,
     /// A file that exists whenever the table may exist, so that a restarted manager knows whether to remove one.
@@ -58,11 +61,16 @@ impl Perimeter {
         let mut table = Table::new("nft", TABLE, self.marker.clone());
         let mut reported = String::new();
         let mut wanted = self.wanted();
+        let mut batches = None;
         loop {
+            // New pods wait for each receiver of batches.
+            let is_closed = matches!(wanted, Wanted::Closed { .. });
+            batches = is_closed.then(|| batches.unwrap_or_else(|| self.pods.batches.subscribe()));
+            let all = || ruleset::pods(self.pods.table.borrow().entries().map(|it| (it.0, true)));
             let result = match &wanted {
                 Wanted::Unknown => Ok(()),
                 Wanted::Open => table.remove().await,
-                Wanted::Closed { script, .. } => table.ensure(script).await,
+                Wanted::Closed { script, .. } => table.ensure_with(script, all).await,
             };
             let error = result.err().map_or_else(String::new, |error| match wanted {
                 Wanted::Open => format!("cannot remove the perimeter: {error}"),
@@ -74,11 +82,22 @@ impl Perimeter {
             self.link.server.set_error(&error);
             reported = error;
 
-            let has_changed = tokio::select! {
-                Ok(()) = self.link.state.changed() => true,
-                Ok(()) = self.link.private_networks.changed() => true,
-                Ok(()) = self.tcp_ports.changed() => true,
-                () = sleep(self.poll) => false,
+            let check = Instant::now() + self.poll;
+            let has_changed = loop {
+                let batch = tokio::select! {
+                    Ok(()) = self.link.state.changed() => break true,
+                    Ok(()) = self.link.private_networks.changed() => break true,
+                    Ok(()) = self.tcp_ports.changed() => break true,
+                    () = sleep_until(check) => break false,
+                    Some(batch) = async { Some(batches.as_mut()?.recv().await.ok()) } => batch,
+                };
+                let commands = batch.as_ref().map(|batch| {
+                    let (pods, addresses) = (self.pods.table.borrow(), batch.addresses.iter());
+                    ruleset::pods(addresses.map(|it| (*it, pods.owner(*it).is_some())))
+                });
+                if !table.change(commands).await {
+                    break false;
+                }
             };
             let has_expired =
                 matches!(wanted, Wanted::Closed { expires: Some(at), .. } if at <= now());

@@ -32,6 +32,17 @@ pub struct NodeState {
     pub has_loaded_peers: bool,
 }
 
+impl NodeState {
+    /// A node's routed networks in the map.
+    pub(crate) fn networks_of(&self, snid: u32) -> Vec<IpNet> {
+        let networks = self
+            .peers
+            .as_ref()
+            .and_then(|it| it.map.networks.get(&snid));
+        networks.into_iter().flatten().copied().collect()
+    }
+}
+
 impl PartialEq for NodeState {
     /// Compares the map and the policy by identity, because they are large.
     fn eq(&self, other: &Self) -> bool {

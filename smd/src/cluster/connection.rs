@@ -1,5 +1,6 @@
 //! One connection to a server. It runs in its own task and forwards what it receives to the driver.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::v1::manager_client::ManagerClient;
@@ -16,6 +17,7 @@ use tonic::Code;
 use super::zone_reports;
 use crate::hosts::Reported;
 use crate::inspection::Requests;
+use crate::pods::{self, Pods};
 use crate::scan::ZoneLink;
 use crate::store::directory::Directory;
 
@@ -23,7 +25,7 @@ use crate::store::directory::Directory;
 const QUEUE: usize = 4;
 
 /// What is reported beside the manager's stream.
-type Reports = (ZoneLink, watch::Receiver<Reported>);
+type Reports = (ZoneLink, watch::Receiver<Reported>, Arc<Pods>);
 
 /// What a connection reports to the driver.
 #[derive(Debug)]
@@ -106,7 +108,7 @@ async fn run(
     to_server: mpsc::Receiver<FromManager>,
     answer: &mpsc::WeakSender<FromManager>,
     to_driver: &mpsc::Sender<ConnectionEvent>,
-    (zones, hosts): Reports,
+    (zones, hosts, pods): Reports,
 ) -> Result<(), String> {
     // The credentials are read for each connection, so that a renewed certificate needs no restart.
     let credentials = directory.credentials().map_err(|error| error.to_string())?;
@@ -142,6 +144,7 @@ async fn run(
     // Dropping the set ends the tasks with this connection.
     let mut reporting = JoinSet::new();
     reporting.spawn(zone_reports::send(leader.channel.clone(), zones));
+    reporting.spawn(pods::link::run(leader.channel.clone(), pods));
     reporting.spawn(zone_reports::send_hosts(leader.channel, hosts));
     while let Some(message) = incoming.message().await.map_err(described)? {
         let heard = match &message.body {

@@ -9,12 +9,13 @@ use dsi_engine::ScId;
 use dsi_netlink::{ContainerQuestion, ContainerQuestions, Netlink, NetlinkError};
 use rustix::io::Errno;
 
-use super::description::Runtime;
-use super::error::{Cause, Unclassified};
+use super::description::{Description, Runtime};
+use super::error::Cause;
 use super::identify::Identifier;
 use super::proxy::{self, Proxy};
 use super::unselected::Unselected;
 use crate::metrics::containers::{ContainerMetrics, ResultLabel};
+use crate::pods::Pods;
 use crate::service_link::ServiceLink;
 use crate::supervisor::{self, Service};
 
@@ -63,6 +64,7 @@ pub(super) struct Classifier {
     pub identifier: Arc<Identifier>,
     pub link: ServiceLink,
     pub unselected: Arc<Unselected>,
+    pub pods: Arc<Pods>,
     pub metrics: ContainerMetrics,
     pub service: Service,
     pub state: Mutex<State>,
@@ -72,8 +74,8 @@ pub(super) struct Classifier {
 pub(super) struct State {
     /// The IDs of the module's questions that are being answered.
     open: BTreeSet<u64>,
-    /// When a container was last refused; `None` once the node's status no longer shows the refusal.
-    refused: Option<Instant>,
+    /// When and why a container was last refused; `None` once the node's status no longer shows the refusal.
+    refused: Option<(Instant, String)>,
 }
 
 impl Classifier {
@@ -138,11 +140,7 @@ impl Classifier {
     pub fn expire(&self, now: Instant) {
         let cached = self.identifier.sweep(now);
         self.metrics.cached.set(cached as i64);
-        let mut state = self.state();
-        let is_old = |refused: &mut Instant| now >= *refused + REFUSAL_SHOWN;
-        if state.refused.take_if(is_old).is_some() {
-            self.link.server.set_error("");
-        }
+        self.clear_refusal(|(at, _)| now >= *at + REFUSAL_SHOWN);
     }
 
     fn dispatch(self: &Arc<Self>, question: ContainerQuestion) {
@@ -182,6 +180,12 @@ impl Classifier {
             Err(error) if error.cause == Cause::Busy => return,
             Err(_) => (None, "refused"),
         };
+        if let (Ok(_), Ok(Some(found))) = (&placed, &found)
+            && !self.is_known_to_peers(*pid, &found.description)
+            && policy.meta().enforcing()
+        {
+            return;
+        }
         if let (Ok(Some((zone, _))), Ok(Some(found))) = (&placed, &found)
             && found.description.runtime == Runtime::Docker
         {
@@ -212,7 +216,7 @@ impl Classifier {
         let label = ResultLabel { result };
         self.metrics.answers.get_or_create(&label).inc();
         match (placed, found) {
-            (Err(error), _) => self.report(*pid, &error),
+            (Err(error), _) => self.report(*pid, format!("cannot classify {error}")),
             (_, Ok(Some(found))) => {
                 let (name, image) = (&found.description.name, &found.description.image);
                 tracing::debug!(pid, ?name, ?image, zone, "classified a container");
@@ -221,12 +225,37 @@ impl Classifier {
         }
     }
 
-    fn report(&self, pid: u32, error: &Unclassified) {
-        tracing::error!(pid, "cannot classify {error}");
+    /// Waits a while if the container is in a pod whose addresses are new.
+    fn is_known_to_peers(&self, pid: u32, container: &Description) -> bool {
+        let Some(pod) = &container.pod else {
+            return true;
+        };
+        if container.name.is_empty() {
+            self.pods.expect();
+            return true;
+        }
+        let mapped = self.link.state.borrow().networks_of(self.snid);
+        let admitted = self.pods.admit(pid, &mapped);
+        let name = format!("{}/{}", pod.namespace, pod.name);
+        let prefix = format!("the pod {} waits: ", name.escape_debug());
+        match &admitted {
+            Err(why) => self.report(pid, format!("{prefix}{why}")),
+            Ok(()) => self.clear_refusal(|(_, text)| text.starts_with(&prefix)),
+        }
+        admitted.is_ok()
+    }
+
+    fn clear_refusal(&self, is_over: impl FnOnce(&mut (Instant, String)) -> bool) {
         let mut state = self.state();
-        state.refused = Some(Instant::now());
-        self.link
-            .server
-            .set_error(format!("cannot classify {error}"));
+        if state.refused.take_if(is_over).is_some() {
+            self.link.server.set_error("");
+        }
+    }
+
+    fn report(&self, pid: u32, text: String) {
+        tracing::error!(pid, "{text}");
+        let mut state = self.state();
+        self.link.server.set_error(&text);
+        state.refused = Some((Instant::now(), text));
     }
 }

@@ -44,7 +44,11 @@ impl<F: FnOnce()> Driver<F> {
                     self.directory.clone(),
                     self.servers.borrow().clone(),
                     hello,
-                    (self.scanner.link(), self.host_reports.subscribe()),
+                    (
+                        self.scanner.link(),
+                        self.host_reports.subscribe(),
+                        self.pods.clone(),
+                    ),
                 ));
             }
             Action::Disconnect => self.link = None,

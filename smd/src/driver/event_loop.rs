@@ -27,6 +27,7 @@ use crate::interfaces::AddressChange;
 use crate::kernel::thread::KernelThread;
 use crate::machine::{Event, Machine};
 use crate::metrics::Metrics;
+use crate::pods::Pods;
 use crate::scan::Scanner;
 use crate::service_link::ServiceLinks;
 use crate::store::directory::Directory;
@@ -75,6 +76,8 @@ pub(super) struct Driver<F> {
     pub(super) address_settings: watch::Sender<AddressSettings>,
     pub(super) address_changes: mpsc::Receiver<AddressChange>,
     pub(super) _watching: ServiceHandle,
+    pub(super) pods: Arc<Pods>,
+    pub(super) _keeping_pods: ServiceHandle,
     /// The TCP ports that the perimeter leaves open.
     pub(super) open_ports: watch::Sender<BTreeSet<u16>>,
     pub(super) ready: Option<F>,

@@ -26,6 +26,7 @@ use crate::kernel::operations::Executor;
 use crate::kernel::thread::KernelThread;
 use crate::machine::Machine;
 use crate::metrics::Metrics;
+use crate::pods::{Keeper, Pods};
 use crate::scan::Scanner;
 use crate::service_link::ServiceLinks;
 use crate::store::directory::{Directory, Identity, PersistError};
@@ -202,11 +203,19 @@ impl Manager {
             announce("process-scan"),
         )?;
         let links = ServiceLinks::default();
+        let pods = Arc::<Pods>::default();
+        let keeper = Keeper::new(
+            pods.clone(),
+            (snid, self.directory.path()),
+            links.link("pods"),
+            self.access.is_local(),
+        );
         if self.access.is_local() {
             crate::containers::start(
                 snid,
                 links.link("containers"),
                 unselected,
+                pods.clone(),
                 &metrics,
                 &self.watchdog,
             )?;
@@ -247,6 +256,7 @@ impl Manager {
             link: links.link("addresses"),
             private_networks: links.private_networks.clone(),
             changes,
+            pods: pods.clone(),
         };
         let watching = match self.access.is_local() {
             true => announce("addresses").keep(move || watcher.clone().run()),
@@ -305,6 +315,8 @@ impl Manager {
             address_settings,
             address_changes,
             _watching: watching,
+            pods,
+            _keeping_pods: announce("pods").keep(move || keeper.clone().run()),
             open_ports: watch::Sender::default(),
             ready: Some(ready),
             metrics,

@@ -53,6 +53,7 @@ impl<F: FnOnce()> Driver<F> {
         let perimeter = Perimeter {
             snid: self.gossip.node.snid,
             link: self.links.link("perimeter"),
+            pods: self.pods.clone(),
             tcp_ports: self.open_ports.subscribe(),
             marker: self
                 .marker
@@ -91,6 +92,7 @@ impl<F: FnOnce()> Driver<F> {
             directory: self.directory.path().to_owned(),
             marker: self.marker.as_ref().map(|it| it.with_file_name("tunnel")),
             link: self.links.link("mesh"),
+            pods: self.pods.clone(),
             servers: self.servers.subscribe(),
             config,
             metrics: self.metrics.clone(),

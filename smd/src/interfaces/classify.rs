@@ -1,8 +1,9 @@
 //! Decides which addresses a node reports, and which networks are private to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
+use dsi_api::network::is_host;
 use dsi_api::v1::AddressReport;
 use dsi_engine::network::{MAX_NETWORKS, MAX_UNLISTED, TUNNEL_PREFIX};
 use ipnet::IpNet;
@@ -14,11 +15,23 @@ use crate::config::AddressSettings;
 /// The bridges of pods, as the CNI plugin `bridge` (also under flannel), kubenet and kube-router name them.
 const POD_BRIDGES: [&str; 3] = ["cni0", "cbr0", "kube-bridge"];
 
+/// The range from which Amazon's plugin gives the pods of every node a second address, for translated IPv6 traffic.
+const AMAZON_EGRESS: IpNet = IpNet::new_assert(
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0xac, 0)),
+    118,
+);
+
 /// The device on which kube-proxy in IPVS mode puts the address of every Service.
 const SERVICE_DEVICE: &str = "kube-ipvs0";
 
 /// The device that Cilium creates on every node.
 const CILIUM_DEVICE: &str = "cilium_host";
+
+/// A device that Calico's eBPF data plane has by default.
+const CALICO_BPF_DEVICE: &str = "bpfin.cali";
+
+const CALICO_BPF: &str = "this node runs Calico's eBPF data plane, which DSI does not support: rules between zones may not apply \
+    to its pods' traffic; switch Calico to its iptables or nftables data plane, with kube-proxy";
 
 const CILIUM: &str = "this node runs Cilium, which DSI does not support: rules between zones may not apply to its pods' traffic; \
     use another network plugin";
@@ -26,8 +39,8 @@ const CILIUM: &str = "this node runs Cilium, which DSI does not support: rules b
 const NO_POD_NETWORK: &str = "cannot find this node's pod network, so other nodes treat its pods as `outside`; list the node's pod \
     range in `routed_networks` in smd.toml, and run `systemctl reload smd`";
 
-const NO_SERVICE_RANGE: &str = "traffic from this node's pods to Kubernetes Services is treated as `outside`; list the cluster's \
-    Service range in `private_networks` in smd.toml, and run `systemctl reload smd`";
+const NO_SERVICE_RANGE: &str = "traffic from this node's pods to Kubernetes Services is treated as `outside`, because the \
+    Service range is unknown; run `dsictl net kubernetes`";
 
 /// How the cluster treats the addresses of a network device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +57,11 @@ enum Role {
 pub(super) struct Inventory {
     links: BTreeMap<u32, (Link, Role)>,
     addresses: Vec<Address>,
+    /// Whether pods that have a route each are claimed one by one, and not reported for the node map.
+    pub lists_pods: bool,
+    /// Whether the leader has granted all of those. They then are no private networks, whose changes invalidate all caches.
+    pub knows_pods: bool,
+    pub has_calico_maps: bool,
 }
 
 impl Inventory {
@@ -72,6 +90,9 @@ impl Inventory {
         let mut inventory = Self {
             links: links.iter().map(with_role).collect(),
             addresses,
+            lists_pods: false,
+            knows_pods: false,
+            has_calico_maps: false,
         };
         let is_known = |it: &&Address| known.contains(&it.address.addr());
         for address in inventory.addresses.iter().filter(is_known) {
@@ -99,9 +120,11 @@ impl Inventory {
     ) -> Option<&'static str> {
         let has_device = |name| self.links.values().any(|(link, _)| link.name == name);
         let has_routed =
-            !settings.routed_networks.is_empty() || !self.pod_networks(routes, settings).is_empty();
+            !settings.routed_networks.is_empty() || !self.pods(routes, settings).is_empty();
         if has_device(CILIUM_DEVICE) {
             Some(CILIUM)
+        } else if has_device(CALICO_BPF_DEVICE) || self.has_calico_maps {
+            Some(CALICO_BPF)
         } else if has_routed {
             let knows_services =
                 has_device(SERVICE_DEVICE) || !settings.private_networks.is_empty();
@@ -144,7 +167,10 @@ impl Inventory {
         }
         let reported = self.reported(settings, routed.len());
         let is_private = |index| matches!(self.links.get(&index), Some((_, Role::Private)));
+        let claimed = self.knows_pods.then(|| self.pods(routes, settings));
+        let claimed = BTreeSet::from_iter(claimed.into_iter().flatten().filter(|it| is_host(*it)));
         let routes = self.private_routes(routes);
+        let routes = routes.filter(|it| !claimed.contains(&it.destination));
         let own: BTreeSet<IpAddr> = reported.iter().map(|it| it.address.addr()).collect();
         let addresses = self.addresses.iter().filter(|it| is_private(it.interface));
         let addresses = addresses.map(|it| it.address.addr());
@@ -188,14 +214,25 @@ impl Inventory {
         })
     }
 
-    /// The networks of pods that no setting covers. Kubernetes routes them between nodes without NAT, so they belong in the
-    /// node map. Reporting them also makes the server raise an alarm until they are accepted.
-    fn pod_networks(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
-        let configured = [&settings.private_networks[..], &settings.routed_networks].concat();
+    /// The addresses and networks of pods that no setting covers. Call [`Self::classify`] first.
+    pub fn pods(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
+        let configured = [
+            &settings.private_networks[..],
+            &settings.routed_networks,
+            &[AMAZON_EGRESS],
+        ]
+        .concat();
         let found = self.pod_routes(routes, settings);
-        let found: Vec<IpNet> = (found.map(|route| route.destination))
+        (found.map(|route| route.destination))
             .filter(|network| !configured.iter().any(|it| it.contains(network)))
-            .collect();
+            .collect()
+    }
+
+    /// Those for the node map. Kubernetes routes them between nodes without NAT. Reporting them also makes the server raise
+    /// an alarm until they are accepted.
+    fn pod_networks(&self, routes: &[Route], settings: &AddressSettings) -> Vec<IpNet> {
+        let mut found = self.pods(routes, settings);
+        found.retain(|it| !(self.lists_pods && is_host(*it)));
         let mut networks = IpNet::aggregate(&found);
         // `MAX_NETWORKS` networks plus the node's own address already raise the server's alarm for too many addresses.
         networks.truncate(MAX_NETWORKS);

@@ -8,6 +8,7 @@ use std::mem::replace;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsi_api::v1::{AddressReport, from_manager};
@@ -23,6 +24,7 @@ use super::classify::Inventory;
 use super::rtnetlink::{self, Changes};
 use crate::config::AddressSettings;
 use crate::kernel::{KernelAccess, is_unsupported};
+use crate::pods::{Found, Pods, Setup};
 use crate::service_link::{LinkEvent, ServiceLink};
 use crate::store::directory::NodeDescription;
 
@@ -54,12 +56,13 @@ pub(crate) struct Watcher {
     pub link: ServiceLink,
     pub private_networks: watch::Sender<Vec<IpNet>>,
     pub changes: mpsc::Sender<AddressChange>,
+    pub pods: Arc<Pods>,
 }
 
 /// The result of reading the interfaces.
 struct Scan {
     report: AddressReport,
-    private: Vec<IpNet>,
+    found: Found,
     /// Why rules would miss the traffic of this node's pods.
     warning: Option<&'static str>,
     /// The addresses that a connection can use, reported or not.
@@ -86,12 +89,17 @@ impl Watcher {
         // The module instance into which the last scan's private networks were loaded.
         let mut loaded = None;
         let (mut due, mut earliest) = (Some(Instant::now()), Instant::now());
-        let no_devices = BTreeSet::new();
+        let (no_devices, mut setup) = (BTreeSet::new(), self.pods.setup.subscribe());
         loop {
             let devices = last.as_ref().map_or(&no_devices, |scan| &scan.devices);
             tokio::select! {
                 changed = changes.next(devices) => changed?,
                 Ok(()) = self.settings.changed() => {}
+                Ok(()) = setup.changed() => {}
+                () = self.pods.rescan.notified() => {
+                    due = Some(Instant::now());
+                    continue;
+                }
                 Ok(()) = self.link.state.changed() => {
                     let new = self.inputs();
                     if replace(&mut inputs, new) == inputs {
@@ -106,16 +114,17 @@ impl Watcher {
                 }
                 () = sleep_until(due.unwrap_or(earliest)), if due.is_some() => {
                     let (started, (module, known)) = (Instant::now(), inputs.clone());
-                    let settings = self.settings.borrow().clone();
-                    let scan = spawn_blocking(move || Scan::read(&known, &settings)).await??;
+                    let (settings, setup) = (self.settings.borrow().clone(), setup.borrow().clone());
+                    let has_kubelet = self.pods.has_kubelet.load(Ordering::Relaxed);
+                    let scan = spawn_blocking(move || Scan::read(&known, settings, &setup, has_kubelet)).await??;
                     (due, earliest) = (None, Instant::now() + started.elapsed() * REST);
                     if devices.is_empty() && !scan.devices.is_empty() {
                         changes.include_routes()?;
                         // A route may have changed between the scan and the subscription.
                         due = Some(earliest);
                     }
-                    if *self.private_networks.borrow() != scan.private {
-                        self.private_networks.send_replace(scan.private.clone());
+                    if *self.private_networks.borrow() != scan.found.private {
+                        self.private_networks.send_replace(scan.found.private.clone());
                         loaded = None;
                     }
                     if module.is_none() || last.is_none() {
@@ -131,6 +140,8 @@ impl Watcher {
                             false => due = due.or(Some(earliest + RETRY)),
                         }
                     }
+                    let mapped = self.link.state.borrow().networks_of(self.node.snid);
+                    self.pods.found(started.into_std(), scan.found.clone(), &mapped);
                     self.announce(last.as_ref(), &scan).await?;
                     last = Some(scan);
                     continue;
@@ -176,7 +187,7 @@ impl Watcher {
 
     /// Loads the private networks into the module, and sets the error text. Returns false if a retry may help.
     async fn load_private(&self, scan: &Scan) -> io::Result<bool> {
-        let private = &scan.private;
+        let private = &scan.found.private;
         // If there are more private networks than the module accepts, the largest are kept.
         let mut networks = private.clone();
         networks.sort_by_key(|it| Reverse(it.max_prefix_len() - it.prefix_len()));
@@ -211,7 +222,12 @@ impl Watcher {
 }
 
 impl Scan {
-    fn read(known: &[IpAddr], settings: &AddressSettings) -> io::Result<Self> {
+    fn read(
+        known: &[IpAddr],
+        mut settings: AddressSettings,
+        setup: &Setup,
+        has_kubelet: bool,
+    ) -> io::Result<Self> {
         // Read the addresses before the devices, so that each address's device is in the list of devices.
         let addresses = rtnetlink::addresses_with_link_local()?;
         let usable = addresses.iter().filter(|it| !it.is_tentative());
@@ -219,18 +235,41 @@ impl Scan {
         let routable = usable.filter(|it| rtnetlink::is_global(*it)).collect();
         let mut inventory = Inventory::new(rtnetlink::links()?, addresses, known);
         let devices = inventory.routed_devices();
-        let has_kubelet = POD_CGROUPS.iter().any(|path| Path::new(path).exists());
+        let has_kubelet = has_kubelet || POD_CGROUPS.iter().any(|path| Path::new(path).exists());
         let routes = rtnetlink::routes(&devices)?;
+        inventory.lists_pods = setup.is_listed;
+        inventory.knows_pods = setup.is_listed && !setup.has_refusals && has_kubelet;
+        inventory.has_calico_maps = has_kubelet && has_calico_maps();
+        (settings.private_networks).extend(setup.services.iter().filter(|_| has_kubelet));
+        let settings = &settings;
         let (report, private) = inventory.classify(&routes, settings, has_kubelet);
+        let pods = has_kubelet.then(|| inventory.pods(&routes, settings));
         let warning = has_kubelet.then(|| inventory.kubernetes_warning(&routes, settings));
         Ok(Self {
+            found: Found {
+                has_kubelet,
+                routes: pods.unwrap_or_default(),
+                private,
+            },
             warning: warning.flatten(),
             report,
-            private,
             routable,
             devices,
         })
     }
+}
+
+/// Whether Calico has pinned the BPF maps with which it translates Services. It removes them when it leaves that mode.
+fn has_calico_maps() -> bool {
+    let mut maps = std::fs::read_dir("/sys/fs/bpf/tc/globals")
+        .into_iter()
+        .flatten()
+        .flatten();
+    maps.any(|it| {
+        it.file_name()
+            .as_encoded_bytes()
+            .starts_with(b"cali_v4_nat_fe")
+    })
 }
 
 /// Whether this process has a TCP connection from one of these addresses. The kernel keeps such a connection open after

@@ -123,18 +123,38 @@ fn read_route(message: &RouteMessage, ipv4: bool) -> Option<(IpNet, Route)> {
     })
 }
 
+/// Adds or replaces a route.
+pub(super) fn add_route(
+    channel: &mut Channel,
+    table: u32,
+    prefix: IpNet,
+    route: Route,
+) -> io::Result<()> {
+    let request = Rtnl::NewRoute(route_message(table, prefix, route));
+    channel.change(request, NLM_F_CREATE | NLM_F_REPLACE)
+}
+
+/// Deletes a route if it exists.
+pub(super) fn delete_route(
+    channel: &mut Channel,
+    table: u32,
+    prefix: IpNet,
+    route: Route,
+) -> io::Result<()> {
+    let request = Rtnl::DelRoute(route_message(table, prefix, route));
+    ignore(Errno::SRCH, channel.change(request, 0))
+}
+
 /// Makes a table hold exactly these routes. One route that fails does not block the others.
 pub(super) fn set_routes(channel: &mut Channel, table: u32, wanted: &Routes) -> io::Result<()> {
     let present = routes(channel, table)?;
     let (mut result, mut added_ipv6) = (Ok(()), false);
     for (prefix, route) in wanted.iter().filter(|it| present.get(it.0) != Some(it.1)) {
-        let request = Rtnl::NewRoute(route_message(table, *prefix, *route));
-        result = result.and(channel.change(request, NLM_F_CREATE | NLM_F_REPLACE));
+        result = result.and(add_route(channel, table, *prefix, *route));
         added_ipv6 |= prefix.addr().is_ipv6();
     }
     for (prefix, route) in present.iter().filter(|it| !wanted.contains_key(it.0)) {
-        let request = Rtnl::DelRoute(route_message(table, *prefix, *route));
-        result = result.and(ignore(Errno::SRCH, channel.change(request, 0)));
+        result = result.and(delete_route(channel, table, *prefix, *route));
     }
     if added_ipv6 {
         flush_ipv6_caches(channel)?;

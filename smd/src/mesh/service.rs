@@ -1,7 +1,8 @@
 //! The mesh's event loop. It connects the state machine to the sockets, the kernel and the server.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::future::pending;
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 use dsi_api::DEFAULT_PORT;
 use dsi_api::v1::{self, from_manager};
 use dsi_transport::address::ServerAddress;
-use tokio::sync::watch;
+use ipnet::IpNet;
+use tokio::sync::{broadcast, watch};
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 use super::error::MeshError;
@@ -21,10 +23,11 @@ use super::paths::Paths;
 use super::rpfilter;
 use super::settings::Settings;
 use super::sockets::Sockets;
-use super::tunnel::{Outcome, Plan, Tunnel};
+use super::tunnel::{Outcome, Plan, Tunnel, block};
 use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
+use crate::pods::{Batch, Pods};
 use crate::service_link::{LinkEvent, NodeState, ServiceLink};
 
 /// How often the tunnel is compared with the kernel. With many peers, [`REPAIR_PER_PEER`] applies instead.
@@ -43,6 +46,7 @@ pub(crate) struct Mesh {
     /// A file that exists whenever the nftables table of the tunnel may exist.
     pub(crate) marker: Option<PathBuf>,
     pub(crate) link: ServiceLink,
+    pub(crate) pods: Arc<Pods>,
     pub(crate) servers: watch::Receiver<Vec<ServerAddress>>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) metrics: Arc<Metrics>,
@@ -92,6 +96,9 @@ impl Mesh {
         let nonce = || getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
         let mut session = Session {
             paths: Paths::new(snid, inputs, &routed, nonce, now),
+            batches: self.pods.batches.subscribe(),
+            waiting: Vec::new(),
+            blocks: BTreeSet::new(),
             mesh: self,
             module,
             load,
@@ -149,6 +156,14 @@ impl Mesh {
     }
 }
 
+/// What was done to the tunnel.
+enum Done {
+    /// A pass, which took this long.
+    Pass(Outcome, Duration),
+    /// Only the addresses of pods were changed.
+    Pods(std::io::Result<()>),
+}
+
 /// The mesh's state while one instance of the module is loaded.
 struct Session<'a> {
     mesh: &'a mut Mesh,
@@ -163,7 +178,12 @@ struct Session<'a> {
     /// The tunnel's state, while it is not being configured. Otherwise `pass` owns it, and runs on another thread so
     /// that probes are answered meanwhile.
     idle: Option<Tunnel>,
-    pass: JoinSet<(Tunnel, Outcome, Duration)>,
+    pass: JoinSet<(Tunnel, Done)>,
+    batches: broadcast::Receiver<Arc<Batch>>,
+    /// The changes of pods' addresses that the tunnel does not have yet.
+    waiting: Vec<Arc<Batch>>,
+    /// The blocks of pods that have a routing rule.
+    blocks: BTreeSet<IpNet>,
     pass_due: Option<Instant>,
     /// Changed paths wait until this time, so that slow reconfigurations of the tunnel do not follow each other without
     /// a pause.
@@ -202,7 +222,20 @@ impl Session<'_> {
             tokio::select! {
                 datagram = self.outside.receive() => self.receive(datagram),
                 datagram = self.inside.receive() => self.receive(datagram),
-                Some(done) = self.pass.join_next() => self.end_pass(joined(done).await),
+                Some(done) = self.pass.join_next() => {
+                    let (tunnel, done) = joined(done).await;
+                    self.idle = Some(tunnel);
+                    match done {
+                        Done::Pass(outcome, took) => self.end_pass(outcome, took),
+                        Done::Pods(Ok(())) => {}
+                        // The pass reports the error if it lasts.
+                        Done::Pods(Err(_)) => self.request_pass(now),
+                    }
+                }
+                batch = self.batches.recv() => match batch {
+                    Ok(batch) => self.waiting.push(batch),
+                    Err(_) => self.request_pass(now),
+                },
                 Some(done) = self.tcp_probes.join_next() => {
                     let (snid, fault) = joined(done).await;
                     self.paths.end_tcp_probe(snid, fault, Instant::now());
@@ -296,19 +329,55 @@ impl Session<'_> {
             self.request_pass(self.rested);
         }
         let is_due = self.pass_due.is_some_and(|due| due <= now);
-        let Some(mut tunnel) = self.idle.take_if(|_| is_due) else {
+        if !is_due && self.idle.is_some() && self.device.is_none() {
+            self.waiting.clear();
+        }
+        let Some(mut tunnel) = self.idle.take_if(|_| is_due || !self.waiting.is_empty()) else {
             return;
         };
+        let (batches, table) = (
+            std::mem::take(&mut self.waiting),
+            self.mesh.pods.table.borrow(),
+        );
+        let addresses = batches.iter().flat_map(|it| &it.addresses);
+        let changed = Vec::from_iter(addresses.map(|it| (*it, table.owner(*it))));
+        let has_rule =
+            |it: &(IpAddr, Option<u16>)| it.1.is_none() || self.blocks.contains(&block(it.0));
+        if let Some(device) = self
+            .device
+            .filter(|_| !is_due && changed.iter().all(has_rule))
+        {
+            self.pass.spawn_blocking(move || {
+                let moved = tunnel.move_pods(device, &changed);
+                drop(batches);
+                (tunnel, Done::Pods(moved))
+            });
+            return;
+        }
         (self.pass_due, self.must_report) = (None, false);
+        let peers = self.paths.setups().filter(|(_, setup)| setup.peer);
+        let mut pods: HashMap<_, _> = peers.map(|(snid, _)| (snid, Vec::new())).collect();
+        self.blocks.clear();
+        if !pods.is_empty() && table.entries().next().is_some() {
+            // A new node may have the address of a dead node's pod.
+            let nodes: HashSet<_> = self.paths.peers().map.nodes.values().flatten().collect();
+            for (address, snid) in table.entries().filter(|it| !nodes.contains(&it.0)) {
+                pods.entry(snid).and_modify(|it| it.push(address.into()));
+                self.blocks.insert(block(address));
+            }
+        }
         let plan = Plan {
             peers: self.paths.peers().clone(),
             settings: self.paths.settings(),
             setups: self.paths.setups().collect(),
             management_ports: self.mesh.management_ports(),
             private_networks: self.mesh.link.private_networks.borrow().clone(),
+            blocks: self.blocks.clone(),
+            pods,
         };
         self.pass.spawn_blocking(move || {
             let outcome = tunnel.apply(&plan);
+            drop(batches);
             let (took, reset) = (now.elapsed(), outcome.reset.len());
             if reset > 0 {
                 tracing::info!(
@@ -317,14 +386,13 @@ impl Session<'_> {
                     "configured tunnel peers"
                 );
             }
-            (tunnel, outcome, took)
+            (tunnel, Done::Pass(outcome, took))
         });
     }
 
-    fn end_pass(&mut self, (tunnel, outcome, took): (Tunnel, Outcome, Duration)) {
+    fn end_pass(&mut self, outcome: Outcome, took: Duration) {
         let now = Instant::now();
-        (self.idle, self.device, self.rested) =
-            (Some(tunnel), outcome.device, now + took.min(REPAIR));
+        (self.device, self.rested) = (outcome.device, now + took.min(REPAIR));
         let has_device = Some(self.device.is_some());
         self.has_device
             .send_if_modified(|it| std::mem::replace(it, has_device) != has_device);

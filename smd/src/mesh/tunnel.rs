@@ -3,7 +3,7 @@
 //!
 //! Each pass reads what the kernel has and changes only the difference, so the same code sets up, updates and repairs.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -26,7 +26,7 @@ use super::routing::{self, PROBE_TABLE, Route, Routes, TABLE};
 use super::rules::{self, Selection};
 use super::settings::Settings;
 use super::sockets::underlay;
-use super::wireguard::{self, DEVICE, Device, Key, Peer, Wireguard};
+use super::wireguard::{self, DEVICE, Device, Key, Peer, SINK, Wireguard};
 use crate::kernel::is_unsupported;
 use crate::peers::{NodeMap, Peers};
 
@@ -46,6 +46,32 @@ pub(super) struct Plan {
     /// TCP ports that stay outside the tunnel.
     pub(super) management_ports: Vec<u16>,
     pub(super) private_networks: Vec<IpNet>,
+    /// The addresses of each peer's pods.
+    pub(super) pods: HashMap<u16, Vec<IpNet>>,
+    /// The [blocks](block) of all pods.
+    pub(super) blocks: BTreeSet<IpNet>,
+}
+
+/// The network that stands for a pod in the routing rules, so that most new pods need no rule.
+pub(super) fn block(pod: IpAddr) -> IpNet {
+    IpNet::new_assert(pod, if pod.is_ipv4() { 24 } else { 80 }).trunc()
+}
+
+impl Plan {
+    /// Everything that belongs to a peer.
+    fn prefixes(&self, snid: u16) -> impl Iterator<Item = IpNet> {
+        let pods = self.pods.get(&snid).into_iter().flatten().copied();
+        self.peers.map.prefixes(snid.into()).chain(pods)
+    }
+}
+
+/// How the last pass has configured a peer, for its new pods.
+#[derive(Default)]
+struct Carrier {
+    key: Key,
+    keepalive: u16,
+    /// The routes of IPv6 and of IPv4.
+    routes: [Option<Route>; 2],
 }
 
 /// The result of one pass that applies a plan to the kernel.
@@ -107,6 +133,7 @@ pub(super) struct Tunnel {
     routing: Channel,
     keys: Keys,
     endpoints: HashMap<u16, Endpoint>,
+    carriers: HashMap<u16, Carrier>,
     /// Whether the path to each node is verified, as last sent to the module.
     verified: HashMap<u16, bool>,
     /// The kernel is known to have no device, routes or rules.
@@ -136,6 +163,7 @@ impl Tunnel {
             routing,
             keys: Keys::load(directory),
             endpoints: HashMap::new(),
+            carriers: HashMap::new(),
             verified: HashMap::new(),
             removed: false,
             labels_probes,
@@ -156,6 +184,35 @@ impl Tunnel {
         outcome.error = keys.and(tunnel).and(unverified).and(verified).err();
         outcome.announced = self.keys.announced();
         outcome
+    }
+
+    /// Gives the addresses of pods to their new nodes without reading the kernel's state, which grows with the cluster. The next
+    /// pass takes those of no peer out of WireGuard.
+    pub(super) fn move_pods(
+        &mut self,
+        device: NonZeroU32,
+        pods: &[(IpAddr, Option<u16>)],
+    ) -> std::io::Result<()> {
+        let carrier = |snid: &Option<u16>| self.carriers.get(snid.as_ref()?);
+        let added = pods.iter().filter_map(|(address, snid)| {
+            let &Carrier { key, keepalive, .. } = carrier(snid)?;
+            let peer = Peer {
+                prefixes: [(*address).into()].into(),
+                keepalive,
+                ..Peer::default()
+            };
+            Some((key, Some(peer)))
+        });
+        Wireguard::open(DEVICE)?.change_peers(&Vec::from_iter(added), 0)?;
+        pods.iter().try_for_each(|(address, snid)| {
+            let (channel, prefix) = (&mut self.routing, IpNet::from(*address));
+            match carrier(snid).and_then(|it| it.routes[usize::from(address.is_ipv4())]) {
+                Some(route) => routing::add_route(channel, TABLE, prefix, route),
+                None => {
+                    routing::delete_route(channel, TABLE, prefix, Route::Device(device.get(), None))
+                }
+            }
+        })
     }
 
     fn set_verified(
@@ -201,6 +258,7 @@ impl Tunnel {
 
     fn set_tunnel(&mut self, plan: &Plan, outcome: &mut Outcome) -> Result<(), MeshError> {
         let (map, port) = (&plan.peers.map, plan.settings.tunnel_port);
+        self.carriers.clear();
         let wanted = plan.setups.iter().filter(|(_, setup)| setup.peer);
         let links: Vec<_> = wanted
             .filter_map(|(snid, setup)| Link::new(map, *snid, *setup, port))
@@ -281,7 +339,7 @@ impl Tunnel {
             .filter_map(|it| Some((it.prefixes.first()?, it.endpoint?)))
             .collect();
         let mut earlier = std::mem::take(&mut self.endpoints);
-        let mut wanted = BTreeMap::new();
+        let (mut wanted, mut sink) = (BTreeMap::new(), Peer::default());
         for link in links {
             // Skip a peer that has this node's own WireGuard public key, which the kernel would ignore. If two peers
             // have the same public key, only the first in `links` is configured.
@@ -295,7 +353,7 @@ impl Tunnel {
             outcome.dead.extend(dead.then_some(link.snid));
             outcome.reset.extend(present.is_none().then_some(link.snid));
             let mut peer = Peer {
-                prefixes: map.prefixes(link.snid.into()).collect(),
+                prefixes: plan.prefixes(link.snid).collect(),
                 keepalive: u16::from(translated || link.setup.keepalive) * KEEPALIVE_SECONDS,
                 ..Peer::default()
             };
@@ -313,13 +371,26 @@ impl Tunnel {
             );
             peer.endpoint = chosen.or(current.filter(|_| present.is_none()));
             self.endpoints.insert(link.snid, endpoint);
-            let same = |it: &Peer| (&it.prefixes, it.keepalive) == (&peer.prefixes, peer.keepalive);
+            let carrier = self.carriers.entry(link.snid).or_default();
+            (carrier.key, carrier.keepalive) = (link.key, peer.keepalive);
+            if let Some(present) = present {
+                sink.prefixes
+                    .extend(present.prefixes.difference(&peer.prefixes));
+                peer.prefixes = &peer.prefixes - &present.prefixes;
+            }
+            let same = |it: &Peer| peer.prefixes.is_empty() && it.keepalive == peer.keepalive;
             let changed = peer.endpoint.is_some() || !present.is_some_and(same);
             wanted.insert(link.key, changed.then_some(peer));
         }
         let removed = device.peers.keys().filter(|key| !wanted.contains_key(*key));
         let mut changes: Vec<_> = removed.map(|key| (*key, None)).collect();
+        for moved in wanted.values().flatten().flat_map(|it| &it.prefixes) {
+            sink.prefixes.remove(moved);
+        }
         changes.extend(wanted.into_iter().filter(|(_, peer)| peer.is_some()));
+        if !sink.prefixes.is_empty() {
+            changes.extend([(SINK, Some(sink)), (SINK, None)]);
+        }
         changes
     }
 
@@ -335,20 +406,24 @@ impl Tunnel {
         let own: Vec<IpNet> = map.prefixes(self.own.into()).collect();
         let mut routes = Routes::new();
         for link in links.iter().filter(|link| link.setup.routed) {
-            let is_routed = |it: &IpNet| link.setup.direct_family != Some(Family::of(it.addr()));
-            for prefix in map.prefixes(link.snid.into()).filter(is_routed) {
+            let route = |to: IpAddr| {
                 // Use the source address that the peer would see without the tunnel, if the peer's WireGuard accepts
                 // that address from this node.
-                let ipv4 = prefix.addr().is_ipv4();
-                let exact = link.underlay.iter().filter(|it| it.0 == prefix.addr());
+                let ipv4 = to.is_ipv4();
+                let exact = link.underlay.iter().filter(|it| it.0 == to);
                 let mut sources = exact.chain(&link.underlay).map(|it| it.1);
                 let source = sources
                     .find(|it| it.is_ipv4() == ipv4 && own.iter().any(|own| own.contains(it)));
                 // Without an address of this family in the map, the peer would drop this node's packets.
                 let local = locals.iter().copied().find(|it| it.is_ipv4() == ipv4);
-                if let Some(source) = source.or(local) {
-                    routes.insert(prefix, Route::Device(device, Some(source)));
-                }
+                let is_routed = link.setup.direct_family != Some(Family::of(to));
+                let source = source.or(local).filter(|_| is_routed)?;
+                Some(Route::Device(device, Some(source)))
+            };
+            let prefixes = plan.prefixes(link.snid);
+            routes.extend(prefixes.filter_map(|it| Some((it, route(it.addr())?))));
+            if let Some(carrier) = self.carriers.get_mut(&link.snid) {
+                carrier.routes = [false, true].map(|ipv4| route(routing::any(ipv4)));
             }
         }
         let all = map.nodes.keys().flat_map(|snid| map.prefixes(*snid));
@@ -365,7 +440,10 @@ impl Tunnel {
             .filter(|(_, it)| !it.routed || it.direct_family.is_some());
         let direct = direct.flat_map(|(snid, _)| map.prefixes((*snid).into()));
         let routed_here = map.networks.get(&self.own.into()).into_iter().flatten();
-        let behind = routed_here.chain(&plan.private_networks).copied();
+        let behind = routed_here
+            .chain(&plan.private_networks)
+            .chain(&plan.blocks)
+            .copied();
         let selection = Selection {
             settings: plan.settings,
             management: &plan.management_ports,

@@ -32,9 +32,12 @@ pub(super) const DEVICE: &str = "dsi0";
 /// A device that exists only while the kernel derives a public key.
 const KEY_DEVICE: &str = "dsikey";
 const LOOSE: u8 = 2;
-/// The most WireGuard peers in one netlink request. Even with the most networks each, they stay below the 64 KiB of an
-/// attribute.
+/// The most WireGuard peers in one netlink request, and the most prefixes of each. They stay below the 64 KiB of an attribute.
 const BATCH: usize = 16;
+const PREFIXES: usize = 64;
+/// The key of a peer that takes unwanted prefixes and is then removed. Before Linux 6.16, the only other way to remove one is
+/// to replace all of its peer's, which loses packets.
+pub(super) const SINK: Key = [0x51; 32];
 /// Up to this many WireGuard peers, each may have a kernel thread of its own for receiving.
 const THREADED_PEERS: usize = 128;
 
@@ -42,6 +45,7 @@ pub(super) type Key = [u8; 32];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Peer {
+    /// In a change, the prefixes to add. Each moves from the peer that has it.
     pub(super) prefixes: BTreeSet<IpNet>,
     /// The peer's endpoint. In a change, `None` keeps the current one.
     pub(super) endpoint: Option<SocketAddr>,
@@ -206,14 +210,14 @@ impl Wireguard {
         total: usize,
     ) -> io::Result<()> {
         let mut result = Ok(());
-        for batch in changes.chunks(BATCH) {
+        let parts = changes
+            .iter()
+            .flat_map(|(key, peer)| write_peer(key, peer.as_ref()));
+        for batch in Vec::from_iter(parts).chunks(BATCH) {
             if total > THREADED_PEERS {
                 self.disable_threads()?;
             }
-            let peers = batch
-                .iter()
-                .map(|(key, peer)| write_peer(key, peer.as_ref()));
-            result = result.and(self.set(vec![Attribute::Peers(peers.collect())]));
+            result = result.and(self.set(vec![Attribute::Peers(batch.into())]));
         }
         result
     }
@@ -253,11 +257,11 @@ fn read_prefix(prefix: &WireguardAllowedIp) -> Option<IpNet> {
     IpNet::new(address?, length?).ok()
 }
 
-fn write_peer(key: &Key, peer: Option<&Peer>) -> WireguardPeer {
+fn write_peer(key: &Key, peer: Option<&Peer>) -> Vec<WireguardPeer> {
     let mut attributes = vec![PeerAttribute::PublicKey(*key)];
     let Some(peer) = peer else {
         attributes.push(PeerAttribute::Flags(WireguardPeerFlags::RemoveMe));
-        return WireguardPeer(attributes);
+        return vec![WireguardPeer(attributes)];
     };
     let prefixes = peer.prefixes.iter().map(|prefix| {
         WireguardAllowedIp(vec![
@@ -270,12 +274,18 @@ fn write_peer(key: &Key, peer: Option<&Peer>) -> WireguardPeer {
         ])
     });
     attributes.extend(peer.endpoint.map(PeerAttribute::Endpoint));
-    attributes.extend([
-        PeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps),
-        PeerAttribute::PersistentKeepalive(peer.keepalive),
-        PeerAttribute::AllowedIps(prefixes.collect()),
-    ]);
-    WireguardPeer(attributes)
+    attributes.push(PeerAttribute::PersistentKeepalive(peer.keepalive));
+    let prefixes = Vec::from_iter(prefixes);
+    let mut chunks = prefixes
+        .chunks(PREFIXES)
+        .map(|it| PeerAttribute::AllowedIps(it.into()));
+    attributes.extend(chunks.next());
+    let rest = chunks.map(|it| vec![PeerAttribute::PublicKey(*key), it]);
+    [attributes]
+        .into_iter()
+        .chain(rest)
+        .map(WireguardPeer)
+        .collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
+use std::net::IpAddr;
 
 use dsi_engine::network::TUNNEL_PREFIX;
 use ipnet::IpNet;
@@ -52,6 +53,9 @@ impl Display for Ruleset<'_> {
         sets(f, "members", members)?;
         sets(f, "private", self.private.iter().copied())?;
         sets(f, "behind", behind.copied())?;
+        for version in [4, 6] {
+            writeln!(f, "set pods{version} {{\ntype ipv{version}_addr;\n}}")?;
+        }
         self.input(f)?;
         // The perimeter does not filter traffic that the node merely routes.
         writeln!(
@@ -61,6 +65,8 @@ impl Display for Ruleset<'_> {
              ct status dnat goto check\n\
              ip daddr @behind4 goto check\n\
              ip6 daddr @behind6 goto check\n\
+             ip daddr @pods4 goto check\n\
+             ip6 daddr @pods6 goto check\n\
              }}"
         )?;
         self.check(f)?;
@@ -103,6 +109,8 @@ impl Ruleset<'_> {
              ct state established,related accept\n\
              ip saddr @members4 accept\n\
              ip6 saddr @members6 accept\n\
+             ip saddr @pods4 accept\n\
+             ip6 saddr @pods6 accept\n\
              iifname \"{TUNNEL_PREFIX}*\" meta iifkind \"wireguard\" accept\n\
              ip saddr @private4 fib saddr . iif oif exists accept\n\
              ip6 saddr @private6 fib saddr . iif oif exists accept\n\
@@ -130,6 +138,19 @@ impl Ruleset<'_> {
              }}"
         )
     }
+}
+
+/// The commands that add each pod's address to the table's sets, or remove it if it no longer `exists`.
+pub(super) fn pods(addresses: impl Iterator<Item = (IpAddr, bool)>) -> String {
+    let mut commands = String::new();
+    for (address, exists) in addresses {
+        let version = if address.is_ipv4() { 4 } else { 6 };
+        // Only an element that is there can be deleted.
+        for verb in &["add", "delete"][..2 - usize::from(exists)] {
+            commands += &format!("{verb} element {TABLE} pods{version} {{ {address} }}\n");
+        }
+    }
+    commands
 }
 
 /// The expression that matches a kind of packet in a family, `ip` or `ip6`.

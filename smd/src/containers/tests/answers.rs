@@ -77,6 +77,7 @@ impl Manager {
             }),
             identifier: node.identifier.clone(),
             unselected: Arc::default(),
+            pods: Arc::default(),
             link: links.link("containers"),
             metrics: metrics.containers.clone(),
             service: Service::announce("containers", &metrics),

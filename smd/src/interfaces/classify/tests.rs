@@ -200,6 +200,21 @@ fn pod_networks_are_routed_only_on_a_node_with_a_kubelet() {
 }
 
 #[test]
+fn pods_that_are_claimed_one_by_one_leave_the_node_map() {
+    let host = node_with_pods();
+    let mut inventory = Inventory::new(host.links.clone(), host.addresses.clone(), &host.known);
+    inventory.lists_pods = true;
+    let pod: IpNet = "10.245.0.6/31".parse().unwrap();
+    let (report, private) = inventory.classify(&host.routes, &host.settings, true);
+    assert!(private.contains(&pod));
+    inventory.knows_pods = true;
+    assert!(!(inventory.classify(&host.routes, &host.settings, true).1).contains(&pod));
+    assert_eq!(report.routed, ["10.244.1.0/24", "fd44:1::/64"]);
+    let pods = inventory.pods(&host.routes, &host.settings);
+    assert_eq!(pods.into_iter().filter(|it| is_host(*it)).count(), 2);
+}
+
+#[test]
 fn settings_override_detected_pod_networks() {
     let mut host = node_with_pods();
     host.settings.routed_networks = vec!["10.245.0.0/26".parse().unwrap()];
@@ -246,7 +261,7 @@ fn detected_pod_network_needs_only_the_service_range() {
 }
 
 #[test]
-fn cilium_is_warned_of_whatever_the_settings() {
+fn data_planes_in_bpf_are_warned_of_whatever_the_settings() {
     let mut host = Host::new();
     host.device("lxc1", "veth", &[]);
     host.settings.routed_networks = vec!["10.244.1.0/24".parse().unwrap()];
@@ -254,6 +269,9 @@ fn cilium_is_warned_of_whatever_the_settings() {
     assert_eq!(warning(&host), None);
     host.device("cilium_host", "veth", &[]).leaves_namespace = false;
     assert_eq!(warning(&host), Some(CILIUM));
+    host.links.pop();
+    host.device("bpfin.cali", "veth", &[]).leaves_namespace = false;
+    assert_eq!(warning(&host), Some(CALICO_BPF));
 }
 
 #[test]
