@@ -32,6 +32,7 @@ mod recipe;
 mod recipe_rules;
 mod root;
 mod rpm;
+mod system_pods;
 mod units;
 
 use std::{collections::BTreeMap, path::Path};

@@ -17,30 +17,23 @@ use super::{
     ports::{self, Listeners, Port, socket_inodes, sockets},
     propose::{Allow, Left, Proposal, Zone, extend_known, inbound, valid_name, zone},
     root::Root,
+    system_pods::{self, Kind},
 };
 use crate::container::{Container, Workload};
-
-/// The namespaces of Kubernetes itself and of common network plugins. Their pods configure the node and serve DNS.
-const SYSTEM_NAMESPACES: [&str; 7] = [
-    "calico-apiserver",
-    "calico-system",
-    "cilium",
-    "kube-flannel",
-    "kube-system",
-    "metallb-system",
-    "tigera-operator",
-];
 
 /// Finds the container of a process, by its PID and cgroup.
 pub type Describe<'a> = &'a dyn Fn(u32, &str) -> Option<Container>;
 
 /// A running container.
+#[derive(Default)]
 pub struct Running {
     container: Container,
     /// The directory in /proc, the cgroup and the user of one of the container's processes.
     process: PathBuf,
     cgroup: String,
     user: u32,
+    /// The effective capabilities of that process.
+    capabilities: u64,
     /// The listening sockets of the container's network namespace, by inode.
     sockets: BTreeMap<u64, (Port, bool)>,
     listeners: Listeners,
@@ -90,7 +83,8 @@ pub fn running(root: &Root, describe: Describe<'_>) -> Vec<Running> {
                 container,
                 process: process.clone(),
                 cgroup,
-                user: status.map_or(0, |it| it.ruid),
+                user: status.as_ref().map_or(0, |it| it.ruid),
+                capabilities: status.map_or(0, |it| it.capeff),
                 sockets: sockets.collect(),
                 listeners: Listeners::default(),
             }
@@ -141,10 +135,7 @@ fn group(
             return Ok(Group::Known(existing.selected(zone)));
         }
     }
-    if SYSTEM_NAMESPACES.contains(&&*container.names.namespace) {
-        return Err("they are part of Kubernetes or its network");
-    }
-    let workload = container.workload();
+    let workload = system_pods::workload(container).or_else(|| container.workload());
     let mut workload = workload.ok_or("it has neither a lasting name nor a known image")?;
     // A selector with only an image does not outrank the catch-all `container="*"`, so the new selector includes both.
     if catch_all.is_some_and(|it| !it.name.is_empty()) {
@@ -211,9 +202,6 @@ pub fn propose(
         let owner = owner.map(|it| Ok(Group::New(it.clone())));
         match owner.unwrap_or_else(|| group(container, &running, existing)) {
             Ok(group) => groups.entry(group).or_default().push(running),
-            Err(reason) if SYSTEM_NAMESPACES.contains(&&*names.namespace) => {
-                left.insert((format!("pods in {}", names.namespace), reason));
-            }
             Err(reason) => drop(left.insert((format!("container {}", names.label()), reason))),
         }
     }
@@ -221,7 +209,15 @@ pub fn propose(
         let reason = reason.to_owned();
         Left { unit, reason }
     }));
+    let (dns, first) = (system_pods::name_server(), proposal.zones.len());
+    let has_pods = groups.values().flatten().any(|it| it.container.is_pod());
+    let dns_group = || group(&dns, &Running::default(), existing).ok();
+    if let Some(group) = has_pods.then(dns_group).flatten() {
+        groups.entry(group).or_default();
+    }
+    let mut kinds = Vec::new();
     for (group, members) in groups {
+        let kind = Kind::of(members.first().map_or(&dns, |it| &it.container));
         let mut listeners = Listeners::default();
         for member in &members {
             listeners.extend(&member.listeners);
@@ -252,8 +248,14 @@ pub fn propose(
             .map(Container::image_name)
             .filter(|it| !it.is_empty());
         zone.images = images.map(str::to_owned).collect();
+        if kind == Some(Kind::System) && !zone.known {
+            let capabilities = members.iter().map(|it| it.capabilities);
+            zone.system = capabilities.flat_map(system_pods::permissions).collect();
+        }
         proposal.zones.push(zone);
+        kinds.push(kind);
     }
+    system_pods::connect(&mut proposal.zones[first..], &kinds);
     Ok(())
 }
 
@@ -286,7 +288,7 @@ fn new_zone(
     }
     zone.workload = Some(workload.element);
     zone.allows = inbound(&zone.name, listeners, |_, _| true);
-    // Allow DNS, to the runtime's resolver or the cluster's DNS pods.
+    // Allow DNS to the runtime's or the node's resolver.
     zone.allows.push(Allow {
         from: zone.name.clone(),
         to: "default".to_owned(),

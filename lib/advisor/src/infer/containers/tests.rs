@@ -122,7 +122,7 @@ fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
         (pod("shop", "app=a,run=b"), ANY, 85, "shop-a-b"),
         (pod("shop", "run=b"), ANY, 86, "shop-b"),
         (pod("shop", ""), ANY, 87, "shop"),
-        (pod("kube-system", "k8s-app=dns"), ANY, 53, "Unselected"),
+        (pod("kube-system", "k8s-app=proxy"), ANY, 99, "kube-system"),
     ]
     .into_iter()
     .map(|(container, address, port, zone)| ((container, address, port), zone))
@@ -133,6 +133,9 @@ fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
         "<!-- Containers of api -->",
         r#"<allow from="default outside" to="shop-api" tcp="8080 8081"/>"#,
         r#"<allow from="shop-api" to="default" tcp="53" udp="53"/>"#,
+        r#"<allow from="shop-a" to="kube-system-kube-dns kube-system" tcp="53" udp="53"/>"#,
+        r#"<allow from="kube-system-kube-dns" to="default outside kube-system" tcp="443 6443"/>"#,
+        r#"<allow from="default outside" to="kube-system"/>"#,
         r#"<zone name="web" ScID="1000"><workload unit="web.service"/></zone>"#,
     ] {
         assert!(text.contains(line), "{line}: {text}");
@@ -148,7 +151,6 @@ fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
             "k0s.service",
             "rke2.service",
             "container 3fa9c",
-            "pods in kube-system"
         ]
     );
     assert!(proposal.container_note().is_some());
@@ -157,6 +159,14 @@ fn each_container_gets_the_zone_of_its_kind_with_its_ports_and_dns() {
     let reversed: Vec<_> = servers.iter().rev().cloned().collect();
     assert_eq!(inferred(&reversed, None).0, text);
     assert_eq!(inferred(&servers, Some(&text)).0, text);
+}
+
+#[test]
+fn system_pod_gets_the_permissions_of_its_capabilities_unless_it_has_all() {
+    let of = |capabilities| Vec::from_iter(system_pods::permissions(capabilities));
+    assert_eq!(of(0xa804_25fb), [""; 0]);
+    assert_eq!(of(0xa805_35fb), ["net_admin", "load_module"]);
+    assert_eq!(of(0x1ff_ffff_ffff), ["net_admin", "sys_admin"]);
 }
 
 #[test]
