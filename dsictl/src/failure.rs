@@ -254,6 +254,9 @@ pub enum Failure {
         /// Rules that would allow those accesses.
         rules: Vec<String>,
     },
+    /// The networks of a Kubernetes cluster cannot be found.
+    #[error("{0}")]
+    Kubernetes(String),
     /// A policy would put login services in a zone.
     #[error("{policy} would put a login service in a zone:\n  {}", .workloads.join("\n  "))]
     ConfinesLogin {

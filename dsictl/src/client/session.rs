@@ -12,7 +12,7 @@ use dsi_api::v1::{
     self, admin_client::AdminClient, alarms_client::AlarmsClient,
     enrolment_client::EnrolmentClient, flows_client::FlowsClient,
     identities_client::IdentitiesClient, inspection_client::InspectionClient,
-    pools_client::PoolsClient, zones_client::ZonesClient,
+    kubernetes_client::KubernetesClient, pools_client::PoolsClient, zones_client::ZonesClient,
 };
 use dsi_bundle::{
     policy::{MAX_MESSAGE, MAX_MESSAGE_WITH_ROLLBACK},
@@ -179,6 +179,11 @@ impl Session {
     /// The client of the `Zones` service. Call it only inside [`Self::with_leader`].
     pub fn zones(&self) -> ZonesClient<Connection> {
         ZonesClient::new(self.channel()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The client of the `Kubernetes` service. Call it only inside [`Self::with_leader`].
+    pub fn kubernetes(&self) -> KubernetesClient<Connection> {
+        KubernetesClient::new(self.channel())
     }
 
     /// The validity period of the administrator's certificate.

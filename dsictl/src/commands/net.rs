@@ -2,6 +2,7 @@
 //! `dsictl net`: the transport between nodes, the accepted networks and the floating addresses.
 
 mod check;
+pub mod kubernetes;
 
 use std::{
     io::{self, Write},
@@ -56,6 +57,14 @@ pub enum NetCommand {
     /// Nodes lose the addresses that they report in these networks, but never their last address.
     #[command(after_help = "Examples:\n  dsictl net unaccept 198.51.100.0/24")]
     Unaccept(Networks),
+    /// Find the pod network and the Service range of a Kubernetes cluster, and propose or accept them
+    ///
+    /// It asks kubectl, which must be allowed to list pods, nodes, ServiceCIDRs and Calico's IP pools. Once they are accepted,
+    /// nodes follow the address of each pod, and a new pod starts only when the other nodes know it.
+    #[command(
+        after_help = "Examples:\n  dsictl net kubernetes\n  dsictl net kubernetes --accept\n  dsictl net kubernetes --kubectl 'k0s kubectl'\n  dsictl net kubernetes --pods 10.244.0.0/16 --services 10.96.0.0/12 --accept"
+    )]
+    Kubernetes(kubernetes::Kubernetes),
     /// Declare addresses floating: each belongs to the node that began to report it last
     ///
     /// Use this for the virtual addresses of keepalived or Pacemaker. They must be in an accepted network. Any node can
@@ -117,6 +126,7 @@ pub fn run(command: NetCommand, profile: &Path, output: &Output) -> Result<(), F
     let wait = match command {
         NetCommand::Show => return show(&session, output),
         NetCommand::Check(arguments) => return check::check(arguments, &session, output),
+        NetCommand::Kubernetes(arguments) => return kubernetes::run(&arguments, &session, output),
         NetCommand::Set(set) => {
             request.transport = set.transport.map(|it| v1::Transport::from(it).into());
             request.label_option = set.label_option;

@@ -89,6 +89,7 @@ impl Failure {
             | Self::CutsOffPorts { .. }
             | Self::CutsOffFlows { .. }
             | Self::UncheckedFlows { .. }
+            | Self::Kubernetes(_)
             | Self::ConfinesLogin { .. }
             | Self::LocksOutApplier { .. }
             | Self::ReusesScId { .. }

@@ -227,7 +227,7 @@ impl World {
         let server = &self.cluster.first.directory;
         let (ca, ca_key) = (der(&server.join("ca.pem")), private(&server.join("ca.key")));
         let who = Identity::of_certificate(&der(certificate)).unwrap();
-        let then = SystemTime::now() - Duration::from_hours(24) * days;
+        let then = SystemTime::now() - Duration::from_secs(24 * 60 * 60) * days;
         let issued = (Authority::load(ca, ca_key).unwrap()).issue_client(&who, &private(key), then);
         dsi_pki::certificate_pem(&issued.unwrap()).into()
     }

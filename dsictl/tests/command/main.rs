@@ -24,6 +24,7 @@ mod import;
 mod infer;
 mod inspection;
 mod journal;
+mod kubernetes;
 mod live_flows;
 mod lockout;
 mod net;

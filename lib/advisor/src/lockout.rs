@@ -7,6 +7,7 @@ pub mod addresses;
 pub mod applier;
 pub mod dhcp_ntp;
 pub mod logins;
+pub mod pods;
 pub mod ssh;
 pub mod stranding;
 

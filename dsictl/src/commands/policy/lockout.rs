@@ -6,7 +6,7 @@ use dsi_advisor::{
     lockout::{
         Warning, addresses,
         applier::{Applier, Effect},
-        dhcp_ntp, logins,
+        dhcp_ntp, logins, pods,
         ssh::{Connection, SshSession},
     },
     policy::NamedPolicy,
@@ -22,7 +22,7 @@ use crate::{
         policies::{fetch_from, status},
         session::{Client, Session},
     },
-    commands::identity,
+    commands::{identity, net::kubernetes},
     failure::Failure,
     load_policy,
     output::Output,
@@ -81,6 +81,11 @@ pub async fn check(
     let ssh_session = ssh_session.map(|it| it.with_fail_safe_ports(&ports));
     let ssh_session = ssh_session.filter(|it| it.is_denied_by(asked));
     for warning in addresses::warnings(asked, &nodes) {
+        output.warn(warning);
+    }
+    if let Some(warning) = pods::unknown_networks(asked)
+        && kubernetes::services(session).await?.is_empty()
+    {
         output.warn(warning);
     }
     if let Some(warning) = identity::limit_warning(&asked.policy) {

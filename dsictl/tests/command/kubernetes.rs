@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
+//! `net kubernetes` and the directory of pods' addresses, with a real server and simulated managers.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use dsi_api::pods;
+use dsi_api::v1::{self, PodReport, from_manager, pod_addresses_client, pod_update::Body};
+use dsi_testing::{block_until, effort, until_ok, within};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::common::Run;
+use crate::common::world::{Manager, World};
+
+const ACCEPT: &str = "net kubernetes --pods 10.244.0.0/16 --services 10.96.0.0/12 --accept";
+
+fn run(world: &World, line: &str) -> Run {
+    world.dsictl(&Vec::from_iter(line.split(' ')))
+}
+
+/// What a simulated manager has been told.
+#[derive(Default)]
+struct Known {
+    owners: BTreeMap<IpAddr, u32>,
+    outcome: v1::PodOutcome,
+}
+
+/// A simulated manager that follows the addresses of pods.
+struct Node {
+    manager: Manager,
+    reports: mpsc::Sender<PodReport>,
+    known: watch::Receiver<Known>,
+}
+
+impl Node {
+    fn join(world: &World, n: u32) -> Self {
+        let (name, address) = (format!("node{n}"), format!("10.0.0.{n}"));
+        let manager = world.join_at(&name, &[&address], dsi_engine::image::FORMAT);
+        let open = async || {
+            let (reports, stream) = mpsc::channel(16);
+            let mut client = pod_addresses_client::PodAddressesClient::new(manager.channel.clone());
+            let updates = client.sync_pods(ReceiverStream::new(stream)).await;
+            updates.map(|it| (reports, it.into_inner()))
+        };
+        let (reports, mut updates) = world.runtime.block_on(until_ok("the stream opens", open));
+        let ((told, known), confirm) = (watch::channel(Known::default()), reports.clone());
+        world.runtime.spawn(async move {
+            while let Ok(Some(update)) = updates.message().await {
+                match update.body.unwrap() {
+                    Body::Outcome(outcome) => told.send_modify(|it| it.outcome = outcome),
+                    Body::Changes(changes) => {
+                        let entries = changes.addresses.iter();
+                        let entries =
+                            entries.map(|it| (pods::address(&it.address).unwrap(), it.snid));
+                        told.send_modify(|it| it.owners.extend(entries));
+                        confirm.send(PodReport::loaded()).await.unwrap();
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+        });
+        Self {
+            manager,
+            reports,
+            known,
+        }
+    }
+
+    /// Claims these addresses, and waits until a pod with the last one may start.
+    fn start(&self, all: Vec<IpAddr>) -> impl Future<Output = ()> + use<> {
+        let (reports, mut known) = (self.reports.clone(), self.known.clone());
+        async move {
+            let last = pods::bytes(*all.last().unwrap());
+            reports.send(PodReport::claims(all)).await.unwrap();
+            let ready = known.wait_for(|it| it.outcome.ready.contains(&last));
+            within("the pod may start", ready).await.unwrap();
+        }
+    }
+}
+
+#[test]
+fn networks_are_found_proposed_accepted_and_kept() {
+    let (mut world, directory) = (World::start(), tempfile::tempdir().unwrap());
+    let script = directory.path().join("kubectl");
+    let answers = r#"case "$*" in
+        *servicecidrs*|*ippools*) echo "error: the server doesn't have a resource type \"$2\"" >&2; exit 1 ;;
+        *kube-system*) echo kube-apiserver --service-cluster-ip-range=10.96.0.0/12,fd96::/112 --cluster-cidr=10.32.0.0/12 ;;
+        *all-namespaces*) echo 10.32.1.7 10.33.2.9 ;;
+        *nodes*) echo 10.32.1.0/24 fd44:0:0:1::/64 ;;
+    esac"#;
+    fs::write(&script, answers).unwrap();
+    let kubectl = format!("sh {}", script.display());
+    let find = |world: &World, more: &[&str]| {
+        let line = ["--json", "net", "kubernetes", "--kubectl", &kubectl];
+        world.dsictl(&[&line, more].concat()).ends(0).json()
+    };
+    let policy = directory.path().join("pods.xml");
+    let xml = "<DSP xmlns='urn:dsi:dsp:1' mode='permissive'><zone name='web' ScID='10'><workload k8s_namespace='shop'/></zone></DSP>";
+    fs::write(&policy, xml).unwrap();
+    let warns = |world: &World| {
+        let applied = world.dsictl(&["policy", "apply", policy.to_str().unwrap()]);
+        applied.ends(0).stderr.contains("denies between pods")
+    };
+    let found = find(&world, &[]);
+    let networks = |key: &str| {
+        Vec::from_iter(
+            found[key]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["network"].clone()),
+        )
+    };
+    assert_eq!(networks("pods"), ["10.32.0.0/12", "fd44::/56"]);
+    assert_eq!(networks("services"), ["10.96.0.0/12", "fd96::/112"]);
+    assert_eq!(found["accepted"], false);
+    assert!(warns(&world));
+
+    find(&world, &["--accept"]);
+    world.restart(|_| ());
+    assert_eq!(find(&world, &[])["accepted"], true);
+    assert!(!warns(&world));
+    run(&world, "net kubernetes --remove").ends(0);
+    assert_eq!(find(&world, &[])["accepted"], false);
+
+    let missing = run(&world, "net kubernetes --kubectl /nonexistent").ends(1);
+    assert!(
+        missing.stderr.contains("--pods and --services"),
+        "{missing:?}"
+    );
+}
+
+#[test]
+fn set_up_is_refused_for_a_range_with_a_node_and_for_an_old_manager() {
+    let world = World::start();
+    let _new = Node::join(&world, 1);
+    let refused = run(&world, &ACCEPT.replace("10.96.0.0/12", "10.0.0.0/12")).ends(1);
+    assert!(
+        refused.stderr.contains("an address of node node1"),
+        "{refused:?}"
+    );
+    run(&world, ACCEPT).ends(0);
+    let _old = world.join_at("old", &["10.0.0.2"], dsi_engine::image::FORMAT);
+    world.poll(&["status"], |it| {
+        it.stdout.contains("its manager is too old")
+    });
+    let refused = run(&world, ACCEPT).ends(1);
+    assert!(
+        refused.stderr.contains("node old does not follow"),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn node_takes_no_pod_from_another_as_a_pod_or_as_its_network() {
+    let world = World::start();
+    let [first, second] = [1, 2].map(|n| Node::join(&world, n));
+    run(&world, ACCEPT).ends(0);
+    let [pod, other] = ["10.244.1.5", "10.244.2.5"].map(|it| it.parse::<IpAddr>().unwrap());
+    world.runtime.block_on(first.start(vec![pod]));
+    world.runtime.block_on(second.start(vec![pod, other]));
+    let refused = second.known.borrow().outcome.refused.clone();
+    assert_eq!(refused["10.244.1.5"], "the node with SnID 1 has it");
+
+    let report = v1::AddressReport {
+        addresses: vec!["10.0.0.2/24".into()],
+        interfaces: vec![2],
+        routed: vec!["10.244.1.0/24".into(), "10.244.2.0/24".into()],
+    };
+    (second.manager).send(&world, from_manager::Body::Addresses(report));
+    let listed = world.poll(&["node", "address", "ls", "node2"], |it| {
+        it.stdout.contains("10.244.2.0/24")
+    });
+    assert!(!listed.stdout.contains("10.244.1.0/24"), "{listed:?}");
+    world.poll(&["alarms"], |it| it.stdout.contains("10.244.1.0/24"));
+
+    first.reports.blocking_send(PodReport::claims([])).unwrap();
+    block_until("the address moves", || {
+        first.known.borrow().owners[&pod] == 2
+    });
+}
+
+/// `make bench-containers` runs this at its full size, and shows the times.
+#[test]
+fn every_node_knows_a_pod_before_it_starts() {
+    let (world, count, starts) = (World::start(), effort(5, 100), effort(50, 1500));
+    let nodes = Vec::from_iter((1..=count).map(|n| Node::join(&world, n)));
+    run(&world, ACCEPT).ends(0);
+    let address = |n: u32| IpAddr::from((0x0af4_0001 + n * 7919 % 65_000).to_be_bytes());
+    // Each node has this many pods, and replaces the oldest.
+    let (running, mut times) = (effort(3, 250), Vec::new());
+    let pods_after = |n: u32| Vec::from_iter((0..running).map(|it| address(n + it * count)));
+    world.runtime.block_on(async {
+        for (n, node) in (0..).zip(&nodes) {
+            node.start(pods_after(n)).await;
+        }
+        let (mut pace, mut started) =
+            (tokio::time::interval(Duration::from_millis(20)), Vec::new());
+        let views = Vec::from_iter(nodes.iter().map(|it| it.known.clone()));
+        for n in count..count + starts {
+            // A node's next claims would end its wait for these.
+            if let Some(earlier) = n.checked_sub(2 * count).map(|it| it as usize) {
+                times.push((&mut started[earlier]).await);
+            }
+            pace.tick().await;
+            let (all, views, began) = (pods_after(n), views.clone(), Instant::now());
+            let (new, start) = (*all.last().unwrap(), nodes[(n % count) as usize].start(all));
+            started.push(tokio::spawn(async move {
+                start.await;
+                let took = began.elapsed();
+                assert!(
+                    views
+                        .iter()
+                        .all(|it| it.borrow().owners[&new] == n % count + 1)
+                );
+                took
+            }));
+        }
+        for rest in started.drain(times.len()..) {
+            times.push(rest.await);
+        }
+    });
+    let mut times = Vec::from_iter(times.into_iter().map(Result::unwrap));
+    times.sort_unstable();
+    let at = |percent| times[(times.len() - 1) * percent / 100];
+    println!(
+        "{starts} pods on {count} nodes waited {:.1?} (median), {:.1?} (99th percentile)",
+        at(50),
+        at(99)
+    );
+}
