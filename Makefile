@@ -113,7 +113,8 @@ check-selinux: suites = selinux tutorial services containers
 check-resolvers: ## run curl, Python, Go, Java and apt under rules with names, through every common resolver
 check-containers: ## run Docker, podman and containerd on full machines, with zones by container name and image
 check-docker: ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
-check-kubernetes: ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels
+check-kubernetes: ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels; imitate other pod networks
+check-kubernetes: suites = pod-networks kubernetes
 check-posix: ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
 check-selftests: ## run the kernel's network selftests with and without the module
 
@@ -144,6 +145,10 @@ fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for
 
 bench-containers: ## measure the time added to a container's start, and the memory after 1,000 starts; writes target/bench/container-*.json
 bench-containers: suites = container-starts
+bench-containers: bench-pods
+
+bench-pods: setup ## measure how long a pod waits for its address to be known, with 100 simulated nodes that start 50 pods a second
+	@DSI_THOROUGH=1 cargo test --locked --workspace --test command -- kubernetes::every_node --nocapture
 
 bench-failover: setup ## measure how long dsictl waits when the leader is killed or falls silent
 	@scripts/bench-failover

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Creates Kubernetes objects.
-# usage: create.sh system | tenants | services | probes ALLOWED_ADDRESS DENIED_ADDRESS | late | imported
+# usage: create.sh system | tenants | services | probes ALLOWED_ADDRESS DENIED_ADDRESS | first ADDRESS | late | imported
 api() { sh /opt/kubernetes/api.sh "$@"; }
 post() { answer=$(api "$1" --data-binary @-) || { echo "$answer"; exit 1; }; }
 
@@ -104,6 +104,7 @@ case $1 in
        livenessProbe: {tcpSocket: {port: 8081}, failureThreshold: 1000, $timing}," \
       'httpd -p 8080 -h /etc; exec socat -u TCP-LISTEN:8081,fork,reuseaddr /dev/null'
     ;;
+  first) tenant shop first colby 'labels: {app: web},' '' '' "dsi-traffic udp-client --to $2 --count 1 --timeout-ms 60000 >/jobs/result;" ;;
   late) tenant blog late colby '' '' '' ;;
   imported)
     tenant shop new-db colby 'labels: {app: db},' '' '' "$servers"

@@ -12,6 +12,7 @@ pub mod leaving;
 pub mod mesh;
 pub mod names;
 pub mod perimeter;
+pub mod pod_networks;
 pub mod policy_load;
 pub mod rotation;
 pub mod trust;

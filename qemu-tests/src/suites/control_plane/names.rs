@@ -149,10 +149,15 @@ fn until_ok(node: &Node, step: &str) -> TestResult {
     })
 }
 
-/// A metric of the node's manager.
-fn metric(node: &Node, name: &str) -> Result<u64, Failure> {
-    let get = "printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' | nc 127.0.0.1 7432";
-    let page = node.sh(get)?.ok()?;
+/// A metric of the node's manager or server, by its name and a space.
+pub fn metric(node: &Node, name: &str) -> Result<u64, Failure> {
+    let port = if name.starts_with("dsi_ssd") {
+        7431
+    } else {
+        7432
+    };
+    let get = format!("printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' | nc 127.0.0.1 {port}");
+    let page = node.sh(&get)?.ok()?;
     let mut values = page
         .stdout
         .lines()
@@ -404,7 +409,8 @@ fn without_manager(cluster: &mut Cluster) -> TestResult {
     keep_manager(cluster, smd)
 }
 
-fn replace_module(node: &Node) -> TestResult {
+/// Replaces the module by its next version, and back.
+pub fn replace_module(node: &Node) -> TestResult {
     let replace = format!(
         "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
     );

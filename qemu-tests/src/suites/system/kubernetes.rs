@@ -33,6 +33,8 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "namespace-and-labels-select-the-zone-ok" => |c| selection::zones(c),
+        "networks-are-found-with-kubectl-ok" => |c| networks::found(c),
+        "new-pod-without-a-server-denied-with-one-first-packet-ok" => |c| networks::new_pod(c),
         "pod-to-pod-another-namespace-denied-own-ok" => |c| audited(c, networks::direct),
         "cluster-ip-another-namespace-denied-own-ok" => |c| audited(c, networks::cluster_ip),
         "hairpin-under-a-deny-denied-without-ok" => |c| networks::hairpin(c),
@@ -57,10 +59,11 @@ pub const SUITE: Suite = Suite {
 
 const POLICY: &str = include_str!("../../../guest/kubernetes/policy.xml");
 
-/// The two steps of docs/integrations/kubernetes.md.
-const ACCEPT_POD_NETWORK: &str = "dsictl net accept 10.244.0.0/16";
-const LIST_SERVICE_RANGE: &str =
-    r#"echo 'private_networks = ["10.96.0.0/12"]' >>/etc/dsi/smd.toml && systemctl reload smd"#;
+/// The step of docs/integrations/kubernetes.md.
+const SET_UP: &str = "dsictl net kubernetes --accept --kubectl '/opt/kubernetes/bin/kubectl --kubeconfig /etc/kubernetes/kubeconfig'";
+/// The same without an API server.
+const SET_UP_BY_HAND: &str =
+    "dsictl net kubernetes --accept --pods 10.244.0.0/16 --services 10.96.0.0/12";
 
 /// The port that rules name.
 const RULED: u16 = 5432;
@@ -84,9 +87,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     let install = provisioning("");
     in_parallel(&[(munster, &install), (colby, &install)])?;
     form_cluster([munster, colby], &munster.ip.to_string())?;
-    run(munster, ACCEPT_POD_NETWORK)?;
+    run(munster, SET_UP_BY_HAND)?;
     enforce(cluster, &[])?;
-    let start = |node| format!("{LIST_SERVICE_RANGE}; sh -e /opt/kubernetes/node.sh {node}");
+    let start = |node| format!("sh -e /opt/kubernetes/node.sh {node}");
     in_parallel(&[
         (munster, &start("1 2 runc systemd")),
         (colby, &start("2 1 crun cgroupfs")),

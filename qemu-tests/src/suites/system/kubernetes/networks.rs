@@ -2,10 +2,10 @@
 
 use super::super::docker::clients::Client::Outside;
 use super::pods::{
-    BLOG_DB, BLOG_PRIVILEGED, BLOG_WEB, DNS, GUEST, SHOP_DB_FAR, SHOP_DB_NEAR, SHOP_WEB, is_denied,
-    logged,
+    BLOG_DB, BLOG_PRIVILEGED, BLOG_WEB, DNS, GUEST, Pod, SHOP_DB_FAR, SHOP_DB_NEAR, SHOP_WEB,
+    create, is_denied, logged, patiently,
 };
-use super::{ACCEPT_POD_NETWORK, LIST_SERVICE_RANGE, RULED, UNRULED, machines, run, under};
+use super::{RULED, SET_UP, SET_UP_BY_HAND, UNRULED, machines, run, under};
 use crate::support::policies::until;
 use dsi_harness::check;
 use dsi_harness::cluster::Cluster;
@@ -123,6 +123,52 @@ fn wait_status(node: &Node, text: &str, is_there: bool) -> TestResult {
     })
 }
 
+pub fn found(cluster: &Cluster) -> TestResult {
+    let munster = cluster.node("munster")?;
+    run(
+        munster,
+        "dsictl net kubernetes --remove; dsictl net unaccept 10.244.0.0/16",
+    )?;
+    let found = run(munster, SET_UP)?.says("pods      10.244.0.0/16")?;
+    found.says("services  10.96.0.0/12")?;
+    (SHOP_WEB.client(cluster)?).wait_for(&[SHOP_FAR.into()])
+}
+
+/// A pod with a route of its own sends one datagram to another node as soon as it starts.
+pub fn new_pod(cluster: &Cluster) -> TestResult {
+    let [munster, colby, _] = machines(cluster)?;
+    let (pod, config) = (
+        Pod::new("shop/first", "colby", 10),
+        "/etc/cni/net.d/05-routed.conflist",
+    );
+    let ptp = r#"{"cniVersion": "1.0.0", "name": "routed", "plugins": [{"type": "ptp",
+        "ipam": {"type": "host-local", "subnet": "10.244.9.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}"#;
+    colby.write(config, ptp)?;
+    let to = SHOP_DB_NEAR.at(cluster, RULED)?;
+    run(
+        munster,
+        "ip route add 10.244.9.0/24 via 10.77.0.2; systemctl stop ssd",
+    )?;
+    let held = || {
+        create(cluster, &format!("first {to}"))?;
+        let log = "journalctl -u smd | grep 'the pod shop/first waits: no server has confirmed its address 10.244.9.'";
+        patiently("the pod to wait", || Ok(colby.sh(log)?.ok().is_ok()))?;
+        colby.sh("test ! -e /run/jobs/shop/first/result")?.ok()?;
+        SHOP_WEB.reaches(cluster, SHOP_FAR)
+    };
+    let result = held();
+    run(munster, "systemctl start ssd")?;
+    result?;
+    pod.wait_for_jobs(cluster)?;
+    run(
+        colby,
+        &format!("rm {config}; cat /run/jobs/shop/first/result"),
+    )?
+    .says("answered=1")?;
+    run(munster, "dsictl node address ls colby")?.says_not("10.244.9.")?;
+    pod.delete(cluster)
+}
+
 pub fn pod_network(cluster: &Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     let to = SHOP_DB_FAR.at(cluster, RULED)?;
@@ -133,7 +179,7 @@ pub fn pod_network(cluster: &Cluster) -> TestResult {
         SHOP_WEB.is_kept_in(cluster, &to)
     };
     let result = forgotten();
-    run(munster, ACCEPT_POD_NETWORK)?;
+    run(munster, SET_UP_BY_HAND)?;
     result?;
     wait_status(munster, "ADDRESS REFUSED", false)?;
     SHOP_WEB.reaches(cluster, &to)
@@ -141,11 +187,10 @@ pub fn pod_network(cluster: &Cluster) -> TestResult {
 
 pub fn service_range(cluster: &Cluster) -> TestResult {
     let (munster, advice) = (cluster.node("munster")?, "Service range");
-    let remove = "sed -i /^private_networks/d /etc/dsi/smd.toml; systemctl reload smd";
-    run(munster, remove)?;
+    run(munster, "dsictl net kubernetes --remove")?;
     let result =
         wait_status(munster, advice, true).and_then(|()| SHOP_WEB.is_kept_in(cluster, SHOP_FAR));
-    run(munster, LIST_SERVICE_RANGE)?;
+    run(munster, SET_UP_BY_HAND)?;
     result?;
     wait_status(munster, advice, false)?;
     SHOP_WEB.reaches(cluster, SHOP_FAR)
