@@ -198,11 +198,11 @@ pub enum PolicyCommand {
         after_help = "Examples:\n  dsictl policy infer > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --unit nginx php8.4-fpm > site.xml\n  dsictl policy infer --recipe postfix\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.left'"
     )]
     Infer(PolicyInfer),
-    /// Translate Kubernetes NetworkPolicy into a policy, without a cluster
+    /// Translate the network policies of Kubernetes, Cilium or Calico into a policy, without a cluster
     ///
-    /// Prints an enforcing policy with zones for all pods. It allows nothing that a NetworkPolicy denies, unless an
-    /// --allow option asks for it. Whatever it cannot express is listed on standard error and in comments. Most clusters
-    /// need both --allow options. Nothing is applied.
+    /// Prints an enforcing policy with zones for all pods. It allows no TCP or UDP that those policies deny, unless an
+    /// option asks for it. Whatever it cannot express is listed on standard error and in comments. Most clusters need
+    /// --allow-from-nodes and --allow-within-zones. Nothing is applied.
     #[command(
         after_help = "Exits with 0 if it printed a policy, and 2 or more if not. With --strict, exits with 1 if the policy does not express everything.\n\nExamples:\n  kubectl get networkpolicy,namespace -A -o yaml |\n    dsictl policy import --allow-from-nodes --allow-within-zones - > pods.xml\n  dsictl policy import --namespace shop policies/*.yaml > shop.xml\n  dsictl --json policy import policies.yaml | jq '.not_expressed'"
     )]

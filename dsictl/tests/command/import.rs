@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use crate::common::{Run, command, dsictl};
+use crate::common::{Run, command, dsictl, shows};
 
 const DB: &str = "\
 apiVersion: networking.k8s.io/v1
@@ -104,6 +104,70 @@ fn scripts_can_tell_whether_everything_was_expressed() {
 
     let open = format!("{DB}  - {{}}\n");
     assert_eq!(strict(&open, &[]).ends(0).json()["exact"], true);
+}
+
+const CILIUM: &str = r#"
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: web, namespace: shop}
+specs:
+- endpointSelector: {matchLabels: {app: web}}
+  egress:
+  - toFQDNs: [{matchPattern: "*.example.com"}]
+    toPorts: [{ports: [{port: "80"}], rules: {http: [{method: GET}]}}]
+---
+apiVersion: cilium.io/v2
+kind: CiliumClusterwideNetworkPolicy
+metadata: {name: hosts}
+spec: {nodeSelector: {}, ingress: [{}]}
+---
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: lab}
+spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [192.168.7.0/24]}]}]}
+"#;
+
+#[test]
+fn other_languages_are_wider_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let input = write(directory.path(), "in.yaml", CILIUM);
+    let refused = dsictl(&["policy", "import", &input]).ends(4);
+    shows(&refused.stderr, &["in.yaml:14: hosts cannot be imported"]);
+    let networks = "--pod-network 10.244.0.0/16,fd00::/48 --node-network 10.0.0.0/24";
+    for (options, gaps, code) in [
+        (
+            "--allow-subdomains",
+            "requests cluster-addresses cluster-addresses",
+            1,
+        ),
+        (
+            &format!("--allow-any-request {networks}"),
+            "name-pattern",
+            1,
+        ),
+        (
+            &format!("--allow-any-request --allow-subdomains {networks}"),
+            "",
+            0,
+        ),
+    ] {
+        let line = format!("--json policy import {input} --skip hosts {options}");
+        let result = dsictl(&line.split(' ').collect::<Vec<_>>()).ends(0).json();
+        let located = result["not_expressed"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["line"].is_u64());
+        let codes: Vec<_> = located.map(|it| it["code"].as_str().unwrap()).collect();
+        assert_eq!(codes.join(" "), gaps);
+        let policy = write(
+            directory.path(),
+            "out.xml",
+            result["document"].as_str().unwrap(),
+        );
+        let question = ["shop.web", "connect", "www.example.com", "--port", "80"];
+        dsictl(&[&["policy", "can", "--policy", &policy], &question[..]].concat()).ends(code);
+    }
 }
 
 #[test]

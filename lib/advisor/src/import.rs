@@ -1,24 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Translates Kubernetes NetworkPolicy into the short form (docs/integrations/network-policy.md).
+//! Translates the network policies of Kubernetes, Cilium and Calico into the short form
+//! (docs/integrations/network-policy.md).
 //!
 //! ```text
-//! files ─yaml, objects─▶ policies ─classes─▶ pods that no selector tells apart ─traffic─▶ ports for each pair
-//!       ─zones─▶ classes that behave alike ─rules, document─▶ XML
+//! files ─yaml, objects, read─▶ ordered rules (model) ─classes─▶ pods that no selector tells apart
+//!       ─traffic, outside─▶ ports for each pair ─zones─▶ classes that behave alike ─rules, document─▶ XML
 //! ```
 //!
-//! **Invariant.** The document allows nothing that a NetworkPolicy denies, unless an [option](Options) asks for it. Whatever it
-//! denies beyond the input is listed as a [`Gap`].
+//! **Invariant.** The document allows no TCP or UDP that a translated policy denies, unless a [setting](Settings) asks for
+//! it. Whatever it denies beyond the input is listed as a [`Gap`].
 
 mod classes;
 mod document;
 mod error;
 mod labels;
+mod model;
 mod networks;
 mod objects;
+mod outside;
 mod partition;
 mod ports;
+mod read;
 mod rules;
-mod spec;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -30,7 +34,7 @@ use std::fmt;
 use dsp_schema::analysis::Compiled;
 use serde::Serialize;
 
-pub use self::{error::ImportError, labels::is_namespace_name, zones::Zone};
+pub use self::{error::ImportError, labels::is_namespace_name, settings::Settings, zones::Zone};
 
 /// The maximum total size of all input files, in bytes.
 pub const MAX_INPUT: u64 = 16 << 20;
@@ -112,7 +116,7 @@ pub struct Remarks {
 /// The result of an import.
 #[derive(Debug, Serialize)]
 pub struct Imported {
-    /// The number of NetworkPolicy objects.
+    /// The number of policy objects.
     pub policies: usize,
     /// The zones of the generated policy.
     pub zones: Vec<Zone>,
@@ -138,13 +142,28 @@ impl Imported {
     }
 }
 
-/// Translates the NetworkPolicy objects of some files.
+/// Translates the policy objects of some files.
 pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError> {
+    import_with(files, &Settings::new(options.clone()))
+}
+
+/// The same, with all settings.
+pub fn import_with(files: &[File], settings: &Settings) -> Result<Imported, ImportError> {
+    let documents: Vec<_> = files.iter().map(yaml::parse).collect::<Result<_, _>>()?;
     let mut remarks = Remarks::default();
-    let budget = &mut error::Budget::default();
-    let input = objects::read(files, options, &mut remarks, budget)?;
+    let objects = objects::find(files, &documents, settings, &mut remarks)?;
+    translate(&objects.all, settings, remarks)
+}
+
+fn translate(
+    objects: &[objects::Object<'_>],
+    settings: &Settings,
+    mut remarks: Remarks,
+) -> Result<Imported, ImportError> {
+    let (options, budget) = (&settings.options, &mut error::Budget::default());
+    let input = read::all(objects, settings, &mut remarks, budget)?;
     let classes = classes::of(&input, &mut remarks, budget)?;
-    let mut traffic = traffic::Traffic::of(&input, &classes, budget)?;
+    let mut traffic = traffic::Traffic::of(&input, &classes, &mut remarks, budget)?;
     let zones = zones::of(&input, &classes, &traffic, options, budget)?;
     let rules = rules::Builder {
         input: &input,
@@ -158,7 +177,7 @@ pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError
     let note = "kube-proxy and other system pods are denied net_admin and sys_admin; before you apply the policy, \
                 uncomment the <system_permission> at its end (see docs/integrations/kubernetes.md#system-pods)";
     remarks.notes.push(note.to_owned());
-    let document = document::write(&zones, &rules, &remarks);
+    let document = document::write(&zones, &rules, &mut remarks);
     check(&document)?;
     Ok(Imported {
         policies: input.policies.len(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy import`: prints the policy that [`dsi_advisor::import`] translates from Kubernetes NetworkPolicy.
+//! `dsictl policy import`: prints the policy that [`dsi_advisor::import`] translates from a cluster's network policies.
 
 use std::{
     io::{self, Write},
@@ -8,9 +8,10 @@ use std::{
 
 use clap::Args;
 use dsi_advisor::{
-    import::{self, File, ImportError, Imported, MAX_INPUT, Options},
+    import::{self, File, ImportError, Imported, MAX_INPUT, Options, Settings},
     lockout::Warning,
 };
+use ipnet::IpNet;
 use serde::Serialize;
 
 use crate::{
@@ -23,7 +24,17 @@ use crate::{
 /// `dsictl policy import`
 #[derive(Debug, Args)]
 pub struct PolicyImport {
-    /// Files with NetworkPolicy and Namespace objects (YAML or JSON); - for standard input
+    #[command(flatten)]
+    pub source: Source,
+    /// Exit with 1 if anything cannot be expressed
+    #[arg(long)]
+    pub strict: bool,
+}
+
+/// The objects of a cluster, and how to translate them.
+#[derive(Debug, Args)]
+pub struct Source {
+    /// Files with policies and Namespace objects (YAML or JSON); - for standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Namespace of the policies that name none [default: default]
@@ -37,9 +48,37 @@ pub struct PolicyImport {
     /// those
     #[arg(long)]
     pub allow_within_zones: bool,
-    /// Exit with 1 if anything cannot be expressed
+    /// Allow the whole port where a rule allows only some HTTP, DNS or other requests
     #[arg(long)]
-    pub strict: bool,
+    pub allow_any_request: bool,
+    /// Let Cilium's *.example.com match any number of labels instead of one
+    #[arg(long)]
+    pub allow_subdomains: bool,
+    /// Networks of all pods, for rules with addresses. Default: pods may have any private address
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub pod_network: Vec<IpNet>,
+    /// Networks of all nodes, likewise
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub node_network: Vec<IpNet>,
+    /// Leave out these policies, including their denies
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_delimiter = ',')]
+    pub skip: Vec<String>,
+}
+
+impl Source {
+    pub(super) fn settings(&self) -> Settings {
+        let options = Options {
+            namespace: self.namespace.clone(),
+            allow_from_nodes: self.allow_from_nodes,
+            allow_within_zones: self.allow_within_zones,
+        };
+        Settings::new(options)
+            .allow_any_request(self.allow_any_request)
+            .allow_subdomains(self.allow_subdomains)
+            .pod_networks(&self.pod_network)
+            .node_networks(&self.node_network)
+            .skip(&self.skip)
+    }
 }
 
 fn namespace(text: &str) -> Result<String, &'static str> {
@@ -64,12 +103,8 @@ impl Report for Translation {
 
 /// `dsictl policy import`
 pub fn import(arguments: &PolicyImport, output: &Output) -> Result<Exit, Failure> {
-    let options = Options {
-        namespace: arguments.namespace.clone(),
-        allow_from_nodes: arguments.allow_from_nodes,
-        allow_within_zones: arguments.allow_within_zones,
-    };
-    let mut imported = import::import(&read(&arguments.files)?, &options)?;
+    let source = &arguments.source;
+    let mut imported = import::import_with(&read(&source.files)?, &source.settings())?;
     imported.audit_files();
     if !output.is_json() {
         print_remarks(&imported, output);

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     Gap, Remarks,
     error::{Budget, ImportError, at_most},
-    labels::{NAME_LABEL, Selector, is_namespace_name},
-    objects::Input,
+    labels::{NAME_LABEL, is_namespace_name},
+    model::{Bound, Group, Input, Pods},
     partition::{self, Cell, Predicate},
     some_of,
 };
@@ -24,10 +24,16 @@ const MAX_CELLS: usize = 4096;
 pub(super) struct Class<'a> {
     pub namespace: &'a str,
     pub cells: Vec<Cell<'a>>,
-    /// The NetworkPolicies that select the pods of this class.
-    pub policies: Vec<usize>,
-    /// The NetworkPolicy rules whose selectors name the class's pods as peers.
-    pub peer_of: Vec<usize>,
+    /// The groups to which the class's pods belong.
+    pub groups: Vec<usize>,
+}
+
+impl Class<'_> {
+    /// The policies that apply to the class's pods, perhaps repeated.
+    pub fn policies<'i>(&self, input: &'i Input) -> impl Iterator<Item = &'i String> {
+        let groups = self.groups.iter().map(|group| &input.groups[*group]);
+        (groups.filter(|it| it.is_subject)).map(|it| &input.policies[it.policy])
+    }
 }
 
 /// The classes, grouped by namespace.
@@ -37,24 +43,16 @@ pub(super) fn of<'a>(
     budget: &mut Budget,
 ) -> Result<Vec<Class<'a>>, ImportError> {
     let mut names = namespaces(input);
-    let peers = || input.rules.iter().flat_map(|rule| &rule.pods);
-    let size = peers()
-        .map(|pods| 1 + pods.labels.len() + pods.namespaces.as_ref().map_or(0, |it| it.0.len()));
-    budget.spend((names.len() + 1) * (size.sum::<usize>() + input.policies.len()) * 3)?;
+    let size =
+        alternatives(input).map(|(_, pods)| 1 + pods.labels.len() + pods.namespace_tests().len());
+    budget.spend((names.len() + 1) * size.sum::<usize>() * 3)?;
     report_unknown_labels(input, &names, remarks);
 
-    let with_policies: BTreeSet<&str> = input
-        .policies
-        .iter()
-        .map(|policy| &*policy.namespace)
-        .collect();
     names.retain(|name| {
-        let mut selectors = peers().filter_map(|pods| pods.namespaces.as_ref());
-        *name == SYSTEM
-            || with_policies.contains(name)
-            || selectors.any(|(selector, _)| {
-                selects(input, selector, name) != selects(input, selector, OTHERS)
-            })
+        let differs = |(group, pods)| {
+            selects(input, group, pods, name) != selects(input, group, pods, OTHERS)
+        };
+        *name == SYSTEM || alternatives(input).any(differs)
     });
 
     let (mut classes, mut count) = (Vec::new(), 0);
@@ -68,29 +66,26 @@ pub(super) fn of<'a>(
                 .push(cell);
         }
         at_most(count, MAX_CELLS, "combinations of a namespace and labels")?;
-        for (matched, cells) in alike {
-            let first_rule = input.policies.len();
-            let (policies, rules) =
-                matched.split_at(matched.partition_point(|id| *id < first_rule));
-            classes.push(Class {
-                namespace,
-                cells,
-                policies: policies.to_vec(),
-                peer_of: rules.iter().map(|id| id - first_rule).collect(),
-            });
-        }
+        classes.extend(alike.into_iter().map(|(groups, cells)| Class {
+            namespace,
+            cells,
+            groups,
+        }));
     }
     Ok(classes)
 }
 
+fn alternatives(input: &Input) -> impl Iterator<Item = (&Group, &Pods)> {
+    (input.groups.iter()).flat_map(|group| group.pods.iter().map(move |pods| (group, pods)))
+}
+
 /// Every namespace that the input names.
 fn namespaces(input: &Input) -> BTreeSet<&str> {
-    let peers = input.rules.iter().flat_map(|rule| &rule.pods);
-    let tests = peers.flat_map(|pods| &pods.namespaces).flat_map(|it| &it.0);
+    let tests = alternatives(input).flat_map(|(_, pods)| pods.namespace_tests());
     let selected = tests
         .filter(|test| test.key == NAME_LABEL)
         .flat_map(|test| &test.values);
-    let names = input.policies.iter().map(|policy| &policy.namespace);
+    let names = alternatives(input).flat_map(|(_, pods)| &pods.namespace);
     let names = names.chain(input.namespaces.keys()).chain(selected);
     let names = names
         .map(String::as_str)
@@ -98,38 +93,35 @@ fn namespaces(input: &Input) -> BTreeSet<&str> {
     names.chain([SYSTEM]).collect()
 }
 
-/// The predicates on a namespace's pods: one for each policy, then one for each rule.
+/// The predicates on a namespace's pods: one for each group that has any there.
 fn predicates<'a>(input: &'a Input, namespace: &str) -> Vec<Predicate<'a>> {
-    let mut predicates = Vec::new();
-    for (id, policy) in input.policies.iter().enumerate() {
-        if policy.namespace == namespace {
-            let alternatives = vec![policy.pods.iter().collect()];
-            predicates.push(Predicate { id, alternatives });
-        }
-    }
-    for (index, rule) in input.rules.iter().enumerate() {
-        let peers = rule.pods.iter().filter(|pods| match &pods.namespaces {
-            Some((selector, _)) => selects(input, selector, namespace),
-            None => input.policies[rule.policy].namespace == namespace,
-        });
-        predicates.push(Predicate {
-            id: input.policies.len() + index,
-            alternatives: peers.map(|pods| pods.labels.iter().collect()).collect(),
-        });
-    }
-    predicates
+    let predicate = |(id, group): (usize, &'a Group)| {
+        let pods = group
+            .pods
+            .iter()
+            .filter(|pods| selects(input, group, pods, namespace));
+        let alternatives: Vec<_> = pods.map(|pods| pods.labels.iter().collect()).collect();
+        (!alternatives.is_empty()).then_some(Predicate { id, alternatives })
+    };
+    input
+        .groups
+        .iter()
+        .enumerate()
+        .filter_map(predicate)
+        .collect()
 }
 
-/// Whether a selector certainly matches a namespace. A rule's peers only ever allow more traffic, so an uncertain match
-/// counts as none.
-fn selects(input: &Input, selector: &Selector, namespace: &str) -> bool {
-    evaluate(input, selector, namespace) == Some(true)
+fn selects(input: &Input, group: &Group, pods: &Pods, namespace: &str) -> bool {
+    evaluate(input, pods, namespace).unwrap_or(group.bound == Bound::Wide)
 }
 
-/// Whether a selector matches a namespace; `None` if that depends on labels that the input lacks.
-fn evaluate(input: &Input, selector: &Selector, namespace: &str) -> Option<bool> {
+/// Whether some pods are in a namespace; `None` if that depends on labels that the input lacks.
+fn evaluate(input: &Input, pods: &Pods, namespace: &str) -> Option<bool> {
+    if pods.namespace.as_ref().is_some_and(|own| own != namespace) {
+        return Some(false);
+    }
     let mut answer = Some(true);
-    for test in selector {
+    for test in pods.namespace_tests() {
         let value = match input.namespaces.get(namespace) {
             _ if test.key == NAME_LABEL => Some(namespace),
             Some(labels) => labels.get(&test.key).map(String::as_str),
@@ -148,30 +140,34 @@ fn evaluate(input: &Input, selector: &Selector, namespace: &str) -> Option<bool>
 fn report_unknown_labels(input: &Input, names: &BTreeSet<&str>, remarks: &mut Remarks) {
     // Nobody writes a manifest for `kube-system`, so an input that has one is an export of all namespaces.
     let is_complete = input.namespaces.contains_key(SYSTEM);
-    let mut uses_labels = false;
-    for rule in &input.rules {
-        for (selector, location) in rule.pods.iter().flat_map(|pods| &pods.namespaces) {
-            uses_labels |= selector.iter().any(|test| test.key != NAME_LABEL);
-            let is_unknown = |name: &&str| evaluate(input, selector, name).is_none();
-            let others =
-                (!is_complete && is_unknown(&OTHERS)).then_some("any that the input does not name");
-            let unknown = some_of(names.iter().copied().filter(is_unknown).chain(others));
-            if !unknown.is_empty() {
-                remarks.not_expressed.push(Gap {
-                    code: "namespace-labels",
-                    location: Some(location.clone()),
-                    message: format!(
-                        "{}: the namespaceSelector does not match namespaces whose labels are unknown: {unknown}",
-                        input.policies[rule.policy].name
-                    ),
-                    help: "add the output of `kubectl get namespace -o yaml` to the input",
-                });
-            }
+    let (mut uses_labels, mut reported) = (false, BTreeSet::new());
+    for (group, pods) in alternatives(input) {
+        let Some((selector, location)) = &pods.namespaces else {
+            continue;
+        };
+        uses_labels |= selector.iter().any(|test| test.key != NAME_LABEL);
+        let is_unknown = |name: &&str| evaluate(input, pods, name).is_none();
+        let others =
+            (!is_complete && is_unknown(&OTHERS)).then_some("any that the input does not name");
+        let unknown = some_of(names.iter().copied().filter(is_unknown).chain(others));
+        if unknown.is_empty() || !reported.insert((group.policy, location.line, unknown.clone())) {
+            continue;
         }
+        let effect = match group.bound {
+            Bound::Narrow => "the namespaceSelector does not match",
+            Bound::Wide => "the denies that depend on the selector, but not the allows, apply to",
+        };
+        let policy = &input.policies[group.policy];
+        remarks.not_expressed.push(Gap {
+            code: "namespace-labels",
+            location: Some(location.clone()),
+            message: format!("{policy}: {effect} namespaces whose labels are unknown: {unknown}"),
+            help: "add the output of `kubectl get namespace -o yaml` to the input",
+        });
     }
     if uses_labels && is_complete {
         let note = "namespaces are selected by the labels that they have in the input; import again when those change, \
-                    or when a namespace is added";
+                    or when a namespace is added; until then, no allow for labels applies to it, and every such deny does";
         remarks.notes.push(note.to_owned());
     }
 }

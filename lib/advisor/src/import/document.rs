@@ -9,8 +9,8 @@ use dsp_schema::NAMESPACE;
 use super::{
     Remarks, Zone,
     classes::SYSTEM,
-    ports::Ports,
-    rules::{Peer, Rules},
+    ports::{PING, Ports},
+    rules::{Access, Peer, Rules},
     some_of,
 };
 use crate::text::xml_comment;
@@ -23,11 +23,20 @@ const NODES: &str = r#"  <!-- NetworkPolicy does not restrict the nodes' own pro
   <allow from="outside" to="default"/>
 "#;
 
-pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &Remarks) -> String {
+/// Adds the notes that depend on the rules, too.
+pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> String {
+    let mut resolvers = String::new();
+    if rules.allows.iter().any(|it| !it.names.is_empty()) {
+        let dns = zone_of_system_pod(zones, "kube-dns");
+        resolvers = format!(" resolvers=\"{dns} default\"");
+        remarks.notes.push(format!(
+            "host names open only public addresses, from the answers of {dns} and the nodes; add any other DNS server to `resolvers`"
+        ));
+    }
     let mut xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
          <!-- Translated from Kubernetes NetworkPolicy by `dsictl policy import`. Review it before you apply it. -->\n\
-         <DSP xmlns=\"{NAMESPACE}\" mode=\"enforcing\" default=\"deny\">\n"
+         <DSP xmlns=\"{NAMESPACE}\" mode=\"enforcing\"{resolvers} default=\"deny\">\n"
     );
     for gap in &remarks.not_expressed {
         xml += &xml_comment(&format!("Not expressed ({}): {gap}", gap.code));
@@ -47,14 +56,8 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &Remarks) -> String 
         uses_group: false,
     };
     let mut body = String::from("\n");
-    for allow in &rules.allows {
-        let (from, to) = (lists.text(&allow.from), lists.text(&allow.to));
-        let (ports, comment) = (ports(&allow.ports), comment(&allow.policies));
-        let _ = writeln!(
-            body,
-            "  <allow from=\"{from}\" to=\"{to}\"{ports}{comment}/>"
-        );
-    }
+    body.extend(rules.allows.iter().map(|it| lists.rule("allow", it)));
+    body.extend(rules.denies.iter().map(|it| lists.rule("deny", it)));
     if !rules.from_nodes.is_empty() {
         let to = lists.text(&rules.from_nodes);
         let _ = writeln!(
@@ -84,16 +87,17 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &Remarks) -> String 
     body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
     body += &xml_comment(&format!(
         "<rules><system_permission><source_ScID>{}</source_ScID><grant>net_admin sys_admin</grant></system_permission></rules>",
-        zone_of_kube_proxy(zones).unwrap_or_default()
+        zone_of_system_pod(zones, "kube-proxy")
     ));
     xml + &body + "</DSP>\n"
 }
 
-fn zone_of_kube_proxy(zones: &[Zone]) -> Option<&str> {
-    let proxy = Container {
+/// The zone of the pods in `kube-system` that have this label `k8s-app`.
+fn zone_of_system_pod<'a>(zones: &'a [Zone], app: &str) -> &'a str {
+    let pod = Container {
         pod: Some(Pod {
             namespace: SYSTEM,
-            labels: &[("k8s-app", "kube-proxy")],
+            labels: &[("k8s-app", app)],
         }),
         ..Container::default()
     };
@@ -104,10 +108,10 @@ fn zone_of_kube_proxy(zones: &[Zone]) -> Option<&str> {
                 labels,
                 ..Selector::default()
             };
-            (selector.matches(&proxy)).then(|| (selector.rank(), &*zone.name))
+            (selector.matches(&pod)).then(|| (selector.rank(), &*zone.name))
         })
     });
-    Some(ranks.max()?.1)
+    ranks.max().map_or("", |(_, name)| name)
 }
 
 fn zone(zone: &Zone) -> String {
@@ -151,6 +155,9 @@ fn ports(ports: &Ports) -> String {
             let _ = write!(xml, " {protocol}=\"{list}\"");
         }
     }
+    if !ports.0[PING].is_empty() {
+        xml += " icmp=\"echo\"";
+    }
     xml
 }
 
@@ -161,6 +168,16 @@ struct Lists<'a> {
 }
 
 impl Lists<'_> {
+    fn rule(&mut self, element: &str, rule: &Access) -> String {
+        let (from, to) = (self.text(&rule.from), self.text(&rule.to));
+        let (ports, comment) = (ports(&rule.ports), comment(&rule.policies));
+        let names = match rule.names.is_empty() {
+            true => String::new(),
+            false => format!(" names=\"{}\"", rule.names.join(" ")),
+        };
+        format!("  <{element} from=\"{from}\" to=\"{to}\"{names}{ports}{comment}/>\n")
+    }
+
     fn text(&mut self, mut peers: &[Peer]) -> String {
         let mut items = Vec::new();
         // The list of peers is sorted with the zones first, so one position shows whether it has all zones.

@@ -15,7 +15,12 @@ pub(super) const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// A Kubernetes label selector: requirements on labels that must all be met.
 pub(super) type Selector = Vec<Requirement>;
 
-#[derive(Debug)]
+pub(super) type Labels = BTreeMap<String, String>;
+
+/// Checks the key of a label, and returns it as the model spells it.
+type ReadKey = fn(Field<'_>, &str) -> Result<String, ImportError>;
+
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Requirement {
     pub key: String,
     /// The label must have one of these values. If there are none, the label only has to exist.
@@ -32,21 +37,32 @@ impl Requirement {
 }
 
 pub(super) fn selector(field: Field<'_>) -> Result<Selector, ImportError> {
+    selector_with(field, key)
+}
+
+/// A selector that matches everything if it is absent.
+pub(super) fn optional(field: Option<Field<'_>>) -> Result<Selector, ImportError> {
+    field.map_or(Ok(Vec::new()), selector)
+}
+
+pub(super) fn selector_with(field: Field<'_>, key: ReadKey) -> Result<Selector, ImportError> {
     field.only(&["matchLabels", "matchExpressions"])?;
-    let equal = |(key, value)| Requirement {
-        key,
-        values: BTreeSet::from([value]),
-        negated: false,
-    };
-    let labels = labels(field.get("matchLabels"))?;
-    let mut selector: Selector = labels.into_iter().map(equal).collect();
+    let mut selector = Vec::new();
+    let labels = field.get("matchLabels").map(Field::entries).transpose()?;
+    for entry in labels.into_iter().flatten() {
+        selector.push(Requirement {
+            key: key(entry, entry.name)?,
+            values: BTreeSet::from([value(entry)?]),
+            negated: false,
+        });
+    }
     for item in field.list("matchExpressions")? {
-        selector.push(expression(item)?);
+        selector.push(expression(item, key)?);
     }
     Ok(selector)
 }
 
-fn expression(field: Field<'_>) -> Result<Requirement, ImportError> {
+fn expression(field: Field<'_>, key: ReadKey) -> Result<Requirement, ImportError> {
     field.only(&["key", "operator", "values"])?;
     let (name, operator) = (field.require("key")?, field.require("operator")?);
     let (negated, needs_values) = match operator.text()? {
@@ -73,19 +89,26 @@ fn expression(field: Field<'_>) -> Result<Requirement, ImportError> {
     })
 }
 
-pub(super) fn labels(field: Option<Field<'_>>) -> Result<BTreeMap<String, String>, ImportError> {
+pub(super) fn labels(field: Option<Field<'_>>) -> Result<Labels, ImportError> {
     let entries = field.map(Field::entries).transpose()?.into_iter().flatten();
     entries
         .map(|entry| Ok((key(entry, entry.name)?, value(entry)?)))
         .collect()
 }
 
-fn key(field: Field<'_>, key: &str) -> Result<String, ImportError> {
-    let is_valid = match key.split_once('/') {
+pub(super) fn is_key(text: &str) -> bool {
+    match text.split_once('/') {
         Some((prefix, name)) => is_domain(prefix) && is_word(name),
-        None => is_word(key),
-    };
-    match is_valid {
+        None => is_word(text),
+    }
+}
+
+pub(super) fn is_value(text: &str) -> bool {
+    text.is_empty() || is_word(text)
+}
+
+pub(super) fn key(field: Field<'_>, key: &str) -> Result<String, ImportError> {
+    match is_key(key) {
         true => Ok(key.to_owned()),
         false => Err(field.error(format!(
             "{} is not a label key: expected an optional domain and `/`, then {WORD}",
@@ -96,7 +119,7 @@ fn key(field: Field<'_>, key: &str) -> Result<String, ImportError> {
 
 fn value(field: Field<'_>) -> Result<String, ImportError> {
     match field.text()? {
-        text if text.is_empty() || is_word(text) => Ok(text.to_owned()),
+        text if is_value(text) => Ok(text.to_owned()),
         text => Err(field.error(format!(
             "{} is not a label value: expected {WORD}",
             quoted(text)

@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Finds the NetworkPolicy and Namespace objects among the documents of the input.
+//! Finds the objects that matter among the documents of the input, and checks their metadata.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{
-    File, Gap, Options, Remarks,
-    error::{Budget, ImportError},
+    File, Gap, ImportError, Remarks, Settings,
     labels::{self, is_namespace_name},
     some_of,
-    spec::{self, Policy, Rule},
-    yaml::{self, Field, quoted},
+    yaml::{Field, Node, quoted},
 };
 
 const METADATA: [&str; 16] = [
@@ -31,65 +29,153 @@ const METADATA: [&str; 16] = [
     "uid",
 ];
 
-#[derive(Debug, Default)]
-pub(super) struct Input {
-    pub policies: Vec<Policy>,
-    pub rules: Vec<Rule>,
-    /// The labels of each Namespace object.
-    pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
+/// The fields of a NetworkPolicy's `spec`.
+pub(super) const SPEC: [&str; 4] = ["podSelector", "policyTypes", "ingress", "egress"];
+
+/// The API version under which Calico stores its objects, without filling in defaults.
+pub(super) const CALICO_STORED: &str = "crd.projectcalico.org/v1";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Namespace,
+    NetworkPolicy,
+    AdminPolicy,
+    BaselinePolicy,
+    ClusterPolicy,
+    CiliumPolicy,
+    CidrGroup,
+    CalicoPolicy,
+    Tier,
+    NetworkSet,
+    HostEndpoint,
 }
 
-pub(super) fn read(
-    files: &[File],
-    options: &Options,
+impl Kind {
+    /// The kind of an object, and whether it is in a namespace.
+    fn of(version: &str, kind: &str) -> Option<(Self, bool)> {
+        let version = match version {
+            "extensions/v1beta1" => "networking.k8s.io/v1",
+            CALICO_STORED => "projectcalico.org/v3",
+            other => other,
+        };
+        Some(match (version, kind) {
+            ("v1", "Namespace") => (Self::Namespace, false),
+            ("networking.k8s.io/v1", "NetworkPolicy") => (Self::NetworkPolicy, true),
+            ("policy.networking.k8s.io/v1alpha1", "AdminNetworkPolicy") => {
+                (Self::AdminPolicy, false)
+            }
+            ("policy.networking.k8s.io/v1alpha1", "BaselineAdminNetworkPolicy") => {
+                (Self::BaselinePolicy, false)
+            }
+            ("policy.networking.k8s.io/v1alpha2", "ClusterNetworkPolicy") => {
+                (Self::ClusterPolicy, false)
+            }
+            ("cilium.io/v2", "CiliumNetworkPolicy") => (Self::CiliumPolicy, true),
+            ("cilium.io/v2", "CiliumClusterwideNetworkPolicy") => (Self::CiliumPolicy, false),
+            ("cilium.io/v2" | "cilium.io/v2alpha1", "CiliumCIDRGroup") => (Self::CidrGroup, false),
+            ("projectcalico.org/v3", "NetworkPolicy") => (Self::CalicoPolicy, true),
+            ("projectcalico.org/v3", "GlobalNetworkPolicy") => (Self::CalicoPolicy, false),
+            ("projectcalico.org/v3", "Tier") => (Self::Tier, false),
+            ("projectcalico.org/v3", "NetworkSet") => (Self::NetworkSet, true),
+            ("projectcalico.org/v3", "GlobalNetworkSet") => (Self::NetworkSet, false),
+            ("projectcalico.org/v3", "HostEndpoint") => (Self::HostEndpoint, false),
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Object<'a> {
+    pub kind: Kind,
+    pub version: &'a str,
+    /// `None` for a kind that has no namespace.
+    pub namespace: Option<&'a str>,
+    pub name: &'a str,
+    pub field: Field<'a>,
+}
+
+impl<'a> Object<'a> {
+    /// The name in messages and comments.
+    pub fn full_name(&self) -> String {
+        match self.namespace {
+            Some(namespace) => format!("{namespace}/{}", self.name),
+            None => self.name.to_owned(),
+        }
+    }
+
+    pub fn labels(&self) -> Option<Field<'a>> {
+        self.field.get("metadata")?.get("labels")
+    }
+
+    /// The parts that affect the import.
+    fn content(&self) -> [Option<&'a Node>; 2] {
+        let parts = match self.kind {
+            Kind::Namespace => [self.labels(), None],
+            Kind::NetworkSet | Kind::CidrGroup => [self.labels(), self.field.get("spec")],
+            _ => [self.field.get("spec"), self.field.get("specs")],
+        };
+        parts.map(|part| part.map(|it| it.node))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Objects<'a> {
+    pub all: Vec<Object<'a>>,
+    /// The Pod objects, which do not affect the policy.
+    pub pods: Vec<Field<'a>>,
+}
+
+pub(super) fn find<'a>(
+    files: &'a [File],
+    documents: &'a [Vec<Node>],
+    settings: &'a Settings,
     remarks: &mut Remarks,
-    budget: &mut Budget,
-) -> Result<Input, ImportError> {
-    let documents: Vec<_> = files.iter().map(yaml::parse).collect::<Result<_, _>>()?;
-    let mut reader = Reader {
-        input: Input::default(),
-        namespace: options.namespace.as_deref().unwrap_or("default"),
+) -> Result<Objects<'a>, ImportError> {
+    let namespace = settings.options.namespace.as_deref();
+    let mut finder = Finder {
+        found: Objects::default(),
+        namespace: namespace.unwrap_or("default"),
+        left_out: &settings.skipped,
         seen: HashMap::new(),
         skipped: BTreeMap::new(),
         without_namespace: BTreeSet::new(),
         remarks,
-        budget,
     };
-    for (file, nodes) in files.iter().zip(&documents) {
-        for node in nodes {
-            reader.object(Field::document(file, node), None)?;
+    for (file, nodes) in files.iter().zip(documents) {
+        for document in nodes.iter().map(|node| Field::document(file, node)) {
+            // calicoctl also reads a plain list of objects.
+            for object in document.items().unwrap_or_else(|_| vec![document]) {
+                finder.object(object, None)?;
+            }
         }
     }
-    if reader.input.policies.is_empty() {
-        return Err(ImportError::NoPolicy);
-    }
-    if !reader.skipped.is_empty() {
-        let kinds = reader.skipped.iter();
+    if !finder.skipped.is_empty() {
+        let kinds = finder.skipped.iter();
         let kinds = some_of(kinds.map(|(kind, count)| format!("{count} {}", quoted(kind))));
         let note = format!("skipped objects of other kinds: {kinds}");
-        reader.remarks.notes.push(note);
+        finder.remarks.notes.push(note);
     }
-    if options.namespace.is_none() && !reader.without_namespace.is_empty() {
-        reader.remarks.notes.push(format!(
+    if namespace.is_none() && !finder.without_namespace.is_empty() {
+        finder.remarks.notes.push(format!(
             "assumed the namespace `default` for {}; --namespace sets another",
-            some_of(&reader.without_namespace)
+            some_of(&finder.without_namespace)
         ));
     }
-    Ok(reader.input)
+    Ok(finder.found)
 }
 
-struct Reader<'a> {
-    input: Input,
+struct Finder<'a, 'r> {
+    found: Objects<'a>,
     namespace: &'a str,
-    /// The objects read so far, by kind and name, each with the part that affects the import.
-    seen: HashMap<String, (Field<'a>, Option<Field<'a>>)>,
+    left_out: &'a BTreeSet<String>,
+    /// The objects found so far, by kind and name.
+    seen: HashMap<String, Object<'a>>,
     skipped: BTreeMap<&'a str, usize>,
     without_namespace: BTreeSet<&'a str>,
-    remarks: &'a mut Remarks,
-    budget: &'a mut Budget,
+    remarks: &'r mut Remarks,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Finder<'a, '_> {
     /// `implied` is the API version and kind of the items of a typed list, which the API server omits.
     fn object(
         &mut self,
@@ -110,116 +196,120 @@ impl<'a> Reader<'a> {
             let mut items = object.list("items")?.into_iter();
             return items.try_for_each(|item| self.object(item, implied));
         }
+        match Kind::of(version, kind) {
+            Some((known, has_namespace)) => {
+                let object = self.checked(object, known, version, has_namespace)?;
+                self.add(object, kind)
+            }
+            None => self.other(object, version, kind),
+        }
+    }
+
+    fn other(
+        &mut self,
+        object: Field<'a>,
+        version: &str,
+        kind: &'a str,
+    ) -> Result<(), ImportError> {
         let group = version.split('/').next().unwrap_or_default();
         let has = |name| (object.get("spec")).is_some_and(|spec| spec.get(name).is_some());
         // Other API groups also have a kind `NetworkPolicy`, but only Kubernetes' own has `podSelector`.
         let is_misspelt = kind == "NetworkPolicy" && has("podSelector");
         let is_builtin = group == "networking.k8s.io" || !group.contains('.') || is_misspelt;
-        let is_policy = kind.to_ascii_lowercase().contains("networkpolic")
-            || is_builtin && spec::FIELDS.into_iter().any(has);
-        match (version, kind) {
-            ("networking.k8s.io/v1" | "extensions/v1beta1", "NetworkPolicy") => {
-                self.policy(object)?
-            }
-            ("v1", "Namespace") => self.namespace(object)?,
-            _ if is_policy && is_builtin => {
-                return Err(object.error(format!(
-                    "unknown kind {} of {}; expected `NetworkPolicy` of `networking.k8s.io/v1`",
-                    quoted(kind),
-                    quoted(version)
-                )));
-            }
-            _ if is_policy => self.remarks.not_expressed.push(Gap {
+        // Calico does not enforce a staged policy.
+        let is_staged = group.ends_with("projectcalico.org") && kind.starts_with("Staged");
+        let is_policy = kind.to_ascii_lowercase().contains("networkpolic") && !is_staged
+            || is_builtin && SPEC.into_iter().any(has);
+        let (kind_text, version_text) = (quoted(kind), quoted(version));
+        if is_policy && is_builtin {
+            return Err(object.error(format!(
+                "unknown kind {kind_text} of {version_text}; expected `NetworkPolicy` of `networking.k8s.io/v1`"
+            )));
+        } else if is_policy {
+            self.remarks.not_expressed.push(Gap {
                 code: "other-policy",
                 location: Some(object.location()),
                 message: format!(
-                    "{} of {} is not translated, so what it allows or denies is missing",
-                    quoted(kind),
-                    quoted(version)
+                    "{kind_text} of {version_text} is not translated, so what it allows or denies is missing"
                 ),
                 help: "write its rules as <allow> and <deny>",
-            }),
-            _ => *self.skipped.entry(kind).or_default() += 1,
+            });
+        } else {
+            *self.skipped.entry(kind).or_default() += 1;
+            let is_pod = (version, kind) == ("v1", "Pod");
+            self.found.pods.extend(is_pod.then_some(object));
         }
         Ok(())
     }
 
-    fn policy(&mut self, object: Field<'a>) -> Result<(), ImportError> {
-        let metadata = metadata(object)?;
-        let field = metadata.require("name")?;
-        let name = field.text()?;
+    fn checked(
+        &mut self,
+        field: Field<'a>,
+        kind: Kind,
+        version: &'a str,
+        has_namespace: bool,
+    ) -> Result<Object<'a>, ImportError> {
+        let fields = ["apiVersion", "kind", "metadata", "spec", "status", "specs"];
+        field.only(&fields[..5 + usize::from(kind == Kind::CiliumPolicy)])?;
+        let metadata = field.require("metadata")?.only(&METADATA)?;
+        let given = metadata.require("name")?;
+        let name = match kind {
+            Kind::Namespace => namespace_name(given)?,
+            _ => given.text()?,
+        };
         if !labels::is_domain(name) {
-            return Err(field.error(format!(
+            return Err(given.error(format!(
                 "{} is not a name: expected up to 253 lower-case letters, digits, `-` and `.`",
                 quoted(name)
             )));
         }
         let namespace = match metadata.get("namespace") {
-            Some(field) if !field.text()?.is_empty() => namespace_name(field)?,
+            _ if !has_namespace => None,
+            Some(field) if !field.text()?.is_empty() => Some(namespace_name(field)?),
             _ => {
                 self.without_namespace.insert(name);
-                self.namespace
+                Some(self.namespace)
             }
         };
-        let mut policy = Policy {
-            name: format!("{namespace}/{name}"),
-            namespace: namespace.to_owned(),
-            pods: Vec::new(),
-            isolates: [true, false],
-        };
-        let spec = object.get("spec");
-        if self.is_repeated(format!("NetworkPolicy {}", policy.name), object, spec)? {
+        Ok(Object {
+            kind,
+            version,
+            namespace,
+            name,
+            field,
+        })
+    }
+
+    /// Kubernetes keeps only one object of a kind and name, so importing two would allow more than either.
+    fn add(&mut self, object: Object<'a>, kind: &str) -> Result<(), ImportError> {
+        let name = object.full_name();
+        let is_data = matches!(
+            object.kind,
+            Kind::Namespace | Kind::CidrGroup | Kind::Tier | Kind::NetworkSet
+        );
+        if !is_data && self.left_out.contains(&name) {
+            let at = object.field.location();
+            let widened = format!("{at}: {kind} {name} is left out, including its denies");
+            self.remarks.widened.push(widened);
             return Ok(());
         }
-        if let Some(spec) = spec {
-            let reader = spec::Reader {
-                policy: &mut policy,
-                index: self.input.policies.len(),
-                remarks: self.remarks,
-                budget: self.budget,
-            };
-            self.input.rules.extend(reader.read(spec)?);
-        }
-        self.input.policies.push(policy);
-        Ok(())
-    }
-
-    fn namespace(&mut self, object: Field<'a>) -> Result<(), ImportError> {
-        let metadata = metadata(object)?;
-        let (name, labels) = (
-            namespace_name(metadata.require("name")?)?,
-            metadata.get("labels"),
-        );
-        if !self.is_repeated(format!("Namespace {name}"), object, labels)? {
-            let labels = labels::labels(labels)?;
-            self.input.namespaces.insert(name.to_owned(), labels);
+        // Calico's two API groups show one policy with different defaults.
+        let key = match object.kind {
+            Kind::CalicoPolicy => format!("{kind} {name} of {}", object.version),
+            _ => format!("{kind} {name}"),
+        };
+        match self.seen.insert(key.clone(), object) {
+            None => self.found.all.push(object),
+            Some(earlier) if earlier.content() == object.content() => {}
+            Some(earlier) => {
+                return Err(object.field.error(format!(
+                    "{key} is defined differently at {}; remove or rename one of them",
+                    earlier.field.location()
+                )));
+            }
         }
         Ok(())
     }
-
-    /// Whether an object of this kind and name was already read. Kubernetes keeps only one of them, so importing both
-    /// would allow more than either.
-    fn is_repeated(
-        &mut self,
-        name: String,
-        object: Field<'a>,
-        content: Option<Field<'a>>,
-    ) -> Result<bool, ImportError> {
-        let node = |field: Option<Field<'a>>| field.map(|field| field.node);
-        match self.seen.insert(name.clone(), (object, content)) {
-            None => Ok(false),
-            Some((_, earlier)) if node(earlier) == node(content) => Ok(true),
-            Some((earlier, _)) => Err(object.error(format!(
-                "{name} is defined differently at {}; remove or rename one of them",
-                earlier.location()
-            ))),
-        }
-    }
-}
-
-fn metadata(object: Field<'_>) -> Result<Field<'_>, ImportError> {
-    object.only(&["apiVersion", "kind", "metadata", "spec", "status"])?;
-    object.require("metadata")?.only(&METADATA)
 }
 
 fn namespace_name(field: Field<'_>) -> Result<&str, ImportError> {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Sets of TCP and UDP ports, and a table that numbers them.
+//! Sets of TCP and UDP ports, with or without ping, and a table that numbers them.
 
 use std::collections::HashMap;
 
@@ -10,16 +10,26 @@ pub(super) type Range = (u16, u16);
 
 pub(super) const EVERY_PORT: Range = (1, u16::MAX);
 
-/// A set of ports: sorted ranges that neither overlap nor touch, first for TCP and then for UDP.
+/// The indexes of the protocols in [`Ports`]. Ping has either every port or none.
+pub(super) const TCP: usize = 0;
+pub(super) const UDP: usize = 1;
+pub(super) const PING: usize = 2;
+
+/// A set of ports: for each protocol, sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Ports(pub [Vec<Range>; 2]);
+pub(super) struct Ports(pub [Vec<Range>; 3]);
 
 impl Ports {
     pub fn all() -> Self {
-        Self([vec![EVERY_PORT], vec![EVERY_PORT]])
+        Self::default().complement()
     }
 
-    pub fn new(ranges: [Vec<Range>; 2]) -> Self {
+    /// Everything but ping.
+    pub fn transport() -> Self {
+        Self([vec![EVERY_PORT], vec![EVERY_PORT], Vec::new()])
+    }
+
+    pub fn new(ranges: [Vec<Range>; 3]) -> Self {
         Self(ranges.map(|mut ranges| {
             ranges.sort_unstable();
             ranges.dedup_by(|next, kept| {
@@ -54,15 +64,21 @@ impl Ports {
     }
 
     fn union(&self, other: &Self) -> Self {
-        Self::new([0, 1].map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()))
+        Self::new(
+            [TCP, UDP, PING].map(|protocol| [&self.0[protocol][..], &other.0[protocol]].concat()),
+        )
+    }
+
+    pub fn without(&self, other: &Self) -> Self {
+        self.complement().union(other).complement()
     }
 
     /// The set of ports cut down to its first `most` ranges.
     pub fn truncated(&self, most: usize) -> Self {
-        let [mut tcp, mut udp] = self.0.clone();
+        let [mut tcp, mut udp, _] = self.0.clone();
         tcp.truncate(most);
         udp.truncate(most - tcp.len());
-        Self([tcp, udp])
+        Self([tcp, udp, Vec::new()])
     }
 }
 
@@ -80,6 +96,8 @@ pub(super) struct Table {
     sets: Vec<Ports>,
     ids: HashMap<Ports, PortsId>,
     unions: HashMap<(PortsId, PortsId), PortsId>,
+    /// The results of [`Self::ignoring_ping`], by set.
+    ignoring_ping: Vec<Option<PortsId>>,
 }
 
 impl Table {
@@ -88,6 +106,7 @@ impl Table {
             sets: Vec::new(),
             ids: HashMap::new(),
             unions: HashMap::new(),
+            ignoring_ping: Vec::new(),
         };
         table.add(Ports::default());
         table
@@ -107,12 +126,37 @@ impl Table {
         for (id, set) in ids.into_iter().zip([ports, complement]) {
             self.ids.insert(set.clone(), id);
             self.sets.push(set);
+            self.ignoring_ping.push(None);
         }
         ids[0]
     }
 
     pub fn complement(id: PortsId) -> PortsId {
         PortsId(id.0 ^ 1)
+    }
+
+    /// The set for peers with which no rule affects ping. It has ping only along with all ports, so that sets which
+    /// mean the same are equal.
+    pub fn ignoring_ping(&mut self, id: PortsId) -> PortsId {
+        if let Some(known) = self.ignoring_ping[id.0 as usize] {
+            return known;
+        }
+        let mut ports = self.get(id).clone();
+        ports.0[PING].clear();
+        let result = match ports == Ports::transport() {
+            true => PortsId::ALL,
+            false => self.add(ports),
+        };
+        *self.ignoring_ping[id.0 as usize].insert(result)
+    }
+
+    pub fn difference(
+        &mut self,
+        a: PortsId,
+        b: PortsId,
+        budget: &mut Budget,
+    ) -> Result<PortsId, ImportError> {
+        self.intersection(a, Self::complement(b), budget)
     }
 
     pub fn union(

@@ -9,10 +9,10 @@ use super::{
     Gap, Options, Remarks, Zone,
     classes::Class,
     error::{Budget, ImportError, at_most},
-    objects::Input,
-    ports::{EVERY_PORT, Ports, PortsId, Table},
+    model::{Action, EGRESS, INGRESS, Input},
+    networks,
+    ports::{EVERY_PORT, Ports, PortsId, TCP, Table},
     some_of,
-    spec::{EGRESS, INGRESS},
     traffic::Traffic,
 };
 
@@ -34,24 +34,31 @@ pub(super) enum Peer {
     Network(IpNet),
 }
 
+/// An `<allow>` or a `<deny>`.
 #[derive(Debug)]
-pub(super) struct Allow {
+pub(super) struct Access {
     /// The rule's clients, sorted in the same order as its servers in `to`.
     pub from: Vec<Peer>,
     pub to: Vec<Peer>,
     pub ports: Ports,
-    /// The NetworkPolicies that the rule comes from.
+    pub names: Vec<String>,
+    /// The policies that the rule comes from.
     pub policies: String,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    pub allows: Vec<Allow>,
+    pub allows: Vec<Access>,
+    /// The exceptions from the allows for machines outside.
+    pub denies: Vec<Access>,
     /// The zones that `default` may reach only because of the option `allow_from_nodes`.
     pub from_nodes: Vec<Peer>,
     /// The ports to deny within each zone.
     pub within: Vec<(usize, Ports)>,
 }
+
+/// The clients of each server, set of ports and list of host names.
+type Clients = BTreeMap<(Peer, PortsId, Vec<String>), Vec<Peer>>;
 
 pub(super) struct Builder<'a> {
     pub input: &'a Input,
@@ -68,7 +75,7 @@ impl Builder<'_> {
             from_nodes: self.nodes(options),
             ..Rules::default()
         };
-        let mut clients = BTreeMap::<_, Vec<Peer>>::new();
+        let (mut clients, mut denied) = (Clients::new(), Clients::new());
         let (mut entries, mut cut, mut closed) = (0, BTreeSet::new(), Vec::new());
         for (index, zone) in self.zones.iter().enumerate() {
             for (from, to, mut ports) in self.pairs(index) {
@@ -89,8 +96,8 @@ impl Builder<'_> {
                     cut.insert(&zone.name);
                 }
                 if from == to && ports != PortsId::ALL {
-                    let denied = table.get(Table::complement(ports));
-                    rules.within.push((index, denied.clone()));
+                    let others = table.ignoring_ping(Table::complement(ports));
+                    rules.within.push((index, table.get(others).clone()));
                 }
                 let is_covered =
                     from == Peer::Default && rules.from_nodes.binary_search(&to).is_ok();
@@ -100,14 +107,15 @@ impl Builder<'_> {
                     } else {
                         table.get(ports).ranges()
                     };
-                    at_most(
-                        entries,
-                        MAX_ENTRIES,
-                        "combinations of a client, a server and a range of ports",
-                    )?;
-                    clients.entry((to, ports)).or_default().push(from);
+                    clients
+                        .entry((to, ports, Vec::new()))
+                        .or_default()
+                        .push(from);
                 }
             }
+            entries += self.exceptions(index, &mut clients, &mut denied);
+            let what = "combinations of a client, a server and a range of ports";
+            at_most(entries, MAX_ENTRIES, what)?;
         }
         self.report_within(&closed, options);
         if !cut.is_empty() {
@@ -120,27 +128,68 @@ impl Builder<'_> {
                 "join ports into ranges with `endPort`",
             );
         }
-        let mut servers = BTreeMap::<_, Vec<Peer>>::new();
-        for ((to, ports), mut from) in clients {
-            from.sort_unstable();
-            servers.entry((from, ports)).or_default().push(to);
+        rules.allows = self.join(clients, Action::Allow)?;
+        rules.denies = self.join(denied, Action::Deny)?;
+        Ok(rules)
+    }
+
+    /// Adds a zone's host names, and the networks that it is denied. Returns the number of their entries.
+    fn exceptions(&mut self, zone: usize, allowed: &mut Clients, denied: &mut Clients) -> usize {
+        let (own, table, mut entries) = (Peer::Zone(zone), &mut self.traffic.table, 0);
+        let external = &self.traffic.external[self.zones[zone].classes[0]];
+        let mut names = BTreeMap::<_, Vec<String>>::new();
+        for (name, ports) in &external[EGRESS].outside.names {
+            entries += table.get(*ports).ranges();
+            names.entry(*ports).or_default().push(name.clone());
         }
-        for ((from, ports), to) in servers {
-            rules.allows.push(Allow {
-                policies: self.policies(&from, &to, ports)?,
-                ports: self.traffic.table.get(ports).clone(),
+        for (ports, names) in names {
+            allowed
+                .entry((Peer::Outside, ports, names))
+                .or_default()
+                .push(own);
+        }
+        for (direction, external) in external.iter().enumerate() {
+            for (network, ports) in &external.outside.denied {
+                let (from, to, ports) =
+                    oriented(table, direction, own, Peer::Network(*network), *ports);
+                entries += table.get(ports).ranges();
+                denied
+                    .entry((to, ports, Vec::new()))
+                    .or_default()
+                    .push(from);
+            }
+        }
+        entries
+    }
+
+    /// Makes one rule for all servers that have the same clients, ports and names.
+    fn join(&mut self, clients: Clients, action: Action) -> Result<Vec<Access>, ImportError> {
+        let mut servers = BTreeMap::<_, Vec<Peer>>::new();
+        for ((to, ports, names), mut from) in clients {
+            from.sort_unstable();
+            servers.entry((from, ports, names)).or_default().push(to);
+        }
+        let mut rules = Vec::new();
+        for ((from, ports, names), to) in servers {
+            let mut rule = Access {
                 from,
                 to,
-            });
+                ports: self.traffic.table.get(ports).clone(),
+                names,
+                policies: String::new(),
+            };
+            rule.policies = self.policies(&rule, ports, action)?;
+            rules.push(rule);
         }
-        rules
-            .allows
-            .sort_by_key(|allow| (allow.to[0], allow.from[0]));
+        rules.sort_by(|a, b| {
+            (a.to[0], a.from[0], &a.names, &a.ports.0)
+                .cmp(&(b.to[0], b.from[0], &b.names, &b.ports.0))
+        });
         Ok(rules)
     }
 
     /// The traffic from every peer to a zone, and from the zone to peers that are not pods.
-    fn pairs(&self, index: usize) -> Vec<(Peer, Peer, PortsId)> {
+    fn pairs(&mut self, index: usize) -> Vec<(Peer, Peer, PortsId)> {
         let (own, class) = (Peer::Zone(index), self.zones[index].classes[0]);
         let ports = |client: &Zone| self.traffic.between[client.classes[0]][class];
         let clients = self.zones.iter().enumerate();
@@ -148,22 +197,26 @@ impl Builder<'_> {
             .map(|(client, zone)| (Peer::Zone(client), own, ports(zone)))
             .collect();
         for (direction, external) in self.traffic.external[class].iter().enumerate() {
-            let anyone = [Peer::Default, Peer::Outside].map(|peer| (peer, external.anyone));
-            let networks = external
-                .networks
-                .iter()
-                .map(|(network, ports)| (Peer::Network(*network), *ports));
-            pairs.extend(networks.chain(anyone).map(|(peer, ports)| match direction {
-                INGRESS => (peer, own, ports),
-                _ => (own, peer, ports),
-            }));
+            let outside = &external.outside;
+            let anyone = [
+                (Peer::Default, external.nodes),
+                (Peer::Outside, outside.anywhere),
+            ];
+            let networks =
+                (outside.networks.iter()).map(|(network, ports)| (Peer::Network(*network), *ports));
+            let table = &mut self.traffic.table;
+            pairs.extend(
+                networks
+                    .chain(anyone)
+                    .map(|(peer, ports)| oriented(table, direction, own, peer, ports)),
+            );
         }
         pairs
     }
 
     /// NetworkPolicy allows traffic from a pod's own node, but `default` is the same zone on every node.
     fn nodes(&mut self, options: &Options) -> Vec<Peer> {
-        let open = |zone: usize| self.traffic.external[self.zones[zone].classes[0]][INGRESS].anyone;
+        let open = |zone: usize| self.traffic.external[self.zones[zone].classes[0]][INGRESS].nodes;
         let closed: Vec<usize> = (0..self.zones.len())
             .filter(|zone| open(*zone) != PortsId::ALL)
             .collect();
@@ -177,7 +230,7 @@ impl Builder<'_> {
             ));
             return closed.into_iter().map(Peer::Zone).collect();
         }
-        let has_all_tcp = |zone: &usize| self.traffic.table.get(open(*zone)).0[0] == [EVERY_PORT];
+        let has_all_tcp = |zone: &usize| self.traffic.table.get(open(*zone)).0[TCP] == [EVERY_PORT];
         let effect = match closed.iter().all(has_all_tcp) {
             true => "",
             false => ", so the kubelet's probes can fail",
@@ -213,13 +266,14 @@ impl Builder<'_> {
         });
     }
 
-    /// The NetworkPolicies with a rule that allows some of the traffic from `from` to `to`.
+    /// The policies with a rule that has this action for some of the traffic of `access`.
     fn policies(
         &mut self,
-        from: &[Peer],
-        to: &[Peer],
+        access: &Access,
         ports: PortsId,
+        action: Action,
     ) -> Result<String, ImportError> {
+        let (from, to) = (&access.from, &access.to);
         let classes = |peers: &[Peer]| -> BTreeSet<usize> {
             let zones = peers.iter().filter_map(|peer| match peer {
                 Peer::Zone(zone) => Some(&self.zones[*zone].classes),
@@ -234,31 +288,70 @@ impl Builder<'_> {
             (INGRESS, &servers, &clients, from),
             (EGRESS, &clients, &servers, to),
         ] {
-            let policies = || own.iter().flat_map(|class| &self.classes[*class].policies);
-            self.budget.spend(policies().count() * 3)?;
-            for policy in policies().collect::<BTreeSet<_>>() {
-                for &index in &self.traffic.rules_of[*policy] {
-                    let (rule, pods) = (&self.input.rules[index], &self.traffic.peers[index]);
-                    self.budget.spend(1 + pods.len() + rule.networks.len())?;
-                    let has_network =
-                        |network: &IpNet| peers.binary_search(&Peer::Network(*network)).is_ok();
-                    let has_peer = rule.anyone
-                        || pods.iter().any(|class| others.contains(class))
-                        || rule.networks.iter().any(has_network);
-                    let allowed = self.traffic.rule_ports[index];
-                    if rule.direction == direction
+            let groups = || own.iter().flat_map(|class| &self.classes[*class].groups);
+            let groups = || groups().filter(|it| self.input.groups[**it].is_subject);
+            self.budget.spend(groups().count() * 3 + peers.len())?;
+            let addresses = peers.iter().flat_map(|peer| match peer {
+                Peer::Network(network) => std::slice::from_ref(network),
+                Peer::Outside => &networks::EVERYTHING,
+                _ => &[],
+            });
+            let addresses: BTreeSet<IpNet> = addresses.copied().collect();
+            for group in groups().collect::<BTreeSet<_>>() {
+                for &index in &self.traffic.rules_of[*group] {
+                    let rule = &self.input.rules[index];
+                    let pods = rule
+                        .peers
+                        .pods
+                        .map_or(&[][..], |it| &self.traffic.members[it]);
+                    let (listed, hosts) = (&rule.peers.networks, &rule.peers.names);
+                    self.budget
+                        .spend(1 + pods.len() + listed.len() + hosts.len())?;
+                    let has_network = |it: &IpNet| {
+                        addresses
+                            .range(it..)
+                            .next()
+                            .is_some_and(|first| it.contains(first))
+                    };
+                    let has_peer = match access.names.is_empty() {
+                        true => {
+                            rule.peers.anyone && !rule.rank.is_last
+                                || rule.peers.nodes && peers.binary_search(&Peer::Default).is_ok()
+                                || pods.iter().any(|class| others.contains(class))
+                                || listed.iter().any(has_network)
+                        }
+                        false => hosts
+                            .iter()
+                            .any(|it| access.names.binary_search(it).is_ok()),
+                    };
+                    let matched = self.traffic.rule_ports[index];
+                    if (rule.direction, rule.action) == (direction, action)
                         && has_peer
                         && self
                             .traffic
                             .table
-                            .intersection(allowed, ports, self.budget)?
+                            .intersection(matched, ports, self.budget)?
                             != PortsId::NONE
                     {
-                        names.insert(&self.input.policies[*policy].name);
+                        names.insert(&self.input.policies[rule.policy]);
                     }
                 }
             }
         }
         Ok(some_of(names))
+    }
+}
+
+/// The client, the server and the ports of a zone's traffic with a peer. A rule has ping only toward outside.
+fn oriented(
+    table: &mut Table,
+    direction: usize,
+    own: Peer,
+    peer: Peer,
+    ports: PortsId,
+) -> (Peer, Peer, PortsId) {
+    match direction {
+        INGRESS => (peer, own, table.ignoring_ping(ports)),
+        _ => (own, peer, ports),
     }
 }

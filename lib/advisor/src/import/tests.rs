@@ -1,31 +1,64 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Tests of the import: examples, bad input and limits here, generated cases in [`agreement`].
+//! Tests of the import: examples, bad input and limits here and in [`refusals`], tables of verdicts in [`cases`], and
+//! generated clusters in [`agreement`] and [`order`].
 
 mod agreement;
+mod cases;
+mod engine;
 mod evaluator;
 mod generator;
+mod order;
+mod refusals;
 
 use dsp_schema::analysis::Compiled;
 
 use super::*;
 
 fn run(text: &str, options: &Options) -> Result<Imported, ImportError> {
-    let (name, bytes) = ("in.yaml".to_owned(), text.as_bytes().to_vec());
-    import(&[File { name, bytes }], options)
+    run_with(text, &Settings::new(options.clone()))
 }
 
-/// Compiles an imported document. Its only warnings may be about what NetworkPolicy leaves open too.
+fn run_with(text: &str, settings: &Settings) -> Result<Imported, ImportError> {
+    let (name, bytes) = ("in.yaml".to_owned(), text.as_bytes().to_vec());
+    import_with(&[File { name, bytes }], settings)
+}
+
+/// Compiles an imported document. Its only warnings may be about what the input leaves open or closed too.
 fn compile(imported: &Imported) -> Compiled {
-    let bytes = imported.document.as_bytes();
-    let document = dsp_schema::Policy::parse("out.xml", bytes).unwrap();
-    if let Some(warnings) = document.warnings("out.xml", bytes, 0)
-        && warnings
-            .reports()
-            .any(|it| !["files-open", "metadata-service"].contains(&it.code))
-    {
-        panic!("{warnings}\n{}", imported.document);
-    }
-    Compiled::of(document).unwrap()
+    let (text, expected) = (
+        &imported.document,
+        ["files-open", "metadata-service", "no-resolver"],
+    );
+    let found = warnings(text);
+    assert!(
+        found.iter().all(|it| expected.contains(it)),
+        "{found:?}\n{text}"
+    );
+    Compiled::of(dsp_schema::Policy::parse("out.xml", text.as_bytes()).unwrap()).unwrap()
+}
+
+fn warnings(text: &str) -> Vec<&'static str> {
+    let document = dsp_schema::Policy::parse("out.xml", text.as_bytes()).unwrap();
+    let found = document.warnings("out.xml", text.as_bytes(), 0);
+    found
+        .iter()
+        .flat_map(|it| it.reports())
+        .map(|it| it.code)
+        .collect()
+}
+
+/// Runs a comparison for each seed. It returns the numbers of denied and of allowed connections that agree, and neither
+/// may be rare.
+fn compare_generated(compare: fn(u64) -> [usize; 2]) {
+    let cases = std::env::var("DSI_IMPORT_CASES").map_or(200, |cases| cases.parse().unwrap());
+    let [denied, allowed] = (0..cases)
+        .map(compare)
+        .fold([0, 0], |sum, one| [sum[0] + one[0], sum[1] + one[1]]);
+    println!("{cases} cases: {denied} denied and {allowed} allowed connections agree");
+    assert!(
+        denied > allowed / 20 && allowed > denied / 20,
+        "{denied} {allowed}"
+    );
 }
 
 fn translate(text: &str) -> Imported {
@@ -177,6 +210,26 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
 }
 
 #[test]
+fn host_names_count_in_the_answers_of_the_clusters_dns_server() {
+    let dns = "{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system, k8s-app: kube-dns}}]}";
+    let imported = translate(&format!(
+        "{{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {{name: a}},
+          spec: {{endpointSelector: {{}}, egress: [{dns}, {{toFQDNs: [{{matchName: a.example}}]}}]}}}}"
+    ));
+    assert!(
+        imported
+            .document
+            .contains(r#" resolvers="kube-system.kube-dns default" "#)
+    );
+    assert!(!warnings(&imported.document).contains(&"no-resolver"));
+    assert!(
+        !translate(&policy("shop/a", "{}"))
+            .document
+            .contains("resolvers")
+    );
+}
+
+#[test]
 fn advice_for_private_addresses_names_both_zones_of_the_api_server() {
     let spec = "{egress: [{to: [{ipBlock: {cidr: 10.0.0.1/32}}]}]}";
     let help = translate(&policy("shop/a", spec)).remarks.not_expressed[0].help;
@@ -266,14 +319,16 @@ fn other_kinds_are_skipped_and_other_policies_are_listed() {
     );
     assert!(codes(&imported).is_empty());
     for other in [
-        "cilium.io/v2, kind: CiliumNetworkPolicy",
-        "projectcalico.org/v3, kind: NetworkPolicy",
+        "cilium.io/v3, kind: CiliumNetworkPolicy",
+        "crd.antrea.io/v1beta1, kind: ClusterNetworkPolicy",
     ] {
         assert_eq!(
             codes(&translate(&format!("{text}---\n{{apiVersion: {other}}}"))),
             ["other-policy"]
         );
     }
+    let staged = "{apiVersion: projectcalico.org/v3, kind: StagedNetworkPolicy}";
+    assert!(codes(&translate(&format!("{text}---\n{staged}"))).is_empty());
     assert_eq!(
         error("{apiVersion: v1, kind: List, items: []}"),
         "the input has no NetworkPolicy"

@@ -1,25 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The ports that NetworkPolicy allows between each two classes of pods, and between a class and everything else.
+//! The ports that the rules allow between each two classes of pods, and between a class and everything else.
 
-use std::collections::BTreeMap;
-
-use ipnet::IpNet;
+use std::ops::Range;
 
 use super::{
+    Gap, Remarks,
     classes::Class,
     error::{Budget, ImportError},
-    objects::Input,
+    model::{Action, Bound, EGRESS, INGRESS, Input, Rule},
+    outside::{Outside, Regions},
     ports::{PortsId, Table},
-    spec::{EGRESS, INGRESS},
 };
 
 /// The traffic that a class of pods may exchange, in one direction, with peers that are not pods.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct External {
-    /// The ports allowed with every peer that is not a pod, nodes included.
-    pub anyone: PortsId,
-    /// The ports that are allowed with specific networks, in addition to those in `anyone`.
-    pub networks: BTreeMap<IpNet, PortsId>,
+    pub nodes: PortsId,
+    pub outside: Outside,
 }
 
 pub(super) struct Traffic {
@@ -28,18 +25,19 @@ pub(super) struct Traffic {
     pub external: Vec<[External; 2]>,
     /// The allowed ports, by client class and server class.
     pub between: Vec<Vec<PortsId>>,
-    /// The ports of each NetworkPolicy rule.
+    /// The ports of each rule.
     pub rule_ports: Vec<PortsId>,
-    /// The rules of each NetworkPolicy.
+    /// The rules that apply to each group.
     pub rules_of: Vec<Vec<usize>>,
-    /// The classes that the selectors of each rule name as peers.
-    pub peers: Vec<Vec<usize>>,
+    /// The classes of each group.
+    pub members: Vec<Vec<usize>>,
 }
 
 impl Traffic {
     pub fn of(
         input: &Input,
         classes: &[Class<'_>],
+        remarks: &mut Remarks,
         budget: &mut Budget,
     ) -> Result<Self, ImportError> {
         let mut traffic = Self {
@@ -47,80 +45,180 @@ impl Traffic {
             external: Vec::new(),
             between: vec![vec![PortsId::ALL; classes.len()]; classes.len()],
             rule_ports: Vec::new(),
-            rules_of: vec![Vec::new(); input.policies.len()],
-            peers: vec![Vec::new(); input.rules.len()],
+            rules_of: vec![Vec::new(); input.groups.len()],
+            members: vec![Vec::new(); input.groups.len()],
         };
         for (index, rule) in input.rules.iter().enumerate() {
-            traffic
-                .rule_ports
-                .push(traffic.table.add(rule.ports.clone()));
-            traffic.rules_of[rule.policy].push(index);
+            (traffic.rule_ports).push(traffic.table.add(rule.ports.clone()));
+            traffic.rules_of[rule.subject].push(index);
         }
         for (index, class) in classes.iter().enumerate() {
-            class
-                .peer_of
-                .iter()
-                .for_each(|rule| traffic.peers[*rule].push(index));
+            (class.groups.iter()).for_each(|group| traffic.members[*group].push(index));
         }
+        let mut overridden = vec![false; input.rules.len()];
         for (index, class) in classes.iter().enumerate() {
-            let mut restrict = |direction| traffic.restrict(input, index, class, direction, budget);
+            let mut restrict = |direction| {
+                let rules = class.groups.iter().flat_map(|it| &traffic.rules_of[*it]);
+                budget.spend(rules.clone().count() * 3)?;
+                let rules = rules.filter(|it| input.rules[**it].direction == direction);
+                let mut rules: Vec<_> = rules.copied().collect();
+                rules.sort_unstable();
+                let mut evaluator = Evaluator {
+                    input,
+                    rules: &rules,
+                    rule_ports: &traffic.rule_ports,
+                    table: &mut traffic.table,
+                    budget,
+                };
+                Ok::<_, ImportError>(External {
+                    nodes: evaluator.inside(
+                        index,
+                        direction,
+                        &traffic.members,
+                        &mut traffic.between,
+                    )?,
+                    outside: evaluator.outside(direction, &mut overridden)?,
+                })
+            };
             let external = [restrict(INGRESS)?, restrict(EGRESS)?];
             traffic.external.push(external);
         }
+        for (rule, _) in input.rules.iter().zip(overridden).filter(|it| it.1) {
+            remarks.not_expressed.push(Gap {
+                code: "name-order",
+                location: Some(rule.location.clone()),
+                message: format!(
+                    "{}: the host names are not allowed at addresses that a later rule denies",
+                    input.policies[rule.policy]
+                ),
+                help: "if a name has such an address, allow the address itself",
+            });
+        }
         Ok(traffic)
     }
+}
 
-    /// Limits the traffic of a class of pods, in one direction, to what any of its rules allows. A connection must be
-    /// allowed at both ends.
-    fn restrict(
+/// Evaluates the rules of one class and direction.
+struct Evaluator<'a> {
+    input: &'a Input,
+    /// The rules, in their order.
+    rules: &'a [usize],
+    rule_ports: &'a [PortsId],
+    table: &'a mut Table,
+    budget: &'a mut Budget,
+}
+
+impl Evaluator<'_> {
+    /// Limits the class's traffic with other pods, which both ends must allow. Returns the ports allowed with nodes.
+    fn inside(
         &mut self,
-        input: &Input,
         own: usize,
-        class: &Class<'_>,
         direction: usize,
-        budget: &mut Budget,
-    ) -> Result<External, ImportError> {
-        let mut networks = BTreeMap::new();
-        if !(class.policies.iter()).any(|policy| input.policies[*policy].isolates[direction]) {
-            let anyone = PortsId::ALL;
-            return Ok(External { anyone, networks });
+        members: &[Vec<usize>],
+        between: &mut [Vec<PortsId>],
+    ) -> Result<PortsId, ImportError> {
+        if self.rules.is_empty() {
+            return Ok(PortsId::ALL);
         }
-        let table = &mut self.table;
-        let mut anyone = PortsId::NONE;
-        let mut pods = vec![PortsId::NONE; self.between.len()];
-        for &index in class
-            .policies
-            .iter()
-            .flat_map(|policy| &self.rules_of[*policy])
-        {
-            let (rule, ports) = (&input.rules[index], self.rule_ports[index]);
-            budget.spend(1 + self.peers[index].len() + rule.networks.len() * Budget::ALLOCATION)?;
-            if rule.direction != direction {
-                continue;
-            }
-            if rule.anyone {
-                anyone = table.union(anyone, ports, budget)?;
-            }
-            for &peer in &self.peers[index] {
-                pods[peer] = table.union(pods[peer], ports, budget)?;
-            }
-            for network in &rule.networks {
-                let known = networks.entry(*network).or_insert(PortsId::NONE);
-                *known = table.union(*known, ports, budget)?;
-            }
-        }
-        for (peer, ports) in pods.into_iter().enumerate() {
-            let allowed = table.union(ports, anyone, budget)?;
+        let nodes = between.len();
+        let allowed = self.allowed(nodes + 1, |_, rule| {
+            let pods = rule.peers.pods.iter().flat_map(|group| &members[*group]);
+            let peers = pods.copied().chain(rule.peers.nodes.then_some(nodes));
+            peers.map(|peer| peer..peer + 1).collect()
+        })?;
+        for (peer, ports) in allowed[..nodes].iter().enumerate() {
             let pair = match direction {
-                INGRESS => &mut self.between[peer][own],
-                _ => &mut self.between[own][peer],
+                INGRESS => &mut between[peer][own],
+                _ => &mut between[own][peer],
             };
-            *pair = table.intersection(*pair, allowed, budget)?;
+            let ports = self.table.ignoring_ping(*ports);
+            *pair = self.table.intersection(*pair, ports, self.budget)?;
         }
-        for ports in networks.values_mut() {
-            *ports = table.intersection(*ports, Table::complement(anyone), budget)?;
+        Ok(self.table.ignoring_ping(allowed[nodes]))
+    }
+
+    /// The traffic with machines outside. Marks the rules whose host names it cannot fully allow.
+    fn outside(
+        &mut self,
+        direction: usize,
+        overridden: &mut [bool],
+    ) -> Result<Outside, ImportError> {
+        let all = &self.input.rules;
+        let networks = self.rules.iter().flat_map(|it| &all[*it].peers.networks);
+        let regions = Regions::of(networks, self.budget)?;
+        let count = regions.len();
+        let mut by_address = self.allowed(count, |_, rule| regions.within(&rule.peers.networks))?;
+        if direction == INGRESS {
+            (by_address.iter_mut()).for_each(|it| *it = self.table.ignoring_ping(*it));
         }
-        networks.retain(|_, ports| *ports != PortsId::NONE);
-        Ok(External { anyone, networks })
+        let named = self
+            .rules
+            .iter()
+            .filter(|it| !all[**it].peers.names.is_empty());
+        let mut by_name = Vec::new();
+        for &named in named.clone() {
+            // A name may resolve to any address.
+            let allowed = self.allowed(count, |index, rule| match index == named {
+                true => std::iter::once(0..count).collect(),
+                false => regions.within(&rule.peers.networks),
+            })?;
+            by_name.push((&all[named].peers.names[..], allowed));
+        }
+        let (outside, is_cut) = regions.express(&by_address, &by_name, self.table, self.budget)?;
+        named
+            .zip(is_cut)
+            .for_each(|(rule, is_cut)| overridden[*rule] |= is_cut);
+        Ok(outside)
+    }
+
+    /// The allowed ports for each of `count` peers. `matched` lists the peers of a rule.
+    ///
+    /// The rules are applied from last to first, each overriding the result so far. A narrow rule only adds ports and a
+    /// wide one only removes them, so no port is allowed that the original rules might deny.
+    fn allowed(
+        &mut self,
+        count: usize,
+        matched: impl Fn(usize, &Rule) -> Vec<Range<usize>>,
+    ) -> Result<Vec<PortsId>, ImportError> {
+        let (all, table, budget) = (&self.input.rules, &mut *self.table, &mut *self.budget);
+        let mut allowed = vec![PortsId::ALL; count];
+        for tier in self
+            .rules
+            .chunk_by(|a, b| all[*a].rank.tier == all[*b].rank.tier)
+            .rev()
+        {
+            let later = allowed.clone();
+            for &index in tier.iter().rev() {
+                let (rule, ports) = (&all[index], self.rule_ports[index]);
+                budget.spend(1 + count / 64 + rule.peers.networks.len() * Budget::ALLOCATION)?;
+                let peers = match rule.peers.anyone {
+                    true if (rule.action, ports) == (Action::Deny, PortsId::ALL) => {
+                        allowed.fill(PortsId::NONE);
+                        continue;
+                    }
+                    true => std::iter::once(0..count).collect(),
+                    false => matched(index, rule),
+                };
+                budget.spend(peers.iter().map(Range::len).sum())?;
+                for peer in peers.into_iter().flatten() {
+                    let verdict = match rule.action {
+                        Action::Allow => PortsId::ALL,
+                        Action::Deny => PortsId::NONE,
+                        Action::Pass => later[peer],
+                    };
+                    allowed[peer] = match rule.bound {
+                        Bound::Narrow => {
+                            let more = table.intersection(ports, verdict, budget)?;
+                            table.union(allowed[peer], more, budget)?
+                        }
+                        Bound::Wide => {
+                            let fewer = table.difference(ports, verdict, budget)?;
+                            table.difference(allowed[peer], fewer, budget)?
+                        }
+                    };
+                }
+            }
+        }
+        Ok(allowed)
     }
 }

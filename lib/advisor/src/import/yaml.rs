@@ -31,9 +31,9 @@ impl PartialEq for Node {
 #[derive(Debug, PartialEq)]
 enum Value {
     Null,
-    Boolean,
+    Boolean(bool),
     Integer(i128),
-    Float,
+    Float(f64),
     Text(String),
     List(Vec<Node>),
     /// A mapping, sorted by key. Each value has the line number of its key.
@@ -123,9 +123,9 @@ impl<'a> Field<'a> {
     fn mistyped(self, expected: &str) -> ImportError {
         let found = match self.node.value {
             Value::Null => "nothing",
-            Value::Boolean => "a boolean",
+            Value::Boolean(_) => "a boolean",
             Value::Integer(_) => "a number",
-            Value::Float => "a floating-point number",
+            Value::Float(_) => "a floating-point number",
             Value::Text(_) => "a string",
             Value::List(_) => "a list",
             Value::Map(_) => "a mapping",
@@ -146,6 +146,51 @@ impl<'a> Field<'a> {
         match self.node.value {
             Value::Integer(number) => Ok(number),
             _ => Err(self.mistyped("a whole number")),
+        }
+    }
+
+    pub fn number(self) -> Result<f64, ImportError> {
+        match self.node.value {
+            Value::Integer(number) => Ok(number as f64),
+            Value::Float(number) if number.is_finite() => Ok(number),
+            _ => Err(self.mistyped("a finite number")),
+        }
+    }
+
+    pub fn boolean(self) -> Result<bool, ImportError> {
+        match self.node.value {
+            Value::Boolean(value) => Ok(value),
+            _ => Err(self.mistyped("true or false")),
+        }
+    }
+
+    /// The meaning of a string that must be one of some words. `what` is their name in the error.
+    pub fn one_of<T: Copy>(self, what: &str, words: &[(&str, T)]) -> Result<T, ImportError> {
+        let text = self.text()?;
+        let found = words.iter().find(|(word, _)| *word == text);
+        found.map(|(_, meaning)| *meaning).ok_or_else(|| {
+            let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
+            let (others, last) = words.split_at(words.len() - 1);
+            self.error(format!(
+                "unknown {what} {}; expected {} or {}",
+                quoted(text),
+                others.join(", "),
+                last[0]
+            ))
+        })
+    }
+
+    /// The field of a mapping that must have exactly one of `known`.
+    pub fn choice(self, known: &[&str]) -> Result<Self, ImportError> {
+        self.only(known)?;
+        let mut given = known.iter().filter_map(|name| self.get(name));
+        match (given.next(), given.next()) {
+            (Some(field), None) => Ok(field),
+            _ => Err(self.error(format!(
+                "{} needs exactly one of {}",
+                quoted(self.name),
+                known.join(", ")
+            ))),
         }
     }
 
@@ -185,13 +230,20 @@ impl<'a> Field<'a> {
 
     /// The items of a field that is a list; none if it is absent.
     pub fn list(self, name: &str) -> Result<Vec<Self>, ImportError> {
-        let Some(field) = self.get(name) else {
-            return Ok(Vec::new());
-        };
-        match &field.node.value {
-            Value::List(items) => Ok(items.iter().map(|node| Self { node, ..field }).collect()),
-            _ => Err(field.mistyped("a list")),
+        self.get(name).map_or(Ok(Vec::new()), Self::items)
+    }
+
+    pub fn items(self) -> Result<Vec<Self>, ImportError> {
+        match &self.node.value {
+            Value::List(items) => Ok(items.iter().map(|node| Self { node, ..self }).collect()),
+            _ => Err(self.mistyped("a list")),
         }
+    }
+
+    /// The items of a list that must not be empty.
+    pub fn some_items(self) -> Result<Vec<Self>, ImportError> {
+        let items = Some(self.items()?).filter(|items| !items.is_empty());
+        items.ok_or_else(|| self.error(format!("{} needs at least one item", quoted(self.name))))
     }
 }
 
@@ -222,8 +274,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
         Ok(Value::Null)
     }
 
-    fn visit_bool<E: de::Error>(self, _: bool) -> Result<Value, E> {
-        Ok(Value::Boolean)
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Value, E> {
+        Ok(Value::Boolean(value))
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<Value, E> {
@@ -234,8 +286,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
         Ok(Value::Integer(number.into()))
     }
 
-    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Value, E> {
-        Ok(Value::Float)
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::Float(number))
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {

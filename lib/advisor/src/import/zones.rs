@@ -10,7 +10,7 @@ use super::{
     Options,
     classes::{Class, OTHERS},
     error::{Budget, ImportError},
-    objects::Input,
+    model::Input,
     partition::{self, Cell},
     ports::PortsId,
     traffic::Traffic,
@@ -30,7 +30,7 @@ pub struct Zone {
     pub namespace: String,
     /// The `k8s_labels` of each workload; empty for a workload without any.
     pub labels: Vec<String>,
-    /// The policies that select any of the zone's pods, as `NAMESPACE/NAME`.
+    /// The policies that select any of the zone's pods, as `NAMESPACE/NAME` or `NAME`.
     pub policies: BTreeSet<String>,
     /// The classes of pods in the zone. The first class represents all of them.
     #[serde(skip)]
@@ -69,16 +69,18 @@ pub(super) fn of(
         let mut placed = Vec::new();
         for (group, cells) in &groups {
             placed.extend(cells.iter().map(|cell| (zones.len(), *cell)));
-            let policies = || group.iter().flat_map(|class| &classes[*class].policies);
+            let policies = || {
+                group
+                    .iter()
+                    .flat_map(|class| classes[*class].policies(input))
+            };
             budget.spend(policies().count() * Budget::ALLOCATION)?;
             zones.push(Zone {
                 name: name(namespace, cells, groups.len() == 1, &mut names),
                 scid: scid(namespace, cells, groups.len() == 1, &mut scids),
                 namespace: namespace.to_owned(),
                 labels: Vec::new(),
-                policies: policies()
-                    .map(|policy| input.policies[*policy].name.clone())
-                    .collect(),
+                policies: policies().cloned().collect(),
                 classes: group.clone(),
             });
         }

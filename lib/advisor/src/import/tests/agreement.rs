@@ -1,73 +1,33 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Compares the engine's verdicts under imported policies with those of the independent evaluator.
 
-use dsi_engine::{
-    Image, Peer, Policy, Remote, ScId, SnId,
-    container::{self, Container, Placement},
-    outside::Address,
-};
+use dsi_engine::Peer;
+use dsp_schema::analysis::Compiled;
 use fastrand::Rng;
 
 use super::{
-    compile,
+    compare_generated, compile,
+    engine::{self, End},
     evaluator::{Connection, Endpoint, Host},
     generator::{self, PORTS},
     run,
 };
 use crate::import::Options;
 
-/// The source port of every client in the test. No rule names this port.
-const EPHEMERAL: u16 = 40_000;
-
-fn peer(image: &Image<'_>, endpoint: &Endpoint) -> Peer {
-    let (scid, node) = match &endpoint.host {
-        Host::External => return Peer::OUTSIDE,
-        Host::Node(node) => (ScId::DEFAULT, *node),
+fn end(compiled: &Compiled, endpoint: &Endpoint) -> End<'static> {
+    let peer = match &endpoint.host {
+        Host::External => Peer::OUTSIDE,
+        Host::Node(node) => engine::node(*node),
         Host::Pod(pod) => {
-            let labels: Vec<_> = pod
-                .labels
-                .iter()
-                .map(|(key, value)| (&**key, &**value))
-                .collect();
-            let container = Container {
-                pod: Some(container::Pod {
-                    namespace: &pod.namespace,
-                    labels: &labels,
-                }),
-                ..Container::default()
-            };
-            match image.place(&container) {
-                Placement::Zone { zone, .. } => (zone, pod.node),
-                other => panic!("{pod:?}: {other:?}"),
-            }
+            let labels: Vec<_> = pod.labels.iter().map(|(key, it)| (&**key, &**it)).collect();
+            engine::pod(compiled, &pod.namespace, &labels, pod.node)
         }
     };
-    Peer {
-        scid,
-        snid: SnId::from_u16(node),
+    End {
+        peer,
+        address: endpoint.address,
+        name: None,
     }
-}
-
-/// The engine's verdict. The reply to an allowed UDP request must pass too.
-fn engine_allows(policy: &Policy<'_>, from: Peer, to: Peer, connection: Connection<'_>) -> bool {
-    let (other, port, own_port) = match to == Peer::OUTSIDE {
-        true => (connection.to, connection.port, EPHEMERAL),
-        false => (connection.from, EPHEMERAL, connection.port),
-    };
-    let remote = Remote {
-        address: Address::of(other.address),
-        port,
-        own_port,
-    };
-    if connection.protocol == "TCP" {
-        return policy.network_connect(from, to, &remote).permit;
-    }
-    let request = policy.network_datagram(from, to, &remote).permit;
-    let reply = policy
-        .network_reply(to, from, &remote.back(from, to))
-        .permit;
-    assert!(reply || !request, "no reply to {connection:?}");
-    request
 }
 
 /// Compares the engine's verdicts with the evaluator's for one random cluster. Returns how many denied and how many
@@ -83,10 +43,7 @@ fn compare(seed: u64) -> [usize; 2] {
     let imported = run(&case.text, &options)
         .unwrap_or_else(|error| panic!("seed {seed}: {error}\n{}", case.text));
     let compiled = compile(&imported);
-    let (image, policy) = (
-        Image::validate(compiled.image()).unwrap(),
-        compiled.policy(),
-    );
+    let policy = compiled.policy();
     let listed = |code| {
         imported
             .remarks
@@ -98,12 +55,13 @@ fn compare(seed: u64) -> [usize; 2] {
     let ends: Vec<_> = case
         .endpoints
         .iter()
-        .map(|end| (end, peer(&image, end)))
+        .map(|it| (it, end(&compiled, it)))
         .collect();
     let mut equal = [0, 0];
-    for (&(from, client), &(to, server)) in
+    for (&(from, source), &(to, target)) in
         ends.iter().flat_map(|a| ends.iter().map(move |b| (a, b)))
     {
+        let (client, server) = (source.peer, target.peer);
         if client == Peer::OUTSIDE && server == Peer::OUTSIDE {
             continue;
         }
@@ -133,7 +91,7 @@ fn compare(seed: u64) -> [usize; 2] {
                 port,
             };
             let expected = case.cluster.allows(connection);
-            let actual = engine_allows(&policy, client, server, connection);
+            let actual = engine::allows(&policy, source, target, protocol, port);
             let is_named =
                 matches!(&to.host, Host::Pod(pod) if pod.http == port) && listed("named-port");
             let is_excused = if actual {
@@ -155,13 +113,5 @@ fn compare(seed: u64) -> [usize; 2] {
 
 #[test]
 fn imported_policies_agree_with_the_evaluator() {
-    let cases = std::env::var("DSI_IMPORT_CASES").map_or(200, |cases| cases.parse().unwrap());
-    let [denied, allowed] = (0..cases)
-        .map(compare)
-        .fold([0, 0], |sum, one| [sum[0] + one[0], sum[1] + one[1]]);
-    println!("{cases} cases: {denied} denied and {allowed} allowed connections agree");
-    assert!(
-        denied > allowed / 20 && allowed > denied / 20,
-        "{denied} {allowed}"
-    );
+    compare_generated(compare);
 }
