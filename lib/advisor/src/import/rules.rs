@@ -34,6 +34,15 @@ pub(super) enum Peer {
     Network(IpNet),
 }
 
+impl Peer {
+    pub fn zone(&self) -> Option<usize> {
+        match self {
+            Self::Zone(zone) => Some(*zone),
+            _ => None,
+        }
+    }
+}
+
 /// An `<allow>` or a `<deny>`.
 #[derive(Debug)]
 pub(super) struct Access {
@@ -275,11 +284,11 @@ impl Builder<'_> {
     ) -> Result<String, ImportError> {
         let (from, to) = (&access.from, &access.to);
         let classes = |peers: &[Peer]| -> BTreeSet<usize> {
-            let zones = peers.iter().filter_map(|peer| match peer {
-                Peer::Zone(zone) => Some(&self.zones[*zone].classes),
-                _ => None,
-            });
-            zones.flatten().copied().collect()
+            let zones = peers.iter().filter_map(Peer::zone);
+            zones
+                .flat_map(|it| &self.zones[it].classes)
+                .copied()
+                .collect()
         };
         let (clients, servers) = (classes(from), classes(to));
         self.budget.spend((clients.len() + servers.len()) * 5)?;

@@ -143,7 +143,7 @@ fn pods_that_behave_alike_share_a_zone_unless_that_would_connect_them() {
     };
     let imported = run(&text, &options).unwrap();
     assert_eq!(names(&imported)[1..3], ["shop.a", "shop.b"]);
-    assert!(!imported.document.contains("<deny"));
+    assert!(!imported.document.contains("\n  <deny"));
     assert_eq!(
         (codes(&imported), imported.remarks.widened.len()),
         (vec!["own-node"], 1)
@@ -207,6 +207,33 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
         imported.document = imported.document.replace(&comment, &rule);
         dsp_schema::Policy::parse("out.xml", imported.document.as_bytes()).unwrap();
     }
+}
+
+#[test]
+fn the_metadata_service_stays_open_until_its_deny_is_uncommented() {
+    let is_open = |text: &str| warnings(text).contains(&"metadata-service");
+    let has_note = |it: &Imported| {
+        it.remarks
+            .notes
+            .iter()
+            .any(|it| it.contains("metadata service"))
+    };
+    // Only the second document has the group of all zones.
+    for spec in ["{policyTypes: [Ingress, Egress]}", "{ingress: [{}]}"] {
+        let imported = translate(&policy("shop/a", spec));
+        assert!(is_open(&imported.document) && has_note(&imported));
+        let closed = imported
+            .document
+            .replace("<!-- <deny", "<deny")
+            .replace("254\"/> -->", "254\"/>");
+        assert_eq!(warnings(&closed), ["files-open"], "{closed}");
+    }
+    let denied = translate(
+        "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {name: a},
+          spec: {egress: [{action: Deny, destination: {nets: [169.254.0.0/16]}}, {action: Allow}]}}",
+    );
+    assert!(!is_open(&denied.document) && !has_note(&denied));
+    assert!(!denied.document.contains("<!-- <deny"));
 }
 
 #[test]
