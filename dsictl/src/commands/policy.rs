@@ -8,6 +8,7 @@ mod compile;
 mod confirm;
 mod delivery;
 mod diff;
+mod drift;
 mod expectations;
 mod exposure;
 pub(super) mod history;
@@ -34,6 +35,7 @@ use self::{
     compile::PolicyCompile,
     confirm::PolicyConfirm,
     diff::PolicyDiff,
+    drift::PolicyDrift,
     expectations::PolicyTest,
     exposure::PolicyExposure,
     history::PolicyHistory,
@@ -207,6 +209,17 @@ pub enum PolicyCommand {
         after_help = "Exits with 0 if it printed a policy, and 2 or more if not. With --strict, exits with 1 if the policy does not express everything.\n\nExamples:\n  kubectl get networkpolicy,namespace -A -o yaml |\n    dsictl policy import --allow-from-nodes --allow-within-zones - > pods.xml\n  dsictl policy import --namespace shop policies/*.yaml > shop.xml\n  dsictl --json policy import policies.yaml | jq '.not_expressed'"
     )]
     Import(PolicyImport),
+    /// Compare a Kubernetes cluster's current objects with the imported policy
+    ///
+    /// Imports the objects, and lists every decision that differs from the imported section of the active policy. Rules
+    /// outside that section are not compared. Give the same options as to `policy import`.
+    ///
+    /// If the input has Pod objects, also lists the pods that run in another zone than their labels select. Nothing is
+    /// signed or applied.
+    #[command(
+        after_help = "Exits with 0 if nothing has drifted, 1 if anything has, and 2 or more if it could not tell.\n\nExamples:\n  kubectl get networkpolicy,namespace,pod -A -o yaml |\n    dsictl policy drift --allow-from-nodes --allow-within-zones -\n  dsictl policy drift --policy pods.xml policies/*.yaml"
+    )]
+    Drift(PolicyDrift),
     /// List the policies stored on the server, newest first
     #[command(
         after_help = "Examples:\n  dsictl policy history\n  dsictl policy history --limit 20 --before 300"
@@ -221,7 +234,7 @@ pub enum PolicyCommand {
 
 /// Runs a `dsictl policy` command.
 pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Exit, Failure> {
-    // `policy can`, `test` and `diff` exit with 1 for a negative answer, so their failures need another exit code.
+    // `policy can`, `test`, `diff` and `drift` exit with 1 for a negative answer, so their failures need another exit code.
     let unanswered = |failure| Failure::Unanswered(Box::new(failure));
     match command {
         PolicyCommand::Can(arguments) => {
@@ -235,6 +248,9 @@ pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Ex
         }
         PolicyCommand::Import(arguments) => {
             return import::import(&arguments, output).map_err(unanswered);
+        }
+        PolicyCommand::Drift(arguments) => {
+            return drift::drift(&arguments, profile, output).map_err(unanswered);
         }
         PolicyCommand::Validate(arguments) => validate::validate(&arguments, output)?,
         PolicyCommand::Compile(arguments) => compile::compile(&arguments, profile, output)?,

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 
 use crate::common::{Run, command, dsictl, shows};
 
-const DB: &str = "\
+pub const DB: &str = "\
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -21,7 +21,7 @@ spec:
     - port: 5432
 ";
 
-fn write(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> String {
+pub fn write(directory: &Path, name: &str, content: impl AsRef<[u8]>) -> String {
     let path = directory.join(name);
     fs::write(&path, content).unwrap();
     path.display().to_string()

@@ -14,6 +14,7 @@ mod cluster;
 mod common;
 mod containers;
 mod doctor;
+mod drift;
 mod files;
 mod flows;
 mod foreign;

@@ -12,6 +12,7 @@
 
 mod classes;
 mod document;
+pub mod drift;
 mod error;
 mod labels;
 mod model;

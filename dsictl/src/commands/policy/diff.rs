@@ -14,10 +14,7 @@ use clap::Args;
 use dsi_advisor::{flows::cut_off::CutOffReport, impact::ImpactCounter, policy::NamedPolicy};
 use dsp_schema::analysis::PolicyDifference;
 
-use self::{
-    compare::{Pair, compare},
-    report::DiffReport,
-};
+use self::compare::{Pair, compare};
 use super::{
     live::{self, DELIVERED, Records},
     recorded,
@@ -29,7 +26,7 @@ use crate::{
 
 pub use self::{
     compare::{differs, summary},
-    report::Summary,
+    report::{DiffReport, Summary},
 };
 
 /// `dsictl policy diff`

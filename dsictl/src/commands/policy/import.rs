@@ -120,7 +120,7 @@ pub fn import(arguments: &PolicyImport, output: &Output) -> Result<Exit, Failure
     })
 }
 
-fn read(paths: &[PathBuf]) -> Result<Vec<File>, Failure> {
+pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<File>, Failure> {
     let (mut files, mut total) = (Vec::new(), 0);
     for path in paths {
         let (name, bytes) = (input::name(path), input::read(path, MAX_INPUT)?);

@@ -25,6 +25,10 @@ const ALL: &str = "all_pods";
 /// The address of a cloud's metadata service, which listens on TCP port 80.
 const METADATA: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254));
 
+/// How the comments around the imported section begin. Stored policies have them, so they must not change.
+pub(super) const SECTION_START: &str = "Start of the imported section";
+pub(super) const SECTION_END: &str = "End of the imported section";
+
 const NODES: &str = r#"  <!-- NetworkPolicy does not restrict the nodes' own processes. -->
   <allow from="default" to="default outside"/>
   <allow from="outside" to="default"/>
@@ -45,16 +49,17 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
          <!-- Translated from Kubernetes NetworkPolicy by `dsictl policy import`. Review it before you apply it. -->\n\
          <DSP xmlns=\"{NAMESPACE}\" mode=\"enforcing\"{resolvers} default=\"deny\">\n"
     );
+    xml += NODES;
+    xml.push('\n');
+    xml += &xml_comment(&format!(
+        "{SECTION_START}. `dsictl policy drift` compares it with the cluster."
+    ));
     for gap in &remarks.not_expressed {
         xml += &xml_comment(&format!("Not expressed ({}): {gap}", gap.code));
     }
     for widened in &remarks.widened {
         xml += &xml_comment(&format!("Wider than NetworkPolicy, on request: {widened}"));
     }
-    if !remarks.not_expressed.is_empty() || !remarks.widened.is_empty() {
-        xml.push('\n');
-    }
-    xml += NODES;
     xml += "\n  <!-- Of the workloads that match a pod, its own namespace's win, then the one with the most labels. -->\n";
     xml.extend(zones.iter().map(zone));
 
@@ -91,6 +96,8 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
             "  <contexts><group name=\"{ALL}\">{names}</group></contexts>"
         );
     }
+    body.push('\n');
+    body += &xml_comment(&format!("{SECTION_END}. Add your own rules below."));
     body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
     body += &xml_comment(&format!(
         "<rules><system_permission><source_ScID>{}</source_ScID><grant>net_admin sys_admin</grant></system_permission></rules>",

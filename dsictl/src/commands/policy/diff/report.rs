@@ -211,6 +211,13 @@ pub struct DiffReport {
     pub(super) lines: Vec<Line>,
 }
 
+impl DiffReport {
+    /// Whether the two policies are known to make the same decisions.
+    pub fn is_empty(&self) -> bool {
+        self.settings.is_empty() && self.changes.is_empty() && !self.incomplete
+    }
+}
+
 impl Report for DiffReport {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         for Setting {
