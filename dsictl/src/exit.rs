@@ -10,7 +10,7 @@ pub enum Exit {
     Ok = 0,
     /// The command was refused or failed.
     Failed = 1,
-    /// The command line is invalid. For `policy can`, `test` and `diff`, it also means that there is no answer.
+    /// The command line is invalid. For `policy can`, `test`, `diff` and `drift`, it also means that there is no answer.
     Usage = 2,
     /// No server, or no module, could be reached.
     Unreachable = 3,
