@@ -20,8 +20,10 @@ pub(crate) use self::rules::Rules;
 use crate::state::SnId;
 use crate::state::network::Refusal;
 
-/// The ticks for which new pods wait for a manager that does not confirm, or that has not connected to a new leader.
+/// The ticks for which new pods wait for a manager that does not confirm a change.
 const PATIENCE: usize = 5;
+/// The same for one that has not connected to a new leader. After an outage, it may try only every 30 seconds.
+const RECONNECTION: u64 = 35;
 /// An address that is no longer reported stays for one to two such numbers of ticks, unless another node takes it. Late
 /// packets to it then do not count as traffic with `outside`, and many removals share one change.
 const LINGER: u64 = 30;
@@ -47,7 +49,6 @@ pub(crate) struct Subscription {
 
 struct Stream {
     id: u64,
-    loaded: u64,
     has_reported: bool,
     outcome: watch::Sender<(u64, PodOutcome)>,
 }
@@ -60,6 +61,8 @@ struct Node {
     /// The addresses that the node has, each with the tick since which it no longer claims it.
     held: BTreeMap<IpAddr, Option<u64>>,
     stream: Option<Stream>,
+    /// The version that its manager has confirmed.
+    loaded: u64,
     /// The tick at which its last stream ended.
     left: u64,
 }
@@ -87,7 +90,9 @@ pub(crate) struct Directory {
     ticks: u64,
     /// The version at each of the last ticks.
     recent: VecDeque<u64>,
-    /// The streams that new pods wait for, by the version that they have loaded.
+    /// Whether all managers have connected to this leader, or have had the time for it.
+    is_complete: bool,
+    /// The nodes that new pods wait for, by the version that they have loaded.
     awaited: BTreeSet<(u64, SnId)>,
     changes: broadcast::Sender<Broadcast>,
     confirmed: watch::Sender<u64>,
@@ -105,6 +110,7 @@ impl Default for Directory {
             version: 1,
             ticks: 0,
             recent: VecDeque::new(),
+            is_complete: false,
             awaited: BTreeSet::new(),
             changes: broadcast::Sender::new(QUEUE),
             confirmed: watch::Sender::default(),
@@ -148,13 +154,13 @@ impl Directory {
         let (id, (sender, outcome)) = (self.serial, watch::channel(Default::default()));
         let stream = Stream {
             id,
-            loaded: 0,
             has_reported: false,
             outcome: sender,
         };
-        if let Some(old) = self.nodes.entry(snid).or_default().stream.replace(stream) {
-            self.awaited.remove(&(old.loaded, snid));
-        }
+        let node = self.nodes.entry(snid).or_default();
+        node.stream = Some(stream);
+        self.awaited
+            .remove(&(std::mem::take(&mut node.loaded), snid));
         self.awaited.insert((0, snid));
         Subscription {
             id,
@@ -174,14 +180,12 @@ impl Directory {
         })
     }
 
-    /// The node keeps its addresses.
+    /// The node keeps its addresses, and new pods still wait for it, because its manager may only be restarting.
     pub(crate) fn disconnect(&mut self, snid: SnId, id: u64) {
         if let Some(node) = self.nodes.get_mut(&snid)
-            && let Some(old) = node.stream.take_if(|it| it.id == id)
+            && node.stream.take_if(|it| it.id == id).is_some()
         {
             node.left = self.ticks;
-            self.awaited.remove(&(old.loaded, snid));
-            self.confirm();
         }
     }
 
@@ -206,10 +210,10 @@ impl Directory {
 
     /// Notes that a node enforces this version.
     pub(crate) fn loaded(&mut self, snid: SnId, id: u64, version: u64) {
-        let Some(stream) = self.stream(snid, id) else {
+        if self.stream(snid, id).is_none() {
             return;
-        };
-        let before = std::mem::replace(&mut stream.loaded, version);
+        }
+        let before = std::mem::replace(&mut self.nodes.entry(snid).or_default().loaded, version);
         self.awaited.remove(&(before, snid));
         if version >= self.overdue() {
             self.awaited.insert((version, snid));
@@ -276,7 +280,8 @@ impl Directory {
 
     fn confirm(&mut self) {
         let members = self.rules.as_ref().map_or(usize::MAX, Rules::members);
-        if self.ticks >= PATIENCE as u64 || self.awaited.len() >= members {
+        self.is_complete |= self.ticks >= RECONNECTION || self.nodes.len() >= members;
+        if self.is_complete {
             let version = self.awaited.first().map_or(self.version, |it| it.0);
             self.confirmed
                 .send_if_modified(|it| std::mem::replace(it, version) != version);

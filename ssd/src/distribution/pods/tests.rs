@@ -76,11 +76,19 @@ fn pod_starts_when_all_connected_nodes_have_its_address() {
 
 #[test]
 fn silent_or_absent_manager_delays_pods_only_for_a_while() {
-    for connected in [&[1, 2][..], &[1, 2, 3]] {
-        let mut leader = Leader::with(connected);
+    let brief = PATIENCE as u64;
+    for (nodes, leaves, wait) in [
+        (2, false, RECONNECTION),
+        (3, false, brief),
+        (3, true, brief),
+    ] {
+        let mut leader = Leader::with(&[1, 2, 3][..nodes]);
+        if leaves {
+            leader.directory.disconnect(3, leader.streams[&3].id);
+        }
         leader.claim(1, &["1.0.5"]);
         leader.load(&[1, 2]);
-        leader.pass(PATIENCE as u64 - 1);
+        leader.pass(wait - 1);
         assert!(!leader.may_start(1, "1.0.5"));
         leader.pass(2);
         assert!(leader.may_start(1, "1.0.5"));
@@ -130,7 +138,10 @@ fn pods_get_only_addresses_that_their_node_could_report() {
     let mut changed = rules();
     changed.accepted = ["10.2.0.0/16".parse().unwrap()].into_iter().collect();
     leader.directory.set_rules(changed);
-    assert_eq!(ends.map(|it| leader.owner(it)), [None, Some(1), None, Some(3)]);
+    assert_eq!(
+        ends.map(|it| leader.owner(it)),
+        [None, Some(1), None, Some(3)]
+    );
 }
 
 #[test]
