@@ -99,9 +99,10 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
     body.push('\n');
     body += &xml_comment(&format!("{SECTION_END}. Add your own rules below."));
     body += "\n  <!-- kube-proxy needs the following rule. It lets the zone's pods reconfigure their node. -->\n";
+    let proxy = zone_of_system_pod(zones, "kube-proxy");
     body += &xml_comment(&format!(
-        "<rules><system_permission><source_ScID>{}</source_ScID><grant>net_admin sys_admin</grant></system_permission></rules>",
-        zone_of_system_pod(zones, "kube-proxy")
+        "<rules><system_permission><source_ScID>{proxy}</source_ScID><grant>net_admin sys_admin</grant></system_permission>{}</rules>",
+        crate::container::raw_sockets(proxy)
     ));
     let exposed = metadata_clients(rules);
     if !exposed.is_empty() {

@@ -12,6 +12,7 @@ use super::{
     propose::{Allow, Proposal, Zone, selector},
     recipe_rules::Extras,
 };
+use crate::container::raw_sockets;
 use crate::text::xml_comment;
 
 /// A document, and what it adds to the existing one.
@@ -86,6 +87,11 @@ fn write(
                 zone.name,
                 grant.join(" ")
             );
+            rules += 1;
+        }
+        // iptables opens a raw socket for sets of addresses, which kube-proxy and Calico use.
+        if zone.workload.is_some() && zone.system.contains("net_admin") {
+            let _ = writeln!(long, "    {}", raw_sockets(&zone.name));
             rules += 1;
         }
     }
