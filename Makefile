@@ -114,7 +114,7 @@ check-resolvers: ## run curl, Python, Go, Java and apt under rules with names, t
 check-containers: ## run Docker, podman and containerd on full machines, with zones by container name and image
 check-docker: ## run Docker on full machines: its DNS, NAT and published ports, with the tunnel, the perimeter and firewalld
 check-kubernetes: ## run a kubelet, containerd, a CNI bridge and kube-proxy on two full machines, with zones by namespace and labels; imitate other pod networks
-check-kubernetes: suites = pod-networks kubernetes
+check-kubernetes: suites = pod-networks kubernetes rollouts
 check-posix: ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
 check-selftests: ## run the kernel's network selftests with and without the module
 

@@ -27,5 +27,5 @@ END
 
 image pause '["sleep", "infinity"]'
 image tools '["sh"]' /opt/dsi/bin/dsi-traffic /usr/sbin/dnsmasq /usr/sbin/nft /usr/sbin/xtables-nft-multi /usr/bin/socat \
-  /usr/bin/nsenter /usr/lib/x86_64-linux-gnu/libresolv.so.2 /usr/lib/x86_64-linux-gnu/libpthread.so.0 \
+  /usr/sbin/ipset /usr/bin/nsenter /usr/lib/x86_64-linux-gnu/libresolv.so.2 /usr/lib/x86_64-linux-gnu/libpthread.so.0 \
   /usr/lib/x86_64-linux-gnu/xtables/*.so

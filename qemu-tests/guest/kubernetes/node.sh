@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Starts containerd and configures the kubelet, with a CNI bridge whose network is routed to the other node.
 # usage: node.sh INDEX PEER runc|crun systemd|cgroupfs   the nodes' numbers, the runtime, and the cgroup driver
+#   API=<address and port> TOKEN=<the kubelet's> NO_APPARMOR=true|false
 index=$1 peer=$2 runtime=$3 driver=$4
 
 # kube-proxy's pod has no modprobe.
@@ -21,7 +22,7 @@ cat >/etc/containerd/config.toml <<END
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "registry.example/pause:1"
-  disable_apparmor = true
+  disable_apparmor = ${NO_APPARMOR:-true}
   stats_collect_period = 600
   cni.bin_dir = "/usr/lib/cni"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
@@ -33,14 +34,16 @@ version = 2
   "io.containerd.timeout.shim.shutdown" = "3m"
   "io.containerd.timeout.task.state" = "3m"
 END
+cp /opt/kubernetes/bin/ipset /opt/kubernetes/bin/apparmor_parser /usr/sbin
+cp /opt/kubernetes/bin/libipset.so.13 /usr/lib/x86_64-linux-gnu
 systemctl start containerd
 sh -e /opt/kubernetes/images.sh
 
 cd /etc/kubernetes || exit
 cat >kubeconfig <<END
 {"apiVersion": "v1", "kind": "Config", "current-context": "test",
- "clusters": [{"name": "test", "cluster": {"server": "https://10.77.0.1:6443", "insecure-skip-tls-verify": true}}],
- "users": [{"name": "test", "user": {"token": "test"}}],
+ "clusters": [{"name": "test", "cluster": {"server": "https://${API:-10.77.0.1:6443}", "insecure-skip-tls-verify": true}}],
+ "users": [{"name": "test", "user": {"token": "${TOKEN:-test}"}}],
  "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}
 END
 # The kubelet would make an RSA key, which takes minutes to emulate.

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Imitates a network plugin and kube-proxy on node INDEX of three. Each node has the pods `client` and `db`.
-# usage: network.sh KIND INDEX up | down | pod NAME IPV4 IPV6
+# usage: network.sh KIND INDEX up | down | pod NAME IPV4 IPV6 | plugin
 #   flannel   a bridge, and VXLAN between the nodes' ranges
 #   vxlan     Calico: a route for each pod, and VXLAN between blocks
 #   ipip      the same with IPIP, which carries only IPv4
@@ -8,6 +8,7 @@
 #   subnet    Amazon's: pods have addresses of the nodes' subnet. The nodes answer ARP in place of its router.
 # Pod N (client: 2, db: 3) of node I has 10.244.I.N and fd44:I::N, or else 10.77.0.1IN and fd77::1IN.
 # 10.96.0.I and fd96::I are the Services of db on node I, and 3000I is its node port.
+# `plugin` replaces the network for a real kubelet instead, whose pods the CNI plugin `bridge` or `ptp` connects.
 kind=$1 index=$2 command=$3
 mtu=1500
 case $kind in flannel | vxlan) mtu=1430 ;; ipip) mtu=1480 ;; esac
@@ -90,7 +91,7 @@ services() {
     2) nft "add table inet proxy; add chain inet proxy arrive { type nat hook prerouting priority dstnat; }" && nft -f /run/rules ;;
     3)
       ipvsadm --restore </run/rules
-      for server in 1 2 3; do printf 'addr add %s dev kube-ipvs0\n' "10.96.0.$server" "fd96::$server"; done | ip -batch -
+      for n in 1 2 3; do printf 'addr add %s dev kube-ipvs0\n' "10.96.0.$n" "fd96::$n"; done | ip -batch -
       sysctl -qw net.ipv4.vs.conntrack=1
       ;;
   esac
@@ -118,15 +119,25 @@ translate() {
   done
 }
 
+connect_nodes() {
+  sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 "net.ipv6.conf.$uplink.proxy_ndp=1" \
+    "net.ipv4.conf.$uplink.send_redirects=0" net.ipv4.conf.all.send_redirects=0
+  case $kind in ipip) modprobe ipip ;; flannel) modprobe br_netfilter ;; esac
+  between_nodes | ip -batch -
+  for peer in $(echo 1 2 3 | tr -d "$index"); do
+    [ ! -e /sys/class/net/overlay ] || bridge fdb add "02:00:00:00:00:0$peer" dev overlay dst "10.77.0.$peer"
+  done
+}
+
+disconnect_nodes() {
+  for device in overlay cni0; do [ ! -e /sys/class/net/$device ] || ip link del $device; done
+  [ ! -e /sys/class/net/tunl0 ] || ip addr flush dev tunl0
+  for family in -4 -6; do ip $family route flush proto bird && ip $family neigh flush proxy; done
+}
+
 case $command in
   up)
-    sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 "net.ipv6.conf.$uplink.proxy_ndp=1" \
-      "net.ipv4.conf.$uplink.send_redirects=0" net.ipv4.conf.all.send_redirects=0
-    case $kind in ipip) modprobe ipip ;; flannel) modprobe br_netfilter ;; esac
-    between_nodes | ip -batch -
-    for peer in $(echo 1 2 3 | tr -d "$index"); do
-      [ ! -e /sys/class/net/overlay ] || bridge fdb add "02:00:00:00:00:0$peer" dev overlay dst "10.77.0.$peer"
-    done
+    connect_nodes
     pod client "$(v4 "$index" 2)" "$(v6 "$index" 2)"
     pod db "$(v4 "$index" 3)" "$(v6 "$index" 3)"
     services
@@ -137,12 +148,28 @@ case $command in
       [ ! -e "/sys/class/net/cali$name" ] || ip link del "cali$name"
       ip netns del "$name"
     done
-    for device in overlay cni0 kube-ipvs0; do [ ! -e /sys/class/net/$device ] || ip link del $device; done
-    [ ! -e /sys/class/net/tunl0 ] || ip addr flush dev tunl0
-    for family in -4 -6; do ip $family route flush proto bird && ip $family neigh flush proxy; done
+    disconnect_nodes
+    [ ! -e /sys/class/net/kube-ipvs0 ] || ip link del kube-ipvs0
     nft 'add table inet proxy; delete table inet proxy'
     case $index in 1) iptables -t nat -F && ip6tables -t nat -F ;; 3) ipvsadm --clear ;; esac
     conntrack -F 2>/dev/null || true
     ;;
   pod) pod "$4" "$5" "$6" ;;
+  plugin)
+    ip addr replace "fd77::$index/64" dev $uplink nodad
+    disconnect_nodes
+    connect_nodes
+    plugin='"type": "ptp"' range="\"subnet\": \"10.244.$index.0/24\", \"gateway\": \"10.244.$index.254\", \"rangeStart\": \"10.244.$index.2\""
+    case $kind in
+      flannel) plugin='"type": "bridge", "isGateway": true' range="\"subnet\": \"10.244.$index.0/24\"" ;;
+      subnet)
+        range="\"subnet\": \"10.77.0.0/24\", \"gateway\": \"10.77.0.99\", \"rangeStart\": \"10.77.0.1${index}0\", \"rangeEnd\": \"10.77.0.1${index}9\""
+        sysctl -qw "net.ipv4.conf.$uplink.proxy_arp=1" "net.ipv4.neigh.$uplink.proxy_delay=0"
+        ;;
+    esac
+    cat >/etc/cni/net.d/10-pods.conflist <<END
+{"cniVersion": "1.0.0", "name": "$kind", "plugins": [{$plugin, "mtu": $mtu,
+  "ipam": {"type": "host-local", $range, "routes": [{"dst": "0.0.0.0/0"}]}}]}
+END
+    ;;
 esac

@@ -3,10 +3,12 @@
 //! munster has the API server, runc, the cgroup driver systemd and kube-proxy's iptables mode. colby has crun, cgroupfs and
 //! the nftables mode. gateway is outside the cluster. The policy and the scripts are in `qemu-tests/guest/kubernetes`.
 
+mod control_plane;
 mod import;
 mod networks;
 mod pods;
 mod privileges;
+pub mod rollouts;
 mod selection;
 mod strict;
 
