@@ -96,7 +96,8 @@ struct Recent {
 /// How many certificates a node has requested in a [`WINDOW`].
 #[derive(Default)]
 struct Quota {
-    since: Option<Instant>,
+    /// When the window began, in seconds since 1970.
+    since: Option<i64>,
     made: u32,
 }
 
@@ -334,8 +335,10 @@ impl NodeCertificates {
             };
         }
         let quota = of(recent);
-        if quota.since.is_none_or(|since| since.elapsed() >= window) {
-            quota.since = Some(Instant::now());
+        // The wall clock also decides when certificates are due.
+        let now = self.now();
+        if (quota.since).is_none_or(|since| since.abs_diff(now) >= window.as_secs()) {
+            quota.since = Some(now);
             quota.made = 0;
         }
         if quota.made == MAX_CERTIFICATES {
