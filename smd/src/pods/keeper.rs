@@ -166,6 +166,10 @@ impl Keeper {
         let module = self.link.state.borrow().module.filter(|_| self.is_local);
         let is_new = self.loaded.take() != module;
         if module.is_none() {
+            // It may only be out of reach, and still have these addresses.
+            if !entries.is_empty() {
+                self.start_over();
+            }
             return;
         }
         if is_new {
@@ -193,7 +197,11 @@ impl Keeper {
             Ok(Err(error)) => format!("cannot load the addresses of pods: {error}"),
             Err(error) => error.to_string(),
         };
-        // A removal may be lost, so the next load replaces everything.
+        self.start_over();
+    }
+
+    /// Makes the next loads replace everything, because a removal may be lost.
+    fn start_over(&mut self) {
         (self.stamp, self.must_prune) = (fastrand::u32(..), true);
     }
 
