@@ -8,6 +8,8 @@ image() {
   cd "$(mktemp -d)" || exit
   mkdir -p root/bin root/etc root/run root/tmp
   cp /usr/bin/busybox root/bin
+  # ipset reads this.
+  cp /etc/protocols root/etc
   for applet in sh sleep; do ln -s busybox "root/bin/$applet"; done
   for file; do
     echo "$file"
