@@ -98,6 +98,8 @@ impl Inventory {
         for address in inventory.addresses.iter().filter(is_known) {
             // A service's external address on kube-ipvs0 may be the node's own.
             match inventory.links.get_mut(&address.interface) {
+                // The gateway of pods may have the address of an earlier plugin's overlay.
+                Some((link, _)) if POD_BRIDGES.contains(&link.name.as_str()) => {}
                 Some((link, role)) if link.kind != "dummy" => *role = Role::Reported,
                 _ => {}
             }

@@ -215,6 +215,14 @@ fn pods_that_are_claimed_one_by_one_leave_the_node_map() {
 }
 
 #[test]
+fn pods_bridge_is_found_although_the_node_map_has_its_address() {
+    let mut host = node_with_pods();
+    let expected = routed(&host, true);
+    host.known.push("10.244.1.1".parse().unwrap());
+    assert_eq!(routed(&host, true), expected);
+}
+
+#[test]
 fn settings_override_detected_pod_networks() {
     let mut host = node_with_pods();
     host.settings.routed_networks = vec!["10.245.0.0/26".parse().unwrap()];
