@@ -17,9 +17,16 @@ use axum::{
 };
 use dsi_signin::challenge::LIFETIME;
 use oauth2::url::form_urlencoded;
-use tokio::{net::TcpListener, sync::mpsc, time::timeout};
+use tokio::{
+    net::TcpListener,
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
 
 use crate::failure::Failure;
+
+/// How long the open requests get to finish once the browser has returned.
+const LAST_PAGE: Duration = Duration::from_secs(2);
 
 pub fn is_available() -> bool {
     ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"]
@@ -93,12 +100,13 @@ impl Callback {
             };
             (status, [(header::CONNECTION, "close")], text)
         };
+        let (stop, stopped) = oneshot::channel::<()>();
         let server = axum::serve(self.listener, Router::new().fallback(page));
+        let server = server.with_graceful_shutdown(async { stopped.await.unwrap_or_default() });
         let server = tokio::spawn(server.into_future());
         let returned = timeout(LIFETIME, returns.recv()).await.ok().flatten();
-        // Lets the page reach the browser.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        server.abort();
+        drop(stop);
+        let _ = timeout(LAST_PAGE, server).await;
 
         let late =
             || Failure::Provider("the browser has not returned within 15 minutes".to_owned());

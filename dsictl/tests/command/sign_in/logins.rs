@@ -3,6 +3,8 @@
 
 use std::{
     fs,
+    io::Write as _,
+    net::TcpStream,
     time::{Duration, SystemTime},
 };
 
@@ -10,6 +12,7 @@ use dsi_api::v1::{self, admin_client::AdminClient};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_pki::Identity;
 use dsi_transport::profile::Profile;
+use oauth2::url::form_urlencoded;
 use serde_json::json;
 use smd::{
     identity::join::{JoinOptions, join},
@@ -52,7 +55,14 @@ fn a_newcomer_logs_in_works_in_their_roles_and_is_named_in_the_journal() {
     }
     // The profile remembers the cluster.
     let mut again = Pending::start(&mut staged.command("bert", &["login"]));
-    staged.order("browse", again.word("https://").into());
+    let url = again.word("https://");
+    // A browser may keep a spare connection open, with half a request or none.
+    let mut query = form_urlencoded::parse(url.split_once('?').unwrap().1.as_bytes());
+    let (_, back) = query.find(|(name, _)| name == "redirect_uri").unwrap();
+    let mut spare = TcpStream::connect(back.split('/').nth(2).unwrap()).unwrap();
+    spare.write_all(b"GET / HTTP/1.1\r\n").unwrap();
+    let page = staged.order("browse", url.as_str().into());
+    shows(&page, &["You can close this page"]);
     again.finish().ends(0);
     assert_eq!(
         staged.officer("--json logins list").json()["logins"]
