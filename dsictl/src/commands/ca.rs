@@ -58,7 +58,7 @@ pub enum CaCommand {
     /// Stop trusting one of the two root CAs
     ///
     /// This locks out administrators who have not used dsictl since the servers got their issuing CAs. Remove those
-    /// administrators and add them again.
+    /// administrators and add them again. People who use `dsictl login` must log in again.
     #[command(after_help = "Examples:\n  dsictl ca retire 5be1c07a9d3f2264")]
     Retire {
         /// ID of the root, as shown by `ca ls`
@@ -92,6 +92,10 @@ pub fn run(command: CaCommand, profile: &Path, output: &Output) -> Result<(), Fa
                     .await
                     .map_err(Failure::server("adding the root"))
             })?;
+            output.note(
+                "earlier pool tokens and files from `dsictl cluster describe` lack this root; replace them before the \
+                 servers get their new issuing CAs",
+            );
             output
                 .note("next, run `dsictl server backup`, then `ssd issuer request` on each server");
             output.report(&list(profile)?)

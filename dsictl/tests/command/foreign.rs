@@ -70,7 +70,8 @@ fn openssl_follows_the_chains_to_an_offline_root_and_not_to_the_retired_one() {
     world
         .dsictl(&["ca", "retire", added["roots"][1]["id"].as_str().unwrap()])
         .ends(0);
-    world.dsictl(&["ca", "add", &root_pem]).ends(0);
+    let added = world.dsictl(&["ca", "add", &root_pem]).ends(0);
+    assert!(added.stderr.contains("pool tokens"), "{}", added.stderr);
     ssd::identity::ca::install(server, &fs::read(&issuer).unwrap()).unwrap();
     let listed = world
         .poll(&["--json", "ca", "ls"], |run| {
