@@ -198,14 +198,15 @@ pub fn meaning(refusal: &Denial) -> Meaning {
         Reason::NoMemory => (
             "the kernel had no memory for the state that the decision needs, so it denied",
             Some(
-                "the node's memory (`free -m`, `dmesg`); sockets created at that time must be reopened",
+                "the node's memory (`free -m`, `dmesg`) and its number of SCTP associations; sockets created at that \
+                 time must be reopened",
             ),
         ),
         Reason::NotBound => (
-            "the label is not the one that opened the connection, or the connection is unknown",
+            "the label is not the one that opened the connection or association, or the connection is unknown",
             Some(
-                "connections from before a restart of the module or the node must be reopened; otherwise packets \
-                 are being injected into the connection",
+                "connections from before a restart of the module or the node must be reopened, and all paths of an \
+                 SCTP association must lead to one node; otherwise packets are being injected into the connection",
             ),
         ),
         Reason::UnsafeExec => (
