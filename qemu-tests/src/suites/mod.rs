@@ -78,6 +78,7 @@ pub const SLOW: &[&str] = &[
     "attack/flood-through-nat-denied-copies-ok",
     "attack/ipv6-flood-of-a-members-root-denied",
     "attack/sctp-forged-and-replayed-denied-copy-ok",
+    "audit/sctp-is-captured-explained-and-learned-ok-and-denied",
     "devices/ipsec-in-udp-other-denied-app-ok",
     "forgery/made-up-code-by-scapy-denied",
     "forgery/right-label-made-by-scapy-ok",

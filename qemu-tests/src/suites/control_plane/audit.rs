@@ -7,6 +7,7 @@ mod contexts;
 mod flows;
 mod inspection;
 mod policy;
+mod sctp;
 
 use serde_json::Value;
 
@@ -41,6 +42,7 @@ pub const SUITE: Suite = Suite {
         "capture-holds-one-zone-officer-ok-operator-denied" => inspection::capture,
         "nmap-raises-its-alarms-and-ordinary-traffic-none-ok" => alarms::scans,
         "diff-learn-and-unused-work-from-real-flows-ok-and-denied" => policy::tools,
+        "sctp-is-captured-explained-and-learned-ok-and-denied" => sctp::tools,
         // This one stays last.
         "unloaded-module-raises-its-alarm-ok" => alarms::lost_module,
     ],

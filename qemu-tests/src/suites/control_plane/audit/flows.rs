@@ -16,7 +16,7 @@ const OUTSIDE_TCP: u16 = 7000;
 const PORTS: &str = "5432,5433,8080,7000";
 
 /// The counts of `dsictl flows`, by all that describes a flow.
-fn counts(cluster: &Cluster, filter: &[&str]) -> Result<BTreeMap<String, u64>, Failure> {
+pub(super) fn counts(cluster: &Cluster, filter: &[&str]) -> Result<BTreeMap<String, u64>, Failure> {
     let found = json(cluster, &[&["flows"], filter].concat())?;
     check_eq!(found["losses"], serde_json::json!([]), "losses");
     let mut counts = BTreeMap::new();

@@ -117,7 +117,7 @@ fn echo(node: &Node, zone: &str, to: &str, marker: &str) -> TestResult {
 }
 
 /// The interface, direction, protocols, ScID and SnID of the labelled packets in a capture.
-fn labels(node: &Node, capture: &[u8]) -> Result<BTreeSet<String>, Failure> {
+pub(super) fn labels(node: &Node, capture: &[u8]) -> Result<BTreeSet<String>, Failure> {
     let failed = |error| Failure::new(format!("running tshark: {error}"));
     let file = node.dir().join("zone.pcapng");
     std::fs::write(&file, capture).map_err(failed)?;
