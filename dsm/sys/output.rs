@@ -200,7 +200,10 @@ impl<'a> Outgoing<'a> {
         // SAFETY: by the promise of `from_raw`, which has made `skb`.
         unsafe {
             let is_inserted = skb.insert_label(ip_len, label);
-            if is_inserted {
+            if is_inserted && self.sender() == Sender::Sctp {
+                // SCTP has left room for the label. Its probes of the MTU must not be fragmented.
+                bindings::dsm_skb_allow_padding(self.0.skb);
+            } else if is_inserted {
                 bindings::dsm_skb_allow_fragments(self.0.skb, self.0.state, self.0.ipv4, protocol);
             }
             is_inserted

@@ -5,7 +5,7 @@
  */
 #include <linux/module.h>
 #include <linux/timer.h>
-#include <net/sctp/structs.h>
+#include <net/sctp/sctp.h>
 
 #include "inet.h"
 #include "shim.h"
@@ -65,8 +65,8 @@ static struct widened {
 static const u16 plain_header_len[2] = { sizeof(struct iphdr), sizeof(struct ipv6hdr) };
 
 /*
- * SCTP sizes its packets by a fixed length of the IP header, whatever options a socket has. From the first label on, that
- * length includes one. Any context.
+ * SCTP sizes its packets by a fixed length of the IP header, whatever options a socket has. From the first handshake or
+ * label on, that length includes a label. Any context.
  */
 void dsm_sctp_make_room(const struct sock *sk)
 {
@@ -132,6 +132,14 @@ static void abort_association(struct sctp_association *association)
 		refcount_dec(&association->base.refcnt);
 }
 
+/* An association that is older than the room for labels still cuts its messages into chunks that leave none. */
+static void shorten_chunks(struct sctp_association *association)
+{
+	const u32 room = sctp_mtu_payload(sctp_sk(association->base.sk), association->pathmtu, sctp_datachk_len(&association->stream));
+
+	association->frag_point = min(association->frag_point, round_down(room, 4));
+}
+
 /* Aborts a socket's forbidden associations, and returns their number. Sleeps. */
 u32 dsm_sctp_revoke(struct sock *sk)
 {
@@ -145,7 +153,10 @@ u32 dsm_sctp_revoke(struct sock *sk)
 	/* A socket that is being peeled off has its parent's for a moment. */
 	if (endpoint && endpoint->base.sk == sk) {
 		list_for_each_entry(association, &endpoint->asocs, asocs) {
-			if (association->state >= SCTP_STATE_ESTABLISHED && !has_allowed_path(association)) {
+			if (association->state < SCTP_STATE_ESTABLISHED)
+				continue;
+			shorten_chunks(association);
+			if (!has_allowed_path(association)) {
 				abort_association(association);
 				dsm_count(DSM_COUNT_FLOWS_ABORTED);
 				aborted++;

@@ -62,7 +62,8 @@ fn check_in_full(
         .filter(|_| !owner.is_exempt() || owner == ScId::KERNEL && chunk.closes())
         .and_then(|node| labels::make(node, packet, sender, Some(seal::start(packet)), held))
         .map(|made| seal::words(&made, packet));
-    if label.is_some() {
+    // An association takes its chunk size from the room at its handshake, whoever the peer is.
+    if label.is_some() || chunk.receiver() != Role::Unknown {
         leaving.out.make_room_in_sctp();
     }
     // An empty ABORT tells the peer of a revocation.
