@@ -12,7 +12,7 @@ use crate::engine::{Peer, Reason, ScId, SnId};
 use crate::sys::handover::{Entry, Record, Sink, Table};
 use crate::sys::sync::ptrmap::{Context, Held, PtrMap};
 use crate::sys::sync::size::Size;
-use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 const BUCKETS: usize = 1 << 10;
 /// The most entries, including those of associations that have ended recently.
@@ -23,6 +23,8 @@ static ENTRIES: PtrMap<Tracked, BUCKETS> = PtrMap::new(Size::Associations);
 pub(crate) static TABLE: &dyn Table = &ENTRIES;
 /// The number of the current round of [`expire`].
 static ROUND: AtomicU32 = AtomicU32::new(0);
+/// Whether an association without an entry has had a packet since the last round.
+static HAS_UNKNOWN: AtomicBool = AtomicBool::new(false);
 
 /// What the module knows about an association.
 #[derive(Clone, Copy)]
@@ -83,10 +85,16 @@ impl Key {
     }
 }
 
-/// Whether a round of [`expire`] is due in this second: once a minute, and always while the table
-/// is more than half full.
+/// Records that an association without an entry may exist, so that the sockets are scanned.
+pub(crate) fn note_unknown() {
+    HAS_UNKNOWN.store(true, Relaxed);
+}
+
+/// Whether a round of [`expire`] is due in this second: once a minute if there are associations, and
+/// always while the table is more than half full.
 pub(crate) fn is_due(now: u32) -> bool {
-    Size::Associations.estimate() > LIMIT / 2 || now % 60 == 0 && Size::Associations.exact() != 0
+    Size::Associations.estimate() > LIMIT / 2
+        || now % 60 == 0 && (HAS_UNKNOWN.swap(false, Relaxed) || Size::Associations.exact() != 0)
 }
 
 /// Removes the entries of associations that have ended. `scan` must look up all that exist. It can

@@ -11,7 +11,9 @@ use super::egress::{self, enforce_in_transit, FlowKind};
 use super::{flows, seal};
 use crate::counters::{self, Event};
 use crate::engine::host::HostId;
+use crate::engine::packet::chunk::Chunk;
 use crate::engine::packet::{Tuple, TCP, UDP};
+use crate::engine::protocols::SCTP;
 use crate::engine::seal::Seal;
 use crate::engine::{Flow, Label, Mode, Reason};
 use crate::hooks::{allows_all, decide, refuse};
@@ -114,7 +116,13 @@ fn evaluate(
         false => nodes::get(after.daddr, held),
     };
     let Some(receiver) = receiver else {
-        let is_checked = !transit.is_reply() && (packet.protocol() != TCP || packet.is_first());
+        let is_checked = !transit.is_reply()
+            && match packet.protocol() {
+                TCP => packet.is_first(),
+                // An empty ABORT tells the peer of a revocation.
+                SCTP => packet.first_chunk() != Chunk::Close,
+                _ => true,
+            };
         return match transit.is_delivered() {
             true => Fate::Keep,
             false if is_checked && verifies(&before) => {

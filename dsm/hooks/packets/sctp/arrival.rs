@@ -12,7 +12,7 @@ use crate::hooks::packets::flows::{self, Packets};
 use crate::hooks::packets::sender::Sender;
 use crate::hooks::packets::{incoming, plaintext, unanswered, unmapped};
 use crate::hooks::{allows_all, refuse, Verdict};
-use crate::state::associations::{Association, Key};
+use crate::state::associations::{self, Association, Key};
 use crate::state::paths::{Path, Way};
 use crate::state::{self, nodes, policy, sockets};
 use crate::sys::net::SockRef;
@@ -230,7 +230,10 @@ impl<'a> Arrival<'a> {
             _ if has_peer => true,
             Some(_) => self.record(role).is_ok(),
             // Anyone can send such a packet, so it gets no entry.
-            None => self.key.is_some() && sockets::track(self.sock, self.owner, self.held).is_ok(),
+            None => {
+                associations::note_unknown();
+                self.key.is_some() && sockets::track(self.sock, self.owner, self.held).is_ok()
+            }
         }
     }
 
