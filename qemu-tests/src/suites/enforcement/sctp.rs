@@ -30,14 +30,19 @@ pub const SUITE: Suite = Suite {
         "without-labels-denied-by-protocols-ok" => rules::without_labels,
         "permissive-mode-logs-and-counts-ok" => rules::permissive,
         "full-size-messages-at-any-mtu-unfragmented-ok" => paths::sizes,
+        "probed-path-mtu-unfragmented-ok" => paths::probed,
+        "association-older-than-the-first-label-unfragmented-ok" => paths::before_labels,
         "cut-link-loses-no-message-ok" => paths::failover,
         "address-added-later-of-no-node-denied-of-the-node-ok" => paths::added,
         "plaintext-denied-in-the-tunnel-ok" => paths::tunnel,
         "through-nat-other-denied-app-ok" => paths::nat,
+        "through-ipvs-other-denied-app-ok" => paths::ipvs,
         "revoked-peer-aborted-other-peer-of-the-socket-ok" => changes::revoked,
         "association-with-outside-aborted-its-twin-ok" => changes::outside,
+        "association-translated-to-outside-ok-then-revoked-aborted" => changes::translated,
         "key-rotation-and-replacement-ok-then-revoked-aborted" => changes::survives,
         "association-older-than-the-module-ok-then-revoked-aborted" => changes::older,
+        "older-association-with-outside-denied-and-aborted" => changes::older_with_outside,
         "freediameter-other-operator-denied-own-peer-and-cut-link-ok" => carriers::diameter,
         "osmo-stp-other-operator-denied-own-peer-and-cut-link-ok" => carriers::sigtran,
     },
@@ -52,6 +57,9 @@ const BOTH: [[&str; 2]; 2] = [
     ["10.71.0.1,10.72.0.1", "10.71.0.2,10.72.0.2"],
     ["fd71::1,fd72::1", "fd71::2,fd72::2"],
 ];
+
+/// Their addresses where each is outside for the other.
+const OUTSIDE: [&str; 2] = ["10.73.0.1", "10.73.0.2"];
 
 /// Two links. Addresses on the third network belong to no node.
 const LINKS: &str = "modprobe -a 8021q sch_netem
@@ -78,6 +86,11 @@ fn start_modules(cluster: &mut Cluster) -> TestResult {
     use_keys(cluster, 1)?;
     cluster.kept = Some(Box::new(Regime::establish(cluster, &NAMES)?));
     Ok(())
+}
+
+fn stop_modules(cluster: &Cluster) -> TestResult {
+    let mut nodes = cluster.nodes().iter();
+    nodes.try_for_each(|node| node.run(&["rmmod", "dsm"])?.ok().map(drop))
 }
 
 /// Gives both nodes the secrets of an epoch, and then the addresses and keys of each other.
@@ -146,6 +159,17 @@ fn goes_on(stream: &Process) -> TestResult {
     let count = || Ok::<_, Failure>(stream.output()?.matches("answers").count());
     let before = count()?;
     until("further answers", || Ok(count()? > before + 10))
+}
+
+/// Whether a node sends or receives IP fragments while `f` runs.
+fn has_fragments(node: &Node, f: impl FnOnce() -> TestResult) -> Result<bool, Failure> {
+    let count = || {
+        node.sh("nstat -asz IpFragCreates Ip6FragCreates IpReasmReqds Ip6ReasmReqds | tail -n +2")?
+            .says("FragCreates")
+    };
+    let before = count()?.stdout;
+    f()?;
+    Ok(count()?.stdout != before)
 }
 
 /// Checks that a stream goes on, and that every message has had its echo.

@@ -1,14 +1,16 @@
 //! What becomes of running associations when the policy, the keys or the module change.
 
 use super::{
-    BOTH, FIRST, RULE, completes, enforce, enforce_on, goes_on, serve, start_modules, stream,
-    use_keys,
+    BOTH, FIRST, OUTSIDE, RULE, completes, enforce, enforce_on, goes_on, has_fragments, serve,
+    start_modules, stop_modules, stream, use_keys,
 };
-use crate::support::policies::Counters;
+use crate::support::policies::{Counters, until};
 use crate::support::probe::nodes;
 use crate::support::sctp::{self, DEFAULT, GUEST, HSS, MME};
 use dsi_harness::cluster::Cluster;
+use dsi_harness::fault::Failure;
 use dsi_harness::images::{GUEST_MODULE, GUEST_NEXT_MODULE};
+use dsi_harness::node::Process;
 use dsi_harness::suite::TestResult;
 
 /// Only the server's node gets the new policy, and the revoked peer is silent.
@@ -39,12 +41,35 @@ pub(super) fn outside(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = nodes(cluster)?;
     let serve = |port| sctp::start(colby, DEFAULT, &format!("serve 10.73.0.2 {port} many"));
     let (_kept, server) = (serve(3868)?, serve(2905)?);
-    let kept = stream(munster, ["10.73.0.1", "10.73.0.2"], "")?;
+    let kept = stream(munster, OUTSIDE, "")?;
     let client = sctp::start(munster, MME, "idle 10.73.0.1 10.73.0.2 2905")?;
     enforce(cluster, &to("3868"))?;
     client.wait_line("failed ETIMEDOUT")?;
     server.wait_line("lost")?;
     completes(&kept)
+}
+
+/// A port of colby leads to a server outside.
+pub(super) fn translated(cluster: &mut Cluster) -> TestResult {
+    let to = |port| format!(r#"<allow from="mme" to="outside" sctp="{port}"/>"#);
+    enforce(cluster, &to(2905))?;
+    let (munster, colby) = nodes(cluster)?;
+    colby
+        .sh(
+            "sysctl net.ipv4.ip_forward=1 &&
+             nft 'add table ip n; add chain ip n in { type nat hook prerouting priority 0; }
+             add chain ip n out { type nat hook postrouting priority 0; }
+             add rule ip n in sctp dport 2905 dnat to 10.73.0.1; add rule ip n out sctp dport 2905 masquerade'",
+        )?
+        .ok()?;
+    let server = sctp::start(munster, DEFAULT, "serve 10.73.0.1 2905 many")?;
+    let client = sctp::start(munster, MME, "idle 10.71.0.1 10.71.0.2 2905")?;
+    for name in ["colby", "munster"] {
+        enforce_on(cluster, name, &sctp::policy("", &to(3868)))?;
+    }
+    client.wait_line("failed ETIMEDOUT")?;
+    server.wait_line("lost")?;
+    colby.sh("nft delete table ip n")?.ok().map(drop)
 }
 
 pub(super) fn survives(cluster: &mut Cluster) -> TestResult {
@@ -74,28 +99,51 @@ pub(super) fn survives(cluster: &mut Cluster) -> TestResult {
     completes(&client)
 }
 
-pub(super) fn older(cluster: &mut Cluster) -> TestResult {
-    for node in cluster.nodes() {
-        node.run(&["rmmod", "dsm"])?.ok()?;
-    }
+/// Opens an association without the modules, and then loads them. Returns its server and its client.
+fn open_first(
+    cluster: &mut Cluster,
+    mode: &str,
+    [from, to]: [&str; 2],
+) -> Result<[Process; 2], Failure> {
+    stop_modules(cluster)?;
     let [server, client] = [
-        ("colby", "serve 10.71.0.2 3868 one"),
-        ("munster", "stream 10.71.0.1 10.71.0.2 3868"),
+        ("colby", format!("serve {to} 3868 one")),
+        ("munster", format!("{mode} {from} {to} 3868")),
     ]
     .map(|(name, arguments)| {
         let command = format!("exec python3 -IS /opt/sctp.py {arguments}");
         let process = cluster
             .node(name)?
-            .spawn("older", &["sh", "-c", &command])?;
+            .spawn(&format!("older-{to}"), &["sh", "-c", &command])?;
         process.wait_line("ready").map(|_| process)
     });
-    let (_server, client) = (server?, client?);
+    let ends = [server?, client?];
     start_modules(cluster)?;
+    Ok(ends)
+}
+
+pub(super) fn older(cluster: &mut Cluster) -> TestResult {
+    let [_server, client] = open_first(cluster, "stream", FIRST[0])?;
     enforce(cluster, "")?;
-    goes_on(&client)?;
+    let munster = cluster.node("munster")?;
+    until("SCTP to leave room for the label", || {
+        has_fragments(munster, || goes_on(&client)).map(|any| !any)
+    })?;
     enforce(
         cluster,
         r#"<deny from="default" to="default" sctp="1-65535"/>"#,
     )?;
     client.wait_line("failed ").map(drop)
+}
+
+/// The server's node has no other association, and its first policy forbids this one. It has only heartbeats, so SCTP
+/// does not give it up by itself.
+pub(super) fn older_with_outside(cluster: &mut Cluster) -> TestResult {
+    let [server, _client] = open_first(cluster, "idle", OUTSIDE)?;
+    let colby = cluster.node("colby")?;
+    let before = Counters::of(colby)?;
+    let deny = r#"<deny from="outside" to="default" sctp="1-65535"/><deny from="default" to="outside" sctp="1-65535"/>"#;
+    enforce_on(cluster, "colby", &sctp::policy("", deny))?;
+    Counters::wait_aborted(colby, &before, 1)?;
+    server.wait_line("ended").map(drop)
 }

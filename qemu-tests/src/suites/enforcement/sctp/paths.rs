@@ -1,29 +1,26 @@
 //! The paths of an association: their MTU, their loss, and what lies on them.
 
 use super::{
-    BOTH, FIRST, NAMES, RULE, answers, completes, enforce, enforce_on, fails, goes_on, serve,
-    stream, with_cut,
+    BOTH, FIRST, NAMES, OUTSIDE, RULE, answers, completes, enforce, enforce_on, fails, goes_on,
+    has_fragments, serve, start_modules, stop_modules, stream, with_cut,
 };
 use crate::support::enrol::in_zone;
-use crate::support::policies::Denial;
+use crate::support::policies::{Denial, until};
 use crate::support::probe::nodes;
-use crate::support::sctp::{self, GUEST, HSS, MME};
-use dsi_harness::check_eq;
+use crate::support::sctp::{self, DEFAULT, GUEST, HSS, MME};
+use crate::support::verdicts::at;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
+use dsi_harness::{check, check_eq};
 
 /// Sends messages of each size near the MTU, and ones that SCTP splits and batches. None may need IP fragments.
 fn fills(munster: &Node, [from, to]: [&str; 2], mtu: u32) -> TestResult {
-    let fragments = || {
-        munster
-            .sh("nstat -asz IpFragCreates Ip6FragCreates IpReasmReqds Ip6ReasmReqds | tail -n +2")
-    };
     let sizes = (mtu - 100..mtu).step_by(4).chain([9000, 60000, 60000]);
     let sizes = Vec::from_iter(sizes.map(|it| it.to_string())).join(" ");
-    let before = fragments()?.says("FragCreates")?.stdout;
-    sctp::run(munster, MME, &format!("ask {from} {to} 3868 {sizes}"))?.says("answered")?;
-    check_eq!(fragments()?.stdout, before, "fragments to {to} at {mtu}");
+    let ask = format!("ask {from} {to} 3868 {sizes}");
+    let ask = || sctp::run(munster, MME, &ask)?.says("answered").map(drop);
+    check!(!has_fragments(munster, ask)?, "fragments to {to} at {mtu}");
     Ok(())
 }
 
@@ -46,6 +43,60 @@ pub(super) fn sizes(cluster: &mut Cluster) -> TestResult {
         fills(munster, [address; 2], 1500)?;
     }
     munster.sh("ip link set lo mtu 65536")?.ok().map(drop)
+}
+
+/// SCTP finds the MTU with probes (RFC 8899). One that only its label makes too large must not arrive.
+pub(super) fn probed(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, RULE)?;
+    let (munster, colby) = nodes(cluster)?;
+    let probe_each = |ms| {
+        munster
+            .sh(&format!(
+                "modprobe sctp && sysctl net.sctp.plpmtud_probe_interval={ms}"
+            ))?
+            .ok()
+    };
+    probe_each(5000)?;
+    for ends @ [_, server] in FIRST {
+        munster
+            .sh(
+                "nft 'add table inet p; add chain inet p out { type filter hook postrouting priority 0; }
+                 add rule inet p out sctp chunk heartbeat exists meta length 1504 counter'",
+            )?
+            .ok()?;
+        let _server = serve(colby, server, 3868)?;
+        let search = || {
+            let client = stream(munster, ends, "")?;
+            until("the first probe that is too large", || {
+                Ok(!munster
+                    .sh("nft list table inet p")?
+                    .ok()?
+                    .stdout
+                    .contains("packets 0"))
+            })?;
+            completes(&client)
+        };
+        check!(!has_fragments(munster, search)?, "fragments to {server}");
+        munster.sh("nft delete table inet p")?.ok()?;
+    }
+    probe_each(0).map(drop)
+}
+
+pub(super) fn before_labels(cluster: &mut Cluster) -> TestResult {
+    stop_modules(cluster)?;
+    start_modules(cluster)?;
+    let to_outside = r#"<allow from="mme" to="outside" sctp="3868"/>"#;
+    enforce(cluster, &format!("{RULE}{to_outside}"))?;
+    let (munster, colby) = nodes(cluster)?;
+    let _outside = sctp::start(colby, DEFAULT, &format!("serve {} 3868 one", OUTSIDE[1]))?;
+    let _server = serve(colby, FIRST[0][1], 3868)?;
+    let client = stream(munster, OUTSIDE, "")?;
+    let label = || {
+        answers(munster, MME, FIRST[0], 3868)?;
+        completes(&client)
+    };
+    check!(!has_fragments(munster, label)?, "fragments to outside");
+    Ok(())
 }
 
 pub(super) fn failover(cluster: &mut Cluster) -> TestResult {
@@ -142,4 +193,34 @@ pub(super) fn nat(cluster: &mut Cluster) -> TestResult {
         fails((munster, GUEST), (ends, 13868), colby, &head)?;
     }
     colby.sh("nft delete table inet n")?.ok().map(drop)
+}
+
+/// A service address on the client's node, as kube-proxy makes it, and a published port on the server's node.
+pub(super) fn ipvs(cluster: &mut Cluster) -> TestResult {
+    enforce(
+        cluster,
+        &format!(r#"{RULE}<allow from="guest" to="hss" sctp="13868"/>"#),
+    )?;
+    let (munster, colby) = nodes(cluster)?;
+    munster
+        .sh("set -e; ip link add kube-ipvs0 up type dummy
+             ip address add 10.98.0.1 dev kube-ipvs0; ip address add fd98::1 dev kube-ipvs0 nodad")?
+        .ok()?;
+    for ([client, server], local) in FIRST.into_iter().zip(["10.98.0.1", "fd98::1"]) {
+        let _server = serve(colby, server, 3868)?;
+        for (director, service, conntrack) in [(munster, local, 1), (colby, server, 0)] {
+            let (public, real) = (at(service, 13868), at(server, 3868));
+            director
+                .sh(&format!(
+                    "set -e; ipvsadm -A --sctp-service {public} -s rr
+                     ipvsadm -a --sctp-service {public} -r {real} -m; sysctl net.ipv4.vs.conntrack={conntrack}"
+                ))?
+                .ok()?;
+            answers(munster, MME, [client, service], 13868)?;
+            let head = format!("sscid={GUEST} ssnid=1 tscid={HSS} tsnid=2");
+            fails((munster, GUEST), ([client, service], 13868), colby, &head)?;
+            director.sh("ipvsadm --clear")?.ok()?;
+        }
+    }
+    munster.sh("ip link del kube-ipvs0")?.ok().map(drop)
 }
