@@ -159,7 +159,7 @@ fn audited(cluster: &Cluster, test: impl FnOnce(&Cluster) -> TestResult) -> Test
         &[" sscid=10 ", " tscid=21 "],
         &[" sscid=40 ", "class=network"],
         &[&format!(":{UNRULED} ")],
-        // Kubernetes' programs close with unread data, so a last segment can cross a reset (docs/security/limitations.md).
+        // Kubernetes' programs close with unread data, so a last segment can cross a reset (docs/internals/corner-cases.md).
         &[" sscid=outside ", " tscid=2 ", " reason=no-label "],
     ];
     denials::only(cluster, &marks, &intended)
