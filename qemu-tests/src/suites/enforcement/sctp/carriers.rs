@@ -77,6 +77,10 @@ fn summary(client: &Process) -> Result<String, Failure> {
 pub(super) fn diameter(cluster: &mut Cluster) -> TestResult {
     enforce_recipe(cluster)?;
     let (munster, colby) = nodes(cluster)?;
+    // freeDiameter closes an association whose send buffer stays full for a second, as it can during the failover.
+    for node in [munster, colby] {
+        node.sh("sysctl net.core.wmem_default=4194304")?.ok()?;
+    }
     munster
         .sh("modprobe sctp && sysctl net.sctp.rto_initial=1000 net.sctp.rto_max=2000")?
         .ok()?;
