@@ -181,15 +181,25 @@ impl<'a> Packet<'a> {
             || self.is_ipv4() && unsafe { bindings::dsm_skb_has_group_route(self.skb) }
     }
 
+    /// A byte of an SCTP packet's chunks, or a negative number after their end. Unlike
+    /// [`Self::first_chunk`], it needs no SCTP socket to have located the headers.
+    fn sctp_byte(&self, at: u32) -> i32 {
+        const COMMON_HEADER: u32 = 12;
+        let at = (self.ip_len() as u32).wrapping_add(COMMON_HEADER + at);
+        // SAFETY: the packet lives by the constructors' promise.
+        unsafe { bindings::dsm_skb_byte(self.skb, at) }
+    }
+
     /// Whether its first chunk opens an association, if it is a raw socket's SCTP packet.
     pub(crate) fn is_sctp_init(&self) -> bool {
-        const COMMON_HEADER: u32 = 12;
         const INIT: i32 = 1;
-        // SAFETY: the packet lives by the constructors' promise.
-        unsafe {
-            bindings::dsm_skb_byte(self.skb, (self.ip_len() as u32).wrapping_add(COMMON_HEADER))
-                == INIT
-        }
+        self.sctp_byte(0) == INIT
+    }
+
+    /// Whether it holds only an ABORT without text, if it is an SCTP packet.
+    pub(crate) fn is_empty_sctp_abort(&self) -> bool {
+        const ABORT: i32 = 6;
+        self.sctp_byte(0) == ABORT && self.sctp_byte(4) < 0
     }
 
     /// Its first chunk, if an SCTP socket sends or receives it.

@@ -11,7 +11,6 @@ use super::egress::{self, enforce_in_transit, FlowKind};
 use super::{flows, seal};
 use crate::counters::{self, Event};
 use crate::engine::host::HostId;
-use crate::engine::packet::chunk::Chunk;
 use crate::engine::packet::{Tuple, TCP, UDP};
 use crate::engine::protocols::SCTP;
 use crate::engine::seal::Seal;
@@ -120,7 +119,7 @@ fn evaluate(
             && match packet.protocol() {
                 TCP => packet.is_first(),
                 // An empty ABORT tells the peer of a revocation.
-                SCTP => packet.first_chunk() != Chunk::Close,
+                SCTP => !packet.is_empty_sctp_abort(),
                 _ => true,
             };
         return match transit.is_delivered() {

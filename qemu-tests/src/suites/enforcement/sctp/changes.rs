@@ -52,24 +52,28 @@ pub(super) fn outside(cluster: &mut Cluster) -> TestResult {
 /// A port of colby leads to a server outside.
 pub(super) fn translated(cluster: &mut Cluster) -> TestResult {
     let to = |port| format!(r#"<allow from="mme" to="outside" sctp="{port}"/>"#);
-    enforce(cluster, &to(2905))?;
     let (munster, colby) = nodes(cluster)?;
     colby
         .sh(
-            "sysctl net.ipv4.ip_forward=1 &&
-             nft 'add table ip n; add chain ip n in { type nat hook prerouting priority 0; }
-             add chain ip n out { type nat hook postrouting priority 0; }
-             add rule ip n in sctp dport 2905 dnat to 10.73.0.1; add rule ip n out sctp dport 2905 masquerade'",
+            "sysctl net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 &&
+             nft 'add table inet n; add chain inet n in { type nat hook prerouting priority 0; }
+             add chain inet n out { type nat hook postrouting priority 0; }
+             add rule inet n in sctp dport 2905 dnat ip to 10.73.0.1
+             add rule inet n in sctp dport 2905 dnat ip6 to fd73::1
+             add rule inet n out sctp dport 2905 masquerade'",
         )?
         .ok()?;
-    let server = sctp::start(munster, DEFAULT, "serve 10.73.0.1 2905 many")?;
-    let client = sctp::start(munster, MME, "idle 10.71.0.1 10.71.0.2 2905")?;
-    for name in ["colby", "munster"] {
-        enforce_on(cluster, name, &sctp::policy("", &to(3868)))?;
+    for ([from, public], real) in FIRST.into_iter().zip(["10.73.0.1", "fd73::1"]) {
+        enforce(cluster, &to(2905))?;
+        let server = sctp::start(munster, DEFAULT, &format!("serve {real} 2905 many"))?;
+        let client = sctp::start(munster, MME, &format!("idle {from} {public} 2905"))?;
+        for name in ["colby", "munster"] {
+            enforce_on(cluster, name, &sctp::policy("", &to(3868)))?;
+        }
+        client.wait_line("failed ETIMEDOUT")?;
+        server.wait_line("lost")?;
     }
-    client.wait_line("failed ETIMEDOUT")?;
-    server.wait_line("lost")?;
-    colby.sh("nft delete table ip n")?.ok().map(drop)
+    colby.sh("nft delete table inet n")?.ok().map(drop)
 }
 
 pub(super) fn survives(cluster: &mut Cluster) -> TestResult {
