@@ -185,7 +185,7 @@ impl<'a> Packet<'a> {
     /// [`Self::first_chunk`], it needs no SCTP socket to have located the headers.
     fn sctp_byte(&self, at: u32) -> i32 {
         const COMMON_HEADER: u32 = 12;
-        let at = (self.ip_len() as u32).wrapping_add(COMMON_HEADER + at);
+        let at = (self.ip_len() as u32).wrapping_add(at.wrapping_add(COMMON_HEADER));
         // SAFETY: the packet lives by the constructors' promise.
         unsafe { bindings::dsm_skb_byte(self.skb, at) }
     }

@@ -62,7 +62,7 @@ fn check_in_full(
         .filter(|_| !owner.is_exempt() || owner == ScId::KERNEL && chunk.closes())
         .and_then(|node| labels::make(node, packet, sender, Some(seal::start(packet)), held))
         .map(|made| seal::words(&made, packet));
-    // An association takes its chunk size from the room at its handshake, whoever the peer is.
+    // SCTP chooses the chunk size during the handshake, so reserve the space for outside peers too.
     if label.is_some() || chunk.receiver() != Role::Unknown {
         leaving.out.make_room_in_sctp();
     }
