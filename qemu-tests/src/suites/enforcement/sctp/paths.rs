@@ -173,12 +173,12 @@ pub(super) fn tunnel(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// Grants nothing, because rules match the port after translation.
+const GUEST_AT_PUBLIC_PORT: &str = r#"<allow from="guest" to="hss" sctp="13868"/>"#;
+
 /// The server's node publishes its port under another number.
 pub(super) fn nat(cluster: &mut Cluster) -> TestResult {
-    enforce(
-        cluster,
-        &format!(r#"{RULE}<allow from="guest" to="hss" sctp="13868"/>"#),
-    )?;
+    enforce(cluster, &format!("{RULE}{GUEST_AT_PUBLIC_PORT}"))?;
     let (munster, colby) = nodes(cluster)?;
     colby
         .sh(
@@ -197,10 +197,7 @@ pub(super) fn nat(cluster: &mut Cluster) -> TestResult {
 
 /// A service address on the client's node, as kube-proxy makes it, and a published port on the server's node.
 pub(super) fn ipvs(cluster: &mut Cluster) -> TestResult {
-    enforce(
-        cluster,
-        &format!(r#"{RULE}<allow from="guest" to="hss" sctp="13868"/>"#),
-    )?;
+    enforce(cluster, &format!("{RULE}{GUEST_AT_PUBLIC_PORT}"))?;
     let (munster, colby) = nodes(cluster)?;
     munster
         .sh("set -e; ip link add kube-ipvs0 up type dummy
