@@ -4,9 +4,11 @@ serve ADDRESSES PORT one|many|peel   echoes messages, on one-to-one sockets, on 
 ask FROM TO PORT SIZE...             sends a message of each size, and checks its echo
 stream FROM TO PORT [ADDRESS]        does so until SIGTERM; SIGUSR1 adds the address to the socket
 idle FROM TO PORT                    asks once, and waits for the association's end
+shut FROM TO PORT                    asks once on a one-to-many socket, and calls shutdown(), which leaves the association up
 forge                                at SIGUSR1, copies and forges the packets of the first association that this node has opened
 """
 
+import contextlib
 import ctypes
 import errno
 import os
@@ -133,6 +135,17 @@ def idle(source, to, port):
         pass
 
 
+def shut(source, to, port):
+    it = bound(source, 0, socket.SOCK_SEQPACKET)
+    it.sendto(b"say hello", (to, int(port)))
+    receive(it)
+    # It fails with ENOTCONN, but still marks the socket.
+    with contextlib.suppress(OSError):
+        it.shutdown(socket.SHUT_RDWR)
+    say("ready")
+    signal.pause()
+
+
 def checksum(data):
     crc = 0xFFFFFFFF
     for byte in data:
@@ -192,7 +205,7 @@ def forge():
 
 if __name__ == "__main__":
     try:
-        {it.__name__: it for it in (serve, ask, stream, idle, forge)}[sys.argv[1]](*sys.argv[2:])
+        {it.__name__: it for it in (serve, ask, stream, idle, shut, forge)}[sys.argv[1]](*sys.argv[2:])
     except OSError as error:
         # Some kernels report a rejected INIT as ENOPROTOOPT.
         sys.exit("failed " + errno.errorcode[error.errno].replace("ENOPROTOOPT", "ECONNREFUSED"))

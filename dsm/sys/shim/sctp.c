@@ -140,6 +140,15 @@ static void shorten_chunks(struct sctp_association *association)
 	association->frag_point = min(association->frag_point, round_down(room, 4));
 }
 
+/* A socket's endpoint, which is valid while a process has the socket. Under the socket's spinlock. */
+static struct sctp_endpoint *endpoint_of(const struct sock *sk)
+{
+	struct sctp_endpoint *endpoint = READ_ONCE(sk->sk_socket) ? READ_ONCE(sctp_sk(sk)->ep) : NULL;
+
+	/* A socket that is being peeled off has its parent's for a moment. */
+	return endpoint && endpoint->base.sk == sk ? endpoint : NULL;
+}
+
 /* Aborts a socket's forbidden associations, and returns their number. Sleeps. */
 u32 dsm_sctp_revoke(struct sock *sk)
 {
@@ -148,10 +157,14 @@ u32 dsm_sctp_revoke(struct sock *sk)
 	u32 aborted = 0;
 
 	lock_sock(sk);
-	/* The endpoint is valid from when a process has the socket until sctp_close() begins, under this lock. */
-	endpoint = READ_ONCE(sk->sk_socket) && sk->sk_shutdown != SHUTDOWN_MASK ? READ_ONCE(sctp_sk(sk)->ep) : NULL;
-	/* A socket that is being peeled off has its parent's for a moment. */
-	if (endpoint && endpoint->base.sk == sk) {
+	/*
+	 * sctp_close() marks the socket in this way, and later frees the endpoint under the spinlock alone. shutdown() sets
+	 * that state only where it also ends the association.
+	 */
+	spin_lock_bh(&sk->sk_lock.slock);
+	endpoint = sk->sk_shutdown == SHUTDOWN_MASK && sk->sk_state == SCTP_SS_CLOSING ? NULL : endpoint_of(sk);
+	spin_unlock_bh(&sk->sk_lock.slock);
+	if (endpoint) {
 		list_for_each_entry(association, &endpoint->asocs, asocs) {
 			if (association->state < SCTP_STATE_ESTABLISHED)
 				continue;

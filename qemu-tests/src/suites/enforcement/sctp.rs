@@ -38,6 +38,7 @@ pub const SUITE: Suite = Suite {
         "through-nat-other-denied-app-ok" => paths::nat,
         "through-ipvs-other-denied-app-ok" => paths::ipvs,
         "revoked-peer-aborted-other-peer-of-the-socket-ok" => changes::revoked,
+        "association-of-a-shut-down-socket-ok-then-revoked-aborted" => changes::shut_down,
         "association-with-outside-aborted-its-twin-ok" => changes::outside,
         "association-translated-to-outside-ok-then-revoked-aborted" => changes::translated,
         "key-rotation-and-replacement-ok-then-revoked-aborted" => changes::survives,

@@ -35,6 +35,20 @@ pub(super) fn revoked(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// Only the client's node gets the new policy.
+pub(super) fn shut_down(cluster: &mut Cluster) -> TestResult {
+    let (munster, colby) = nodes(cluster)?;
+    let [from, to] = FIRST[0];
+    enforce(cluster, RULE)?;
+    let server = sctp::start(colby, HSS, &format!("serve {to} 3868 many"))?;
+    let _client = sctp::start(munster, MME, &format!("shut {from} {to} 3868"))?;
+    let before = Counters::of(munster)?;
+    let other_port = r#"<allow from="mme" to="hss" sctp="2905"/>"#;
+    enforce_on(cluster, "munster", &sctp::policy("", other_port))?;
+    server.wait_line("lost")?;
+    Counters::wait_aborted(munster, &before, 1)
+}
+
 pub(super) fn outside(cluster: &mut Cluster) -> TestResult {
     let to = |ports| format!(r#"<allow from="mme" to="10.73.0.0/24" sctp="{ports}"/>"#);
     enforce(cluster, &to("2905 3868"))?;
