@@ -206,7 +206,7 @@ pub enum Command {
         after_help = "Examples:\n  dsictl ps\n  dsictl ps --node munster\n  dsictl ps --policy telecom.xml"
     )]
     Ps(Ps),
-    /// List a node's TCP and UDP sockets, with their zones, their peers' zones and their processes
+    /// List a node's TCP, UDP and SCTP sockets, with their zones, their peers' zones and their processes
     #[command(
         after_help = "Examples:\n  dsictl sockets\n  dsictl sockets --node munster\n  dsictl --json sockets --node colby | jq '.sockets[] | select(.peer.zone == \"web\")'"
     )]

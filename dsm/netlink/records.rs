@@ -4,14 +4,43 @@
 
 use crate::engine::records::kind;
 use crate::engine::{Peer, ScId, SnId};
-use crate::state::{nodes, records, sockets};
-use crate::sys::{clock, records::describe_socket, sync::ptrmap};
+use crate::state::{associations, nodes, records, sockets};
+use crate::sys::records::{describe_sctp, describe_socket};
+use crate::sys::sync::{lock, ptrmap};
+use crate::sys::{bindings::dsm_socket_info, clock};
 use core::net::Ipv6Addr;
 use kernel::{alloc::KVVec, prelude::*};
 
 /// `records-take`.
 pub(crate) fn take() -> KVVec<u64> {
     records::take(clock::now())
+}
+
+/// How often one request sleeps in all, a few milliseconds each, for SCTP sockets that are locked.
+const SLEEPS: u32 = 100;
+
+/// Adds the addresses and associations of the SCTP sockets, each with its zone and its peer.
+fn add_sctp(found: &mut KVVec<(dsm_socket_info, ScId, Option<Peer>)>) -> Result {
+    let (mut socks, mut pushed, mut sleeps) = (KVVec::new(), Ok(()), SLEEPS);
+    let one = lock::SWEEP.lock();
+    sockets::sweep::for_each(|sock, _| {
+        if pushed.is_ok() && sock.sock().is_sctp() {
+            pushed = socks.push(sock, GFP_KERNEL);
+        }
+    });
+    drop(one);
+    pushed?;
+    for sock in socks.iter() {
+        let scid = sockets::owner_now(sock.sock()).ok_or(ENOMEM)?;
+        for info in describe_sctp(sock, &mut sleeps)?.iter() {
+            let ports = u32::from(info.peer_port) << 16 | u32::from(info.port);
+            let key = associations::Key::of(ports, info.tag);
+            let peer = ptrmap::read(|held| Some(key?.get(held)?.peer));
+            found.push((*info, scid, peer), GFP_KERNEL)?;
+        }
+        ptrmap::resched();
+    }
+    Ok(())
 }
 
 /// `socket-get`.
@@ -22,6 +51,7 @@ pub(crate) fn sockets() -> Result<KVVec<u64>> {
     sockets::sweep::list(|object, socket, peer| {
         let _ = found.push_within_capacity((describe_socket(object), socket.creator(), peer));
     });
+    add_sctp(&mut found)?;
     let mut reply = KVVec::new();
     for (info, scid, peer) in found.iter().filter(|(info, ..)| info.port != 0) {
         let [high, low] = info.peer;

@@ -3,8 +3,10 @@
 //! What the records need of the kernel: the running process, a socket's ends, and the packets that reach no socket.
 
 use super::bindings;
+use super::net::HeldSock;
 use super::sync::ptrmap::Object;
 use crate::engine::records::process;
+use kernel::{alloc::KVVec, prelude::*};
 
 /// The running process' id; 0 where the kernel itself acts. Any context.
 #[inline(always)]
@@ -55,6 +57,30 @@ pub(crate) fn describe_socket(socket: &Object<'_>) -> bindings::dsm_socket_info 
     // SAFETY: an object of the socket table is a TCP or UDP socket, and by its type's promise not freed.
     unsafe { bindings::dsm_describe_socket(socket.key() as *const bindings::sock, &mut info) };
     info
+}
+
+/// Describes the addresses and associations of an SCTP socket. Each sleep while a process has the socket locked costs one
+/// of `sleeps`; without any, its associations are left out.
+pub(crate) fn describe_sctp(
+    sock: &HeldSock,
+    sleeps: &mut u32,
+) -> Result<KVVec<bindings::dsm_socket_info>> {
+    let (mut rows, mut room) = (KVVec::new(), 4);
+    if !sock.sock().is_sctp() {
+        return Err(EINVAL);
+    }
+    loop {
+        rows.resize(room as usize, Default::default(), GFP_KERNEL)?;
+        let sk = sock.as_raw().cast_mut();
+        // SAFETY: a reference is held on an SCTP socket, and `rows` has `room` elements, which is not 0.
+        let count = unsafe { bindings::dsm_sctp_describe(sk, rows.as_mut_ptr(), room, sleeps) };
+        if count <= room {
+            rows.truncate(count as usize);
+            return Ok(rows);
+        }
+        // It at least doubles, which ends the loop.
+        room = count.checked_mul(2).ok_or(ENOMEM)?;
+    }
 }
 
 guard! {

@@ -239,7 +239,7 @@ operations:
     - {name: networks-set, doc: "Replace the networks and unlisted addresses of a node; a network that another node has moves to this one", attribute-set: networks, do: {request: {attributes: [snid, networks, unlisted]}}}
     - {name: transport-set, doc: "Set the label's option number, which nodes get labels while no policy is enforced, or whether keys are fetched on demand", attribute-set: transport, do: {request: {attributes: [label-option, probing, verified, unverified, fetching]}}}
     - {name: records-take, doc: "Dump and clear the flows, rules, ports and processes that were recorded", attribute-set: records, dump: {reply: {attributes: [data]}}}
-    - {name: socket-get, doc: "Dump the TCP and UDP sockets with their zones and their peers' zones", attribute-set: records, dump: {reply: {attributes: [data]}}}
+    - {name: socket-get, doc: "Dump the TCP, UDP and SCTP sockets with their zones and their peers' zones", attribute-set: records, dump: {reply: {attributes: [data]}}}
     - {name: levels-set, doc: "Set which flows are recorded", attribute-set: levels, do: {request: {attributes: [level, zones]}}}
     - {name: capture-start, doc: "Copy the packets of a zone's TCP and UDP sockets to a port, until it or the caller's socket is closed; one capture at a time", attribute-set: capture, do: {request: {attributes: [scid, snap-length, port]}}}
     - {name: packet, doc: "A captured packet, sent to the capture's port only", attribute-set: capture, event: {attributes: [time-ns, outgoing, length, data]}}

@@ -5,12 +5,15 @@ ask FROM TO PORT SIZE...             sends a message of each size, and checks it
 stream FROM TO PORT [ADDRESS]        does so until SIGTERM; SIGUSR1 adds the address to the socket
 idle FROM TO PORT                    asks once, and waits for the association's end
 shut FROM TO PORT                    asks once on a one-to-many socket, and calls shutdown(), which leaves the association up
+hang FROM TO PORT                    sends from a page that never arrives, which keeps the socket locked
 forge                                at SIGUSR1, copies and forges the packets of the first association that this node has opened
 """
 
 import contextlib
 import ctypes
 import errno
+import fcntl
+import mmap
 import os
 import random
 import signal
@@ -24,6 +27,7 @@ SCTP = socket.IPPROTO_SCTP
 RTOINFO, NODELAY, EVENTS, BINDX_ADD, PEELOFF, CONNECTX = 0, 3, 11, 100, 102, 110
 NOTIFICATION, COMM_UP, COMM_LOST = 0x8000, 0, 1
 INIT, DATA, COOKIE_ECHO = 1, 0, 10
+UFFDIO_API, UFFDIO_REGISTER = 0xC018AA3F, 0xC020AA00
 
 
 def say(*words):
@@ -146,6 +150,16 @@ def shut(source, to, port):
     signal.pause()
 
 
+def hang(source, to, port):
+    it, page = connect(source, to, port), mmap.mmap(-1, mmap.PAGESIZE, mmap.MAP_PRIVATE)
+    faults = ctypes.CDLL(None).syscall({"x86_64": 323, "aarch64": 282}[os.uname().machine], 0)
+    address = ctypes.addressof(ctypes.c_char.from_buffer(page))
+    fcntl.ioctl(faults, UFFDIO_API, struct.pack("3Q", 0xAA, 0, 0))
+    fcntl.ioctl(faults, UFFDIO_REGISTER, struct.pack("4Q", address, len(page), 1, 0))
+    say("ready")
+    it.send(page)
+
+
 def checksum(data):
     crc = 0xFFFFFFFF
     for byte in data:
@@ -205,7 +219,7 @@ def forge():
 
 if __name__ == "__main__":
     try:
-        {it.__name__: it for it in (serve, ask, stream, idle, shut, forge)}[sys.argv[1]](*sys.argv[2:])
+        {it.__name__: it for it in (serve, ask, stream, idle, shut, hang, forge)}[sys.argv[1]](*sys.argv[2:])
     except OSError as error:
         # Some kernels report a rejected INIT as ENOPROTOOPT.
         sys.exit("failed " + errno.errorcode[error.errno].replace("ENOPROTOOPT", "ECONNREFUSED"))

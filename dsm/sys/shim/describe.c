@@ -74,7 +74,7 @@ static u64 inode_of(const struct sock *sk)
 	return socket ? SOCK_INODE(socket)->i_ino : 0;
 }
 
-/* Of a TCP or UDP socket, with interrupts off. The fields may be those of different moments. */
+/* Of a TCP, UDP or SCTP socket, in any context. The fields may be those of different moments. */
 void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info)
 {
 	struct in6_addr local, peer;
@@ -92,6 +92,7 @@ void dsm_describe_socket(const struct sock *sk, struct dsm_socket_info *info)
 	info->inode = inode_of(sk);
 	info->port = READ_ONCE(sk->sk_num);
 	info->peer_port = be16_to_cpu(READ_ONCE(sk->sk_dport));
-	info->protocol = sk->sk_type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP;
+	info->tag = 0;
+	info->protocol = dsm_is_sctp(sk) ? IPPROTO_SCTP : sk->sk_type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP;
 	info->state = READ_ONCE(sk->sk_state);
 }

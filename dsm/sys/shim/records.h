@@ -24,6 +24,8 @@ struct dsm_socket_info {
 	u64 local[2];
 	u64 peer[2];
 	u64 inode;
+	/* The local verification tag of an SCTP association. */
+	u32 tag;
 	u16 port;
 	u16 peer_port;
 	u8 protocol;

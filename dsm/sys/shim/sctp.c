@@ -3,6 +3,7 @@
  * What labels need from the kernel's SCTP (docs/internals/sctp.md). Nothing here uses a symbol of that module, so it is
  * loaded only if a program asks for it.
  */
+#include <linux/delay.h>
 #include <linux/module.h>
 #include <linux/timer.h>
 #include <net/sctp/sctp.h>
@@ -179,4 +180,73 @@ u32 dsm_sctp_revoke(struct sock *sk)
 	}
 	release_sock(sk);
 	return aborted;
+}
+
+static void describe_address(const union sctp_addr *address, u64 *words)
+{
+	struct in6_addr mapped = address->v6.sin6_addr;
+
+	if (address->sa.sa_family == AF_INET)
+		ipv6_addr_set_v4mapped(address->v4.sin_addr.s_addr, &mapped);
+	dsm_words6(&mapped, words);
+}
+
+/* Describes each address that waits for associations, and each association by the path that it uses. */
+static u32 describe_endpoint(const struct sctp_endpoint *endpoint, struct dsm_socket_info *rows, u32 room)
+{
+	struct dsm_socket_info row = { .inode = rows->inode, .port = rows->port, .protocol = IPPROTO_SCTP };
+	const struct sctp_association *association;
+	const struct sctp_sockaddr_entry *bound;
+	u32 count = 0;
+
+	/* A socket keeps its state when its association ends. */
+	row.state = rows->state == TCP_LISTEN ? TCP_LISTEN : TCP_CLOSE;
+	if (row.state == TCP_LISTEN || list_empty(&endpoint->asocs)) {
+		list_for_each_entry_rcu(bound, &endpoint->base.bind_addr.address_list, list) {
+			describe_address(&bound->a, row.local);
+			if (count++ < room)
+				rows[count - 1] = row;
+		}
+	}
+	list_for_each_entry(association, &endpoint->asocs, asocs) {
+		const struct sctp_transport *path = association->peer.active_path;
+
+		/* One that has ended before accept() stays in the list. */
+		if (!path || association->state == SCTP_STATE_CLOSED)
+			continue;
+		describe_address(&path->saddr, row.local);
+		describe_address(&path->ipaddr, row.peer);
+		row.peer_port = association->peer.port;
+		row.tag = association->c.my_vtag;
+		row.state = association->state < SCTP_STATE_ESTABLISHED ? TCP_SYN_SENT :
+			    association->state > SCTP_STATE_ESTABLISHED ? TCP_CLOSING : TCP_ESTABLISHED;
+		if (count++ < room)
+			rows[count - 1] = row;
+	}
+	return count;
+}
+
+/*
+ * Returns how many rows describe a socket, and writes those that fit; `room` is at least 1. A process can keep its socket
+ * locked for ever, so this waits only while `sleeps` lasts, and then gives one row of what needs no lock. Sleeps.
+ */
+u32 dsm_sctp_describe(struct sock *sk, struct dsm_socket_info *rows, u32 room, u32 *sleeps)
+{
+	const struct sctp_endpoint *endpoint;
+	bool is_busy;
+	u32 count = 1;
+
+	for (;; --*sleeps) {
+		spin_lock_bh(&sk->sk_lock.slock);
+		dsm_describe_socket(sk, rows);
+		is_busy = sock_owned_by_user(sk);
+		if (!is_busy) {
+			endpoint = endpoint_of(sk);
+			count = endpoint ? describe_endpoint(endpoint, rows, room) : 0;
+		}
+		spin_unlock_bh(&sk->sk_lock.slock);
+		if (!is_busy || !*sleeps)
+			return count;
+		msleep(1);
+	}
 }

@@ -3,6 +3,7 @@
 #ifndef DSM_SYS_SCTP_H
 #define DSM_SYS_SCTP_H
 
+#include "records.h"
 #include "skb.h"
 
 /* sctp.c */
@@ -11,6 +12,7 @@ u32 dsm_sctp_chunk(const struct sk_buff *skb, u8 *header);
 void dsm_sctp_make_room(const struct sock *sk);
 void dsm_sctp_release_room(void);
 u32 dsm_sctp_revoke(struct sock *sk);
+u32 dsm_sctp_describe(struct sock *sk, struct dsm_socket_info *rows, u32 room, u32 *sleeps);
 
 /* In dsm/entry/sctp.rs, under rcu_read_lock. */
 int dsm_on_sctp_arrival(struct sock *sk, struct sk_buff *skb, const struct dsm_incoming *in);

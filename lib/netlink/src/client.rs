@@ -454,7 +454,8 @@ impl Netlink {
         self.words(operation::RECORDS_TAKE, read_records)
     }
 
-    /// The TCP and UDP sockets of all namespaces, except those that are older than the module and have not been used.
+    /// The TCP, UDP and SCTP sockets of all namespaces, except those that are older than the module and have not been used,
+    /// and the default zone's SCTP sockets that have never had an association.
     ///
     /// # Errors
     /// As for [`Self::records_take`].

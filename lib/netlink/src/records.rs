@@ -89,12 +89,12 @@ pub struct ProcessRecord {
     pub cgroup: String,
 }
 
-/// A TCP or UDP socket that the module tracks.
+/// A socket that the module tracks. An SCTP socket has one for each association, and for each address that it listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketEntry {
     /// IP protocol number.
     pub protocol: u8,
-    /// The kernel's TCP state, also of a UDP socket: 1 is established, 7 closed or unconnected, and 10 listening.
+    /// The kernel's TCP state, also for other protocols: 1 is established, 7 closed or unconnected, and 10 listening.
     pub state: u8,
     /// The socket's local address and port.
     pub local: SocketAddr,

@@ -73,7 +73,7 @@ fn listed(pid: u32, scid: u32) -> ProcessContext {
     }
 }
 
-/// The TCP and UDP sockets, in order of protocol and address, each with a process that holds it.
+/// The TCP, UDP and SCTP sockets, in order of protocol and address, each with a process that holds it.
 ///
 /// # Errors
 /// The module cannot list the sockets.

@@ -8,7 +8,7 @@ use dsi_netlink::{Capture, CapturedPacket, Level, Netlink, NetlinkError, SocketE
 pub trait Inspect: Send {
     /// The processes outside the default zone.
     fn tasks(&mut self) -> Result<Vec<TaskEntry>, NetlinkError>;
-    /// The TCP and UDP sockets.
+    /// The TCP, UDP and SCTP sockets.
     fn sockets(&mut self) -> Result<Vec<SocketEntry>, NetlinkError>;
     /// Sets which flows are recorded.
     fn set_levels(&mut self, level: Level, zones: &[(u32, Level)]) -> Result<(), NetlinkError>;

@@ -2,6 +2,7 @@
 
 mod carriers;
 mod changes;
+mod listing;
 mod paths;
 mod rules;
 
@@ -29,6 +30,8 @@ pub const SUITE: Suite = Suite {
         "outside-other-address-denied-by-rule-ok" => rules::outside,
         "without-labels-denied-by-protocols-ok" => rules::without_labels,
         "permissive-mode-logs-and-counts-ok" => rules::permissive,
+        "associations-are-listed-with-their-peers-ok" => listing::peers,
+        "locked-socket-is-listed-without-its-peers-zone-ok" => listing::locked,
         "full-size-messages-at-any-mtu-unfragmented-ok" => paths::sizes,
         "probed-path-mtu-unfragmented-ok" => paths::probed,
         "association-older-than-the-first-label-unfragmented-ok" => paths::before_labels,

@@ -70,5 +70,16 @@ fn with_sctp_policy(cluster: &Cluster) -> TestResult {
     explained.says(r#"from="guest" to="hss" sctp="3868""#)?;
     let learn = ["policy", "learn", "--flows", "--replace", "s6a"];
     let learned = control.dsictl(cluster, &learn)?.ok()?;
-    learned.says(r#"from="mme" to="hss" sctp="3868""#).map(drop)
+    learned.says(r#"from="mme" to="hss" sctp="3868""#)?;
+
+    let idle =
+        |[from, to]: &[String; 2]| sctp::start(colby, MME, &format!("idle {from} {to} 3868"));
+    let _clients = (idle(&ends[0])?, idle(&ends[1])?);
+    let script = r"dsictl sockets --node munster | tr -s ' ' | sed -E 's/:[0-9]{5} / /'";
+    let mut listed = colby.sh(script)?.says("sctp listen [::]:3868 hss - -")?;
+    for (family, from) in [(V4, ends[0][0].clone()), (V6, format!("[{}]", ends[1][0]))] {
+        let local = family.at(munster, 3868);
+        listed = listed.says(&format!("sctp estab {local} hss {from} mme@colby"))?;
+    }
+    Ok(())
 }
