@@ -787,7 +787,7 @@ async fn policies_stored_as_deltas_are_rebuilt_locally_and_from_a_snapshot() {
     }
 }
 
-/// The test runs on one thread, so the policy's readers are woken before its proposal finishes.
+/// The proposal is not polled once the policy's readers are woken, so it cannot finish before them.
 #[tokio::test]
 async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding_them() {
     let directory = tempfile::tempdir().unwrap();
@@ -795,23 +795,31 @@ async fn reader_that_a_delta_wakes_gets_the_proposed_files_instead_of_rebuilding
     create(&path).unwrap();
     let store = open(&path).await.unwrap();
     change(&store, 1, LONG).await;
-    let (base, new) = (compiled(1, LONG), compiled(2, LONG));
-    let files = NewFiles {
-        deltas: vec![delta::make(base.parts(1), new.parts(2)).unwrap()],
-        ..new.into()
-    };
-    let (proposed, mut news) = (files.policy.clone(), store.news());
-    let mut proposal = store.propose(policy(2).0, Some(files));
-    tokio::select! {
-        biased;
-        _ = news.wait_for(|_| store.state().newest_policy() == 2) => {}
-        _ = &mut proposal => panic!("the readers were not woken"),
+    for version in 2..12 {
+        let (base, new) = (compiled(version - 1, LONG), compiled(version, LONG));
+        let files = NewFiles {
+            deltas: vec![delta::make(base.parts(version - 1), new.parts(version)).unwrap()],
+            ..new.into()
+        };
+        let (proposed, mut news) = (files.policy.clone(), store.news());
+        let mut proposal = store.propose(policy(version).0, Some(files));
+        tokio::select! {
+            biased;
+            _ = news.wait_for(|_| store.state().newest_policy() == version) => {}
+            // On a busy host, another thread can commit it within a single poll.
+            outcome = &mut proposal => {
+                outcome.unwrap();
+                continue;
+            }
+        }
+        let mut read = store.policy_files(version);
+        let early = tokio::time::timeout(std::time::Duration::from_millis(200), &mut read).await;
+        assert!(early.is_err(), "the reader did not wait for the proposer");
+        proposal.await.unwrap();
+        assert!(Arc::ptr_eq(&read.await.unwrap().unwrap(), &proposed));
+        return;
     }
-    let mut read = store.policy_files(2);
-    let early = tokio::time::timeout(std::time::Duration::from_millis(200), &mut read).await;
-    assert!(early.is_err(), "the reader did not wait for the proposer");
-    proposal.await.unwrap();
-    assert!(Arc::ptr_eq(&read.await.unwrap().unwrap(), &proposed));
+    panic!("the readers were never woken first");
 }
 
 /// Makes `b` a server, with ID 2. It never runs.
