@@ -1,7 +1,7 @@
 ---
 namespace: dsi
 name: cluster
-version: 1.1.0
+version: 2.0.0
 description: Installs, enrols and upgrades a DSI cluster, and applies its policy
 # scripts/ansible-collection takes it from scripts/contact.conf.
 repository: ""

@@ -1029,4 +1029,4 @@ void dsm_nl_unregister(void)
 	cancel_delayed_work_sync(&batch_timeout);
 }
 
-MODULE_VERSION("1.1.0");
+MODULE_VERSION("2.0.0");
