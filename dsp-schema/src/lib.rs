@@ -34,7 +34,7 @@ pub use compile::{CompileError, CompileInput};
 pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
 pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
 pub use parse::IncrementalPolicy;
-pub use policy::{Names, Nodes, Policy, Zones};
+pub use policy::{Defaults, Names, Nodes, Policy, Zones};
 
 /// Limits on a policy beyond those of the XML schema: what is counted, and its maximum.
 pub const LIMITS: &[(&str, usize)] = &[

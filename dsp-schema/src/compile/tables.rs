@@ -6,8 +6,8 @@ use super::image::{ContainerRule, Draft, Named, UnixRule, Workload};
 use crate::bloom;
 use crate::check::Sides;
 use crate::policy::{
-    Body, Class, Nodes, Permission, Permissions, Piece, Policy, ProcessFilter, Rule, Selector,
-    Zones,
+    Body, Class, Defaults, Nodes, Permission, Permissions, Piece, Policy, ProcessFilter, Rule,
+    Selector, Zones,
     expand::{Merged, Placed, accesses, tuples},
 };
 use dsi_engine::image::ConditionEntry;
@@ -265,6 +265,7 @@ impl<'d> Tables<'d> {
             kernel_as_default: policy.kernel_as_default,
             programs: programs(&policy.rules),
             containers: containers(policy),
+            safe_defaults: policy.defaults == Defaults::Safe,
             encrypt_all: policy.encrypt_all,
             perimeter: policy.perimeter,
             version: input.version,

@@ -5,6 +5,7 @@
 mod access;
 mod container;
 mod declarations;
+mod defaults;
 pub(crate) mod expand;
 pub(crate) mod files;
 mod hazard;
@@ -23,6 +24,7 @@ mod whole;
 pub use access::{Access, Peers, Traffic, is_socket_path, spell_protocol};
 pub use container::ContainerSelector;
 pub use declarations::{Context, Delegated, Group, Node, Part};
+pub use defaults::Defaults;
 pub use files::{FilePath, ListedPath, PathError};
 pub(crate) use hosts::host_pattern;
 pub(crate) use lower::Piece;

@@ -3,6 +3,7 @@
 
 use super::access::{Access, Peers};
 use super::declarations::{Context, Group, Node, Part};
+use super::defaults::Defaults;
 use super::files::ListedPath;
 use super::members::{Nodes, Zones};
 use super::rule::{Body, Rule};
@@ -17,6 +18,7 @@ use std::ops::Range;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Policy {
+    pub(crate) defaults: Defaults,
     pub(crate) version_label: Option<String>,
     pub(crate) mode: Mode,
     pub(crate) default_allow: bool,
@@ -56,6 +58,7 @@ impl Policy {
     /// An enforcing policy without declarations and rules.
     pub(crate) fn empty() -> Self {
         Self {
+            defaults: Defaults::Safe,
             version_label: None,
             mode: Mode::Enforcing,
             default_allow: false,

@@ -20,6 +20,8 @@ pub(crate) struct Draft<'p> {
     pub(crate) cluster: [u8; 16],
     /// SHA-256 of the XML.
     pub(crate) source_sha256: [u8; 32],
+    /// Whether the policy has the safe defaults. That needs image format version 12.
+    pub(crate) safe_defaults: bool,
     /// Whether denials are enforced.
     pub(crate) enforcing: bool,
     /// Whether an access that no rule covers is allowed.

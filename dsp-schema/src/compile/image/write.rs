@@ -7,8 +7,9 @@ use dsi_engine::image::WorkloadEntry;
 use dsi_engine::image::{
     ContainerEntry, DESCRIPTOR_LEN, Entry, FILES, HEADER_LEN, HOST_GRANTS, HostGrant, Kind, MAGIC,
     MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES, MAGIC_INSTANCES, MAGIC_NETWORK,
-    MAGIC_PROGRAMS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_BUCKET_BITS, MAX_BUCKET_LEN, MAX_LEN, NAMES,
-    NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS, Text, body, flags, header,
+    MAGIC_PROGRAMS, MAGIC_SAFE_DEFAULTS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_BUCKET_BITS,
+    MAX_BUCKET_LEN, MAX_LEN, NAMES, NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS, Text, body, flags,
+    header,
 };
 use dsi_engine::permission::{ASSOCIATE, CHROOT, ENCRYPT, PERMISSIVE, REQUEST};
 use dsi_engine::protocols;
@@ -145,7 +146,8 @@ impl Draft<'_> {
         let placed = outsides.chain(ports).fold(0, |all, bits| all | bits);
         let needs_version_11 =
             placed & ASSOCIATE != 0 || files.iter().any(|it| it.role.needs_version_11());
-        let needs_version_10 = needs_version_11
+        let needs_version_10 = self.safe_defaults
+            || needs_version_11
             || !files.is_empty()
             || !limits.is_empty()
             || has_hosts
@@ -163,9 +165,12 @@ impl Draft<'_> {
             || needs_version_7
             || self.needs_version_6();
         let conditional = !self.conditions.is_empty();
-        let newest = match needs_version_11 {
-            true => MAGIC_STRICT,
-            false => MAGIC_FILES,
+        let newest = if self.safe_defaults {
+            MAGIC_SAFE_DEFAULTS
+        } else if needs_version_11 {
+            MAGIC_STRICT
+        } else {
+            MAGIC_FILES
         };
         let (magic, sections) = match (instances.is_empty(), conditional) {
             _ if has_hosts => (newest, RESOLVERS as usize),

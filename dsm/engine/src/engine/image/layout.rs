@@ -19,8 +19,10 @@ pub const MAGIC_CONTAINERS: [u8; 8] = *b"DSIPOL\0\x09";
 pub const MAGIC_FILES: [u8; 8] = *b"DSIPOL\0\x0A";
 /// The same of one that has a strict zone, a path to execute, or a rule with `sctp`.
 pub const MAGIC_STRICT: [u8; 8] = *b"DSIPOL\0\x0B";
+/// The same of one that has the [safe defaults](super::PolicyMeta::has_safe_defaults). Its layout is that of version 11.
+pub const MAGIC_SAFE_DEFAULTS: [u8; 8] = *b"DSIPOL\0\x0C";
 /// The newest version of the format that this release reads.
-pub const FORMAT: u32 = 11;
+pub const FORMAT: u32 = 12;
 /// Bytes of the header.
 pub const HEADER_LEN: usize = 128;
 /// Bytes of one section descriptor.

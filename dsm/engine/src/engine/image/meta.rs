@@ -163,9 +163,15 @@ impl PolicyMeta {
         self.instances.count != 0
     }
 
-    /// Version of the image's format: the oldest that can hold this policy.
+    /// Version of the image's format.
     pub const fn format(&self) -> u32 {
         self.format as u32
+    }
+
+    /// Whether the policy has the safe defaults. An image of an earlier format keeps the meaning that it was signed with.
+    #[inline(always)]
+    pub const fn has_safe_defaults(&self) -> bool {
+        self.format >= 12
     }
 
     /// Whether the policy selects processes for zones by itself.

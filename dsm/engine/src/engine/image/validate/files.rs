@@ -56,9 +56,9 @@ pub(super) fn check_files(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageEr
     }
     let end = (meta.files.offset as usize).wrapping_add(meta.files.len as usize);
     check(at == end, at, "a whole file entry with a known role", 0)?;
+    let needs_version_11 = meta.has_sctp() || policy.files().any(|it| it.role.needs_version_11());
     check(
-        (meta.has_sctp() || policy.files().any(|it| it.role.needs_version_11()))
-            == (meta.format == 11),
+        meta.has_safe_defaults() || needs_version_11 == (meta.format == 11),
         header::MAGIC,
         "version 11 exactly if a file entry or a rule for SCTP needs it",
         meta.format().into(),

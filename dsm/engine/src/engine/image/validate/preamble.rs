@@ -7,15 +7,15 @@ use super::super::error::ImageError;
 use super::super::header::{self, flags};
 use super::super::layout::{
     body, Kind, FILES, HEADER_LEN, MAGIC, MAGIC_CONDITIONS, MAGIC_CONTAINERS, MAGIC_FILES,
-    MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_STRICT, MAGIC_WORKLOADS, MAX_LEN,
-    NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS,
+    MAGIC_INSTANCES, MAGIC_NETWORK, MAGIC_PROGRAMS, MAGIC_SAFE_DEFAULTS, MAGIC_STRICT,
+    MAGIC_WORKLOADS, MAX_LEN, NODE_LIMITS, RESOLVERS, SECTIONS, TEXTS,
 };
 use super::check::{check, zeros};
 
 /// The checked fields of the header.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    /// Version of the format, 3 to 11.
+    /// Version of the format, 3 to 12.
     pub(super) format: u8,
     pub(super) total_len: u32,
     /// Version of the policy.
@@ -104,10 +104,11 @@ fn read_format(bytes: &[u8]) -> Result<u8, ImageError> {
             MAGIC_CONTAINERS,
             MAGIC_FILES,
             MAGIC_STRICT,
+            MAGIC_SAFE_DEFAULTS,
         ]
         .contains(&magic),
         header::MAGIC,
-        "the magic of a DSI policy image, version 3 to 11",
+        "the magic of a DSI policy image, version 3 to 12",
         u64_at(bytes, header::MAGIC),
     )?;
     Ok(magic[7])
@@ -171,10 +172,7 @@ fn read_section_count(bytes: &[u8], format: u8) -> Result<usize, ImageError> {
     let sections = u32_at(bytes, header::SECTIONS) as usize;
     let expected = match format {
         10.. if matches!(sections as u32, NODE_LIMITS | RESOLVERS) => return Ok(sections),
-        10.. => (
-            FILES as usize,
-            "18, 19 or 21 sections in versions 10 and 11",
-        ),
+        10.. => (FILES as usize, "18, 19 or 21 sections in versions 10 to 12"),
         9 => (Kind::Container as usize, "17 sections in version 9"),
         8 => (Kind::Program as usize, "16 sections in version 8"),
         6 | 7 => (TEXTS as usize, "15 sections in versions 6 and 7"),
