@@ -207,7 +207,7 @@ pub fn reparse(rules: u32) -> Result<(), Failure> {
     pairs.short_form(&mut sources[1])?;
     for old in sources {
         let new = pairs.with_changes(&old, (rules / CHANGES).max(1) as usize);
-        let mut parser = IncrementalPolicy::parse("policy.xml", &old)?;
+        let mut parser = IncrementalPolicy::parse("policy.xml", &old, dsp_schema::Defaults::Safe)?;
         let mut seconds = 0.0;
         for [from, to] in [[&old, &new], [&new, &old], [&old, &new]] {
             let (edits, begin) = (line_edits(from, to), Instant::now());

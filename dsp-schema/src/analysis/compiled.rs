@@ -4,7 +4,7 @@
 use super::claims::Claims;
 use crate::compile::{CompileError, CompileInput};
 use crate::derived::Derived;
-use crate::policy::{self, Names, ProcessFilter};
+use crate::policy::{self, Defaults, Names, ProcessFilter};
 use dsi_engine::image::ImageError;
 use dsi_engine::image::WorkloadEntry;
 use dsi_engine::{Image, Policy, PolicyMeta, ScId};
@@ -61,7 +61,9 @@ impl Compiled {
     /// Pairs a policy with the image that was compiled from it, as a server stores them.
     pub fn of_signed(model: policy::Policy, bytes: Vec<u8>) -> Result<Self, AnalysisError> {
         let image = Image::validate(&bytes).map_err(AnalysisError::Image)?;
-        if *image.meta().source_sha256() != model.source_sha256 {
+        if *image.meta().source_sha256() != model.source_sha256
+            || Defaults::of_image(&bytes) != model.defaults
+        {
             return Err(AnalysisError::OtherDocument);
         }
         Ok(Self::about(model, &image, |_| true).holding(bytes))
@@ -96,6 +98,11 @@ impl Compiled {
     pub fn permissive_zones(&self) -> BTreeSet<ScId> {
         let image = Image::from_validated(&self.image, self.meta);
         image.permissive_zones().collect()
+    }
+
+    /// Whether the policy may be applied only to a cluster that knows its pod networks.
+    pub fn needs_pod_networks(&self) -> bool {
+        Image::from_validated(&self.image, self.meta).needs_pod_networks()
     }
 
     /// The policy as it was written.

@@ -104,6 +104,8 @@ fn settings(before: &Compiled, after: &Compiled) -> Vec<Setting> {
                 word(meta.encrypts_all(), "required", "optional"),
             ),
             ("perimeter", word(meta.has_perimeter(), "closed", "open")),
+            // Not an attribute either: the image says which defaults its text was read with.
+            ("defaults", word(meta.has_safe_defaults(), "safe", "former")),
             // `container_start` is not an attribute of the document. It is listed as a setting because a policy's first
             // container selector changes how every container starts.
             (

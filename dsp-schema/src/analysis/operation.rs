@@ -4,7 +4,7 @@
 use super::paths::WORKLOAD_SOCKET;
 use super::set::Set;
 use super::space::{ADDRESS, OWN_PORT, Point, REMOTE_PORT, SOURCE_NODE, Space, TARGET_NODE};
-use dsi_engine::permission::{CHROOT, REQUEST};
+use dsi_engine::permission::{CHROOT, CLOSED, REQUEST};
 use dsi_engine::{
     Condition, Decision, NetworkPermission, Peer, Phase, Policy, ProcessPermission, Reason, Remote,
     ScId, SnId, SocketPermission, SystemPermission,
@@ -47,7 +47,7 @@ impl Operation {
     pub(super) fn bits(self) -> u16 {
         match self {
             Self::Socket(permission) => permission.bit(),
-            Self::Process(permission) => permission.bit(),
+            Self::Process(permission) => permission.bit() | CLOSED,
             // If no rule names `set_time`, `sys_admin` decides who may set the clock.
             Self::System(SystemPermission::SetTime) => {
                 SystemPermission::SetTime.bit() | SystemPermission::SysAdmin.bit()

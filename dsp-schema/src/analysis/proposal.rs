@@ -102,7 +102,7 @@ impl Compiled {
         let (text, rules) = with_rules(&text, additions).ok_or(ProposalError::NoPlace)?;
         main.bytes = encoding::encode(&main.bytes, &text);
         let source = files::pack(&files);
-        let document = crate::Policy::parse("proposal", &source)
+        let document = crate::Policy::parse_with("proposal", &source, self.model.defaults)
             .map_err(|faults| ProposalError::Faults(Box::new(faults)))?;
         let policy = Self::of(document)?;
         if questions

@@ -219,28 +219,4 @@ pub(super) fn warnings(policy: &Policy, found: &mut Collector) {
             found.push(Report::new("way-out", message, help, span.clone()));
         }
     }
-    let is_undecided = |zone: ScId| zone != ScId::DEFAULT && !policy.file_modes.contains_key(&zone);
-    let mut open = policy
-        .contexts
-        .iter()
-        .filter(|it| it.scid != it.last || is_undecided(it.scid));
-    if let Some(first) = open.next().filter(|_| policy.file_mode.is_none()) {
-        let zones = match open.count() {
-            0 => format!("the zone {}", first.name),
-            more => format!(
-                "{} and {more} other zone{}",
-                first.name,
-                if more == 1 { "" } else { "s" }
-            ),
-        };
-        let message = format!("{zones} can be left through files, for example by a cron job");
-        let help = "add files=\"audit\" to <DSP>, run `dsictl policy learn`, and then change it to \"confined\" \
-                    (docs/policy/files.md); files=\"open\" accepts the risk";
-        found.push(Report::new(
-            "files-open",
-            message,
-            help,
-            policy.root.clone(),
-        ));
-    }
 }

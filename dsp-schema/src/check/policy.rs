@@ -4,7 +4,7 @@
 use super::conflicts::contradictions;
 use super::consent::Sides;
 use super::size::{Size, crowded};
-use super::{containers, delegation, files, hosts, nodes, workloads};
+use super::{containers, delegation, files, hosts, nodes, protocols, workloads};
 use crate::diagnostics::Collector;
 use crate::policy::{Policy, Rule};
 
@@ -44,5 +44,6 @@ pub(crate) fn expanded(policy: &Policy, suspects: &[&Rule], faults: &mut Collect
             }
         }
     }
+    protocols::errors(policy, faults);
     contradictions(suspects, faults);
 }

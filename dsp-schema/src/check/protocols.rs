@@ -5,7 +5,7 @@ use super::consent::Sides;
 use crate::diagnostics::{Collector, DiagnosticKind, Report};
 use crate::policy::{Access, Body, Class, Peers, Permission, Piece, Policy, Rule, Zones};
 use dsi_engine::outside::Address;
-use dsi_engine::protocols::SCTP;
+use dsi_engine::protocols::{SCTP, VRRP};
 use dsi_engine::{ScId, SocketPermission};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -90,8 +90,78 @@ pub(crate) fn effects<'d>(policy: &'d Policy, sides: &Sides<'_>) -> Vec<Effect<'
             }
         }
     }
+    found.extend(between_closed_zones(policy, &found));
     found.sort_by_key(|it| it.rule.id);
     found
+}
+
+/// What the denies that close everything between two zones add to the other `effects`. These protocols have no labels, so
+/// a protocol that both ends may exchange with nodes is denied to one end with all nodes.
+fn between_closed_zones<'d>(policy: &'d Policy, effects: &[Effect<'d>]) -> Vec<Effect<'d>> {
+    let mut granted: BTreeMap<ScId, BTreeSet<u16>> = BTreeMap::new();
+    for grant in effects {
+        if grant.allow && grant.peer == Peer::Nodes {
+            let (first, last) = grant.protocols;
+            granted.entry(grant.zone).or_default().extend(first..=last);
+        }
+    }
+    let within = |zones: &Zones| -> Vec<(&ScId, &BTreeSet<u16>)> {
+        let runs = zones.runs().iter();
+        runs.flat_map(|(first, last)| granted.range(ScId(*first)..=ScId(*last)))
+            .collect()
+    };
+    let mut denies = Vec::new();
+    for (rule, access) in policy.accesses().filter(|(_, access)| access.closes_all) {
+        let (Some(from), Some(to)) = (&access.from.zones, &access.to.zones) else {
+            continue;
+        };
+        // A part may cut off only its own zones.
+        let may_cut = |zone: ScId| {
+            policy
+                .part(rule)
+                .is_none_or(|part| part.zones.contains(zone))
+        };
+        for (near, far, is_client) in [(from, to, true), (to, from, false)] {
+            // A server is cut off only for the clients that are not.
+            let far_grants = within(far).into_iter();
+            let far_grants = far_grants.filter(|(zone, _)| is_client || !may_cut(**zone));
+            let far_protocols: BTreeSet<_> =
+                far_grants.flat_map(|(_, protocols)| protocols).collect();
+            let is_shared =
+                |protocol: &&u16| far.contains(ScId::DEFAULT) || far_protocols.contains(protocol);
+            for (zone, protocols) in within(near).into_iter().filter(|(zone, _)| may_cut(**zone)) {
+                denies.extend(protocols.iter().filter(is_shared).map(|protocol| Effect {
+                    rule,
+                    allow: false,
+                    zone: *zone,
+                    is_client,
+                    peer: Peer::Nodes,
+                    protocols: (*protocol, *protocol),
+                }));
+            }
+        }
+    }
+    denies
+}
+
+/// Reports each `<deny>` that is limited to some nodes and would have to cover protocols, which cannot tell nodes apart.
+pub(super) fn errors(policy: &Policy, faults: &mut Collector) {
+    let is_limited = |(rule, access): (&Rule, &Access)| access.closes_all && rule.is_limited();
+    if with_protocols(policy).next().is_none() || !policy.accesses().any(is_limited) {
+        return;
+    }
+    let mut effects = effects(policy, &Sides::of(policy));
+    effects
+        .retain(|effect| !effect.allow && effect.peer == Peer::Nodes && effect.rule.is_limited());
+    effects.dedup_by_key(|effect| effect.rule.id);
+    for effect in effects {
+        faults.push(Report::new(
+            "unlabelled-protocols",
+            "this deny cannot be limited to some nodes, because its zones may also exchange protocols without labels",
+            "remove from_nodes and to_nodes, or list the traffic that it denies with tcp, udp and unix",
+            effect.rule.span.clone(),
+        ));
+    }
 }
 
 /// Each `<deny>` without traffic attributes.
@@ -261,25 +331,32 @@ fn without_labels(policy: &Policy, effects: &[Effect<'_>], found: &mut Collector
         let mut runs = zones.runs().iter();
         runs.find_map(|(a, b)| Some(*with_nodes.range(ScId(*a)..=ScId(*b)).next()?.1))
     };
-    for (rule, access) in bare_denies(policy) {
-        let Some((from, to)) = access.from.zones.as_ref().zip(access.to.zones.as_ref()) else {
-            continue;
-        };
-        let reaches = |zones: &Zones| grant_in(zones).is_some() || zones.contains(ScId::DEFAULT);
-        let grant = grant_in(from).or_else(|| grant_in(to));
-        if grant.is_some() && reaches(from) && reaches(to) {
-            warn(
-                rule,
-                "the deny does not cover the protocols that these zones may exchange with any node",
-                "protocols ignores labels, so give the zones different protocols, or use the attribute sctp for SCTP",
-                grant,
-            );
-        }
+    let mut cuts = Vec::from_iter(effects.iter().filter(|effect| {
+        let closes_all = matches!(&effect.rule.body, Body::Access(access) if access.closes_all);
+        closes_all && effect.peer == Peer::Nodes
+    }));
+    cuts.dedup_by_key(|cut| cut.rule.id);
+    for cut in cuts {
+        warn(
+            cut.rule,
+            "both ends may exchange a protocol that ignores labels, so the deny cuts one off from all nodes for it",
+            "give the zones different protocols, or list the traffic that the rule denies with tcp, udp and unix",
+            with_nodes.get(&cut.zone).copied(),
+        );
     }
     let help = "these packets need no labels and may bypass the tunnel, so send no secrets in them";
     let message = "required encryption does not cover the protocols of a zone";
-    if let Some(grant) = with_nodes.values().next().filter(|_| policy.encrypt_all) {
-        warn(grant, message, help, None);
+    // VRRP only elects a router, and carries no data.
+    let vrrp = (VRRP.into(), VRRP.into());
+    let carries_data = |effect: &&Effect<'_>| {
+        effect.allow && effect.peer == Peer::Nodes && effect.protocols != vrrp
+    };
+    if let Some(grant) = effects
+        .iter()
+        .find(carries_data)
+        .filter(|_| policy.encrypt_all)
+    {
+        warn(grant.rule, message, help, None);
     }
     for rule in policy.rules.iter().filter(|rule| rule.encrypted) {
         let grant = match &rule.body {

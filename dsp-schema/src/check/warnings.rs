@@ -9,7 +9,8 @@ use crate::diagnostics::{Collector, DiagnosticKind, Diagnostics, Report, Source}
 use crate::input::{encoding, files};
 use crate::policy::{Body, Class, Nodes, Piece, Policy, Rule, Sets, Zones};
 use crate::text::rfc3339;
-use dsi_engine::permission::{ASSOCIATE, REQUEST};
+use dsi_engine::permission::{ASSOCIATE, CLOSED, REQUEST};
+use dsi_engine::unix::{UNIX_MASK, is_zone_socket};
 use dsi_engine::{Mode, NetworkPermission, ScId, SnId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -194,9 +195,20 @@ impl Piece<'_> {
             && self.ends.target_nodes.covers(&other.ends.target_nodes)
     }
 
-    /// The grants that the piece overrides. A deny of all connections overrides those of `sctp` too.
-    fn overrides(&self) -> u16 {
+    /// Which grants of a piece that it covers the piece overrides. A deny of all connections overrides those of `sctp` too.
+    fn overrides(&self, other: &Self) -> u16 {
         let deny = self.permissions.deny;
+        if self.class == Class::Process && deny & CLOSED != 0 {
+            let has_own = !other
+                .ends
+                .source
+                .intersection(&other.ends.target)
+                .is_empty();
+            let is_spared = other
+                .path
+                .is_none_or(|path| is_zone_socket(path.as_bytes()));
+            return if has_own || is_spared { 0 } else { UNIX_MASK };
+        }
         match self.class == Class::Network && self.ports().is_none() && deny & CONNECT != 0 {
             true => deny | ASSOCIATE,
             false => deny,
@@ -328,8 +340,8 @@ impl<'d> Cover<'d> {
                 continue;
             }
             // A staged deny is not enforced, so it overrides no grant.
-            if !covering.staged && other.overrides() & one.permissions.grant & !denied != 0 {
-                denied |= other.overrides() & one.permissions.grant;
+            if !covering.staged && other.overrides(one) & one.permissions.grant & !denied != 0 {
+                denied |= other.overrides(one) & one.permissions.grant;
                 by.get_or_insert(*other_rule);
             }
             // Another part's grant may lack consent and have less effect than it seems, so it does not count.

@@ -8,11 +8,17 @@ use crate::check;
 use crate::compile::{CompileError, CompileInput};
 use crate::diagnostics::{Collector, Diagnostics};
 use crate::parse::{Edition, IncrementalPolicy};
-use crate::policy::{Names, Policy};
+use crate::policy::{Defaults, Names, Policy};
 
 /// Parses and checks a document that a [`Dsp`] can hold. It refuses any other.
 pub fn parse(name: &str, bytes: &[u8]) -> Result<Dsp, Diagnostics> {
-    Ok(Document::from(&Policy::parse_edition(name, bytes, fits_dsp)?).dsp)
+    Ok(Document::from(&Policy::parse_edition(
+        name,
+        bytes,
+        fits_dsp,
+        Defaults::Safe,
+    )?)
+    .dsp)
 }
 
 /// The image of a policy without file rules and protocols, ready to be signed.
@@ -53,6 +59,7 @@ impl Document {
             name,
             bytes,
             fits_document,
+            Defaults::Safe,
         )?))
     }
 
@@ -101,7 +108,7 @@ impl IncrementalParser {
     }
 
     fn first(name: &str, bytes: &[u8], edition: Edition) -> Result<Self, Diagnostics> {
-        IncrementalPolicy::parse_edition(name, bytes, edition).map(Self::converted)
+        IncrementalPolicy::parse_edition(name, bytes, edition, Defaults::Safe).map(Self::converted)
     }
 
     fn converted(parser: IncrementalPolicy) -> Self {

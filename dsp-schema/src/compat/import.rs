@@ -223,5 +223,6 @@ fn access(body: dsp::Access, scope: &Scope, protocols: Option<&ProtocolRule>) ->
     if let Some(hosts) = &scope.hosts {
         (access.names, access.to) = (hosts.patterns.clone(), hosts.to.clone());
     }
+    access.closes_all = !access.allow && access.traffic.is_all();
     access
 }

@@ -24,7 +24,5 @@ pub mod names {
 /// The contents of `<workload>`, `<allow>` and `<deny>`.
 pub mod short_form {
     pub use crate::compat::dsp::{Access, Traffic};
-    pub use crate::policy::{
-        Peers, Selector, ZONE_SOCKETS, cgroup_of_slice, is_program_path, is_socket_path,
-    };
+    pub use crate::policy::{Peers, Selector, cgroup_of_slice, is_program_path, is_socket_path};
 }

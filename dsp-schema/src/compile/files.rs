@@ -7,7 +7,7 @@ use dsi_engine::image::{FileEntry, FileRole};
 
 /// The entries in the image's order. A policy whose zones are all open and have no rules has none.
 pub(super) fn entries(policy: &Policy) -> Vec<FileEntry<'_>> {
-    let general = policy.file_mode.unwrap_or_default();
+    let general = policy.general_file_mode();
     let every = (general != FileMode::Open).then_some((FileEntry::EVERY_ZONE, general));
     let own = policy.file_modes.iter().map(|(zone, mode)| (*zone, *mode));
     let modes = every

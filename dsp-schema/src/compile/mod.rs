@@ -12,6 +12,7 @@ pub use tables::CompileInput;
 
 use crate::check::Sides;
 use crate::policy::Policy;
+use dsi_engine::image::header;
 use image::WriteError;
 
 /// Why a policy cannot be compiled.
@@ -23,6 +24,15 @@ pub enum CompileError {
     /// The image cannot be written.
     #[error(transparent)]
     Write(#[from] WriteError),
+}
+
+/// A stored image under another policy version. Signing that, and not a new compilation, restores exactly what was in force.
+pub fn with_version(image: &[u8], version: u64) -> Vec<u8> {
+    let mut image = image.to_vec();
+    if let Some(field) = image.get_mut(header::VERSION..header::CLUSTER) {
+        field.copy_from_slice(&version.to_le_bytes());
+    }
+    image
 }
 
 impl Policy {

@@ -5,7 +5,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::sets::Member;
 use crate::diagnostics::DiagnosticKind;
-use crate::policy::{Access, Body, PortRange, Traffic, is_socket_path};
+use crate::policy::{Access, Body, Defaults, PortRange, Traffic, is_socket_path};
 use roxmltree::Node;
 
 pub(super) const ATTRIBUTES: &[&str] = &[
@@ -43,6 +43,8 @@ impl Reader<'_> {
             traffic: traffic?,
             ..Access::default()
         };
+        access.closes_all =
+            self.defaults == Defaults::Safe && !access.allow && access.traffic.is_all();
         if access.from.zones.is_none() && access.to.zones.is_none() {
             return self.none(
                 DiagnosticKind::WrongEnds { multicast: false },

@@ -10,7 +10,7 @@ use crate::input::encoding;
 use crate::input::files::{self, File};
 use crate::input::xml::{self, MAX_NODES, Unread};
 use crate::language::MAX_SOURCE_LEN;
-use crate::policy::Policy;
+use crate::policy::{Defaults, Policy};
 use crate::text::is_no_break_space;
 use sha2::{Digest, Sha256};
 use std::ops::Range;
@@ -19,15 +19,26 @@ impl Policy {
     /// Parses and checks a document, or several files that [`pack`](crate::input::files::pack) has packed. `name` is the
     /// document's name in error messages, usually its file name. Included files are named relative to it.
     pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
-        Self::parse_edition(name, bytes, CURRENT)
+        Self::parse_with(name, bytes, Defaults::Safe)
+    }
+
+    /// Parses the source of a policy that was signed as `image`, and gives it the meaning that it has there.
+    pub fn parse_stored(name: &str, bytes: &[u8], image: &[u8]) -> Result<Self, Diagnostics> {
+        Self::parse_with(name, bytes, Defaults::of_image(image))
+    }
+
+    /// As [`Self::parse`], with the defaults of another policy.
+    pub fn parse_with(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
+        Self::parse_edition(name, bytes, CURRENT, defaults)
     }
 
     pub(crate) fn parse_edition(
         name: &str,
         bytes: &[u8],
         edition: Edition,
+        defaults: Defaults,
     ) -> Result<Self, Diagnostics> {
-        let (mut policy, ..) = checked(name, bytes, edition)?;
+        let (mut policy, ..) = checked(name, bytes, edition, defaults)?;
         policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(policy)
     }
@@ -38,6 +49,7 @@ pub(super) fn checked(
     name: &str,
     bytes: &[u8],
     edition: Edition,
+    defaults: Defaults,
 ) -> Result<(Policy, Setting, Size), Diagnostics> {
     if bytes.len() > MAX_SOURCE_LEN {
         return Err(refuse(
@@ -50,7 +62,7 @@ pub(super) fn checked(
     let Ok(files) = files::unpack(name, bytes) else {
         return Err(refuse(name, "", DiagnosticKind::BadFiles, 0..0));
     };
-    let mut draft = draft(name, &files, edition)?;
+    let mut draft = draft(name, &files, edition, defaults)?;
     if let Some(policy) = draft.policy {
         let size = check::errors(&policy, &mut draft.faults);
         if draft.faults.is_empty() {
@@ -80,7 +92,12 @@ pub(super) struct Setting {
 }
 
 /// Parses the files. `Err` if one of them is not XML.
-pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draft, Diagnostics> {
+pub(super) fn draft(
+    name: &str,
+    files: &[File],
+    edition: Edition,
+    defaults: Defaults,
+) -> Result<Draft, Diagnostics> {
     let mut texts = Vec::new();
     for (label, file) in files::labels(name, files).zip(files) {
         let text = encoding::decode(&label, &file.bytes)?;
@@ -110,7 +127,7 @@ pub(super) fn draft(name: &str, files: &[File], edition: Edition) -> Result<Draf
     if !faults.is_empty() {
         return Err(Diagnostics::new(source, faults));
     }
-    let mut reader = Reader::new(&source, edition);
+    let mut reader = Reader::new(&source, edition, defaults);
     let (policy, outline) = reader.policy(&documents, files).unzip();
     let setting = Setting {
         declared: reader.declared,

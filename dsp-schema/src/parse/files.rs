@@ -42,7 +42,8 @@ impl Reader<'_> {
                 "an included file cannot loosen files=\"{}\"",
                 general.name()
             );
-            let help = "remove the attribute, and list the zone's paths in <files>";
+            let help =
+                "remove the attribute and list the zone's paths in <files>, or set files on <DSP>";
             let report = Report::new("not-delegated", message, help, span);
             self.faults
                 .push(report.with(root, "the main document's setting"));

@@ -25,7 +25,7 @@ use crate::diagnostics::{Collector, Diagnostics};
 use crate::input::files::{self, File};
 use crate::input::xml::Tally;
 use crate::language::MAX_SOURCE_LEN;
-use crate::policy::{Body, Policy};
+use crate::policy::{Body, Defaults, Policy};
 use cuts::{Cut, Packed, cuts, is_cuttable, seams};
 use sha2::{Digest, Sha256};
 use splice::{place, place_declarations, splice, take_uses};
@@ -46,17 +46,18 @@ pub struct IncrementalPolicy {
 }
 
 impl IncrementalPolicy {
-    /// Reads and checks a document, as [`Policy::parse`] does.
-    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, Diagnostics> {
-        Self::parse_edition(name, bytes, CURRENT)
+    /// Reads and checks a document, as [`Policy::parse_with`] does. Its later versions get the same defaults.
+    pub fn parse(name: &str, bytes: &[u8], defaults: Defaults) -> Result<Self, Diagnostics> {
+        Self::parse_edition(name, bytes, CURRENT, defaults)
     }
 
     pub(crate) fn parse_edition(
         name: &str,
         bytes: &[u8],
         edition: Edition,
+        defaults: Defaults,
     ) -> Result<Self, Diagnostics> {
-        let mut parsed = Self::whole(name, bytes, edition)?;
+        let mut parsed = Self::whole(name, bytes, edition, defaults)?;
         parsed.policy.source_sha256 = Sha256::digest(bytes).into();
         Ok(parsed)
     }
@@ -80,9 +81,10 @@ impl IncrementalPolicy {
         sha256: [u8; 32],
     ) -> Result<Self, Diagnostics> {
         let edition = self.edition;
+        let defaults = self.policy.defaults;
         let mut parsed = match self.partly(name, former, bytes, edits) {
             Some(parsed) => parsed,
-            None => Self::whole(name, bytes, edition)?,
+            None => Self::whole(name, bytes, edition, defaults)?,
         };
         parsed.policy.source_sha256 = sha256;
         Ok(parsed)
@@ -93,8 +95,13 @@ impl IncrementalPolicy {
         self.partial
     }
 
-    fn whole(name: &str, bytes: &[u8], edition: Edition) -> Result<Self, Diagnostics> {
-        let (policy, setting, size) = checked(name, bytes, edition)?;
+    fn whole(
+        name: &str,
+        bytes: &[u8],
+        edition: Edition,
+        defaults: Defaults,
+    ) -> Result<Self, Diagnostics> {
+        let (policy, setting, size) = checked(name, bytes, edition, defaults)?;
         // Locating the packed files cannot fail, because the document has just been unpacked.
         let files = files::places(name, bytes).unwrap_or_default().into_iter();
         Ok(Self {
@@ -125,13 +132,13 @@ impl IncrementalPolicy {
         let mut rules = self.policy.rules;
         rules.truncate(first_file_rule);
         let mut cuts = cuts(&rules, &self.setting.outline.borders, &old, &new, edits)?;
-        let mut rest = Rest::read(name, &new, &cuts, self.edition)?;
+        let mut rest = Rest::read(name, &new, &cuts, self.edition, self.policy.defaults)?;
         if rest.anchors.contains(&None) {
             // No rule starts where some cuts were, as when their rules are now commented out. Parses again with the
             // text of those cuts included.
             let mut anchors = rest.anchors.iter();
             cuts.retain(|_| anchors.next().is_some_and(Option::is_some));
-            rest = Rest::read(name, &new, &cuts, self.edition)?;
+            rest = Rest::read(name, &new, &cuts, self.edition, self.policy.defaults)?;
         }
         let Rest {
             mut policy,
@@ -197,7 +204,13 @@ struct Rest {
 
 impl Rest {
     /// Parses the document without its cuts. `None` if that has an error, or if nothing was cut.
-    fn read(name: &str, new: &Packed<'_>, cuts: &[Cut], edition: Edition) -> Option<Self> {
+    fn read(
+        name: &str,
+        new: &Packed<'_>,
+        cuts: &[Cut],
+        edition: Edition,
+        defaults: Defaults,
+    ) -> Option<Self> {
         if cuts.is_empty() {
             return None;
         }
@@ -215,7 +228,7 @@ impl Rest {
             setting,
             faults,
             ..
-        } = draft(name, &files, edition).ok()?;
+        } = draft(name, &files, edition, defaults).ok()?;
         let policy = policy.filter(|_| faults.is_empty())?;
         let rules = &policy.rules[..policy.first_file_rule()];
         let anchors = seams(cuts).zip(cuts).map(|(seam, cut)| {

@@ -3,7 +3,7 @@
 //! other files of this folder add the methods of [`Reader`].
 
 use crate::diagnostics::{Collector, Id, Source};
-use crate::policy::{Nodes, Policy, Sets, Zones};
+use crate::policy::{Defaults, Nodes, Policy, Sets, Zones};
 use dsi_engine::ScId;
 use dsi_engine::files::FileMode;
 use std::collections::{BTreeMap, HashMap};
@@ -154,6 +154,7 @@ pub(crate) struct Reader<'s> {
     /// Known elements that unknown ones were probably meant to be; they are not also reported as missing.
     pub(super) meant: Vec<&'static str>,
     pub(super) edition: Edition,
+    pub(super) defaults: Defaults,
     /// The attribute `files` of `<DSP>`, and the location of that element's name.
     pub(super) general_file_mode: (FileMode, Range<usize>),
     /// That attribute of each `<zone>` that has it.
@@ -161,7 +162,7 @@ pub(crate) struct Reader<'s> {
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn new(source: &'s Source, edition: Edition) -> Self {
+    pub(super) fn new(source: &'s Source, edition: Edition, defaults: Defaults) -> Self {
         Self {
             source,
             base: 0,
@@ -172,6 +173,7 @@ impl<'s> Reader<'s> {
             numbers: HashMap::new(),
             meant: Vec::new(),
             edition,
+            defaults,
             general_file_mode: Default::default(),
             file_modes: BTreeMap::new(),
         }
@@ -181,7 +183,7 @@ impl<'s> Reader<'s> {
     pub(crate) fn with_names_of(source: &'s Source, policy: &Policy) -> Self {
         Self {
             declared: Declared::by(policy),
-            ..Self::new(source, CURRENT)
+            ..Self::new(source, CURRENT, policy.defaults)
         }
     }
 

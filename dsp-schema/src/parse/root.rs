@@ -8,7 +8,7 @@ use super::reader::Reader;
 use crate::diagnostics::{DiagnosticKind, shown};
 use crate::input::files::File;
 use crate::language::NAMESPACE;
-use crate::policy::Policy;
+use crate::policy::{Defaults, Policy};
 use dsi_engine::Mode;
 use roxmltree::{Document, Node};
 
@@ -183,7 +183,10 @@ impl Reader<'_> {
             ],
         );
         let file_mode = self.file_mode(root);
-        self.general_file_mode = (file_mode.unwrap_or_default(), self.tag(root));
+        self.general_file_mode = (
+            file_mode.unwrap_or(self.defaults.file_mode()),
+            self.tag(root),
+        );
         let version_label = root.attribute("version_label").map(str::to_owned);
         let mode = match self.keyword_attribute(root, "mode", &["enforcing", "permissive"]) {
             Some("enforcing") => Some(Mode::Enforcing),
@@ -205,10 +208,13 @@ impl Reader<'_> {
                 == Some("every-packet");
         let quarantine = self.keyword_attribute(root, "copied_key", &["alarm", "quarantine"])
             == Some("quarantine");
-        let kernel_as_default =
-            self.keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
-                == Some("default");
+        let is_safe = self.defaults == Defaults::Safe;
+        let kernel_as_default = self
+            .keyword_attribute(root, "kernel_sockets", &["exempt", "default"])
+            .map_or(is_safe, |value| value == "default");
+        let encrypt_all = self.requires_encryption(root).unwrap_or(is_safe);
         Policy {
+            defaults: self.defaults,
             version_label,
             mode: mode.unwrap_or(Mode::Enforcing),
             default_allow,
@@ -217,7 +223,7 @@ impl Reader<'_> {
             every_packet,
             quarantine,
             kernel_as_default,
-            encrypt_all: self.requires_encryption(root),
+            encrypt_all,
             perimeter: self.keyword_attribute(root, "perimeter", &["open", "closed"])
                 == Some("closed"),
             file_mode,

@@ -178,9 +178,10 @@ impl Reader<'_> {
         Some(value.text)
     }
 
-    /// Whether an element has `encryption="required"`.
-    pub(super) fn requires_encryption(&mut self, node: Node<'_, '_>) -> bool {
-        self.keyword_attribute(node, "encryption", &["optional", "required"]) == Some("required")
+    /// Whether an element's `encryption` is `required`; `None` without a valid one.
+    pub(super) fn requires_encryption(&mut self, node: Node<'_, '_>) -> Option<bool> {
+        self.keyword_attribute(node, "encryption", &["optional", "required"])
+            .map(|value| value == "required")
     }
 
     /// Whether a rule requires the tunnel. Reports a rule that cannot.
@@ -198,7 +199,7 @@ impl Reader<'_> {
         let Some(attribute) = node.attribute_node("encryption") else {
             return false;
         };
-        let is_required = self.requires_encryption(node);
+        let is_required = self.requires_encryption(node) == Some(true);
         if is_required && (!grants || outside) {
             let kind = DiagnosticKind::EncryptionNotAllowed { outside: grants };
             self.fault(kind, self.place(attribute.range_qname()));

@@ -22,6 +22,9 @@ pub struct Access {
     /// beside all of `outside`.
     pub(crate) names: Vec<String>,
     pub(crate) traffic: Traffic,
+    /// Whether the rule is a `<deny>` without traffic attributes that also covers AF_UNIX sockets, processes and other
+    /// IP protocols between its zones. Under the former defaults, none does.
+    pub(crate) closes_all: bool,
 }
 
 impl Access {

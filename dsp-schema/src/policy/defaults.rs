@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! What a policy means where its text is silent.
 
-use dsi_engine::image::PolicyMeta;
+use dsi_engine::files::FileMode;
+use dsi_engine::image::{MAGIC_SAFE_DEFAULTS, header};
 
 /// The defaults with which a text is read. No text chooses them: a new policy has the safe ones, and a stored policy has
 /// those of its signed image.
@@ -15,11 +16,20 @@ pub enum Defaults {
 
 impl Defaults {
     /// The defaults with which an image was compiled.
-    pub const fn of(image: &PolicyMeta) -> Self {
-        if image.has_safe_defaults() {
+    pub fn of_image(image: &[u8]) -> Self {
+        // The magic ends with the number of the format.
+        if image.get(..header::TOTAL_LEN) >= Some(&MAGIC_SAFE_DEFAULTS) {
             Self::Safe
         } else {
             Self::Former
+        }
+    }
+
+    /// The value of `files` where `<DSP>` has none.
+    pub(crate) const fn file_mode(self) -> FileMode {
+        match self {
+            Self::Former => FileMode::Open,
+            Self::Safe => FileMode::Strict,
         }
     }
 }

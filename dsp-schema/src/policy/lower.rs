@@ -6,32 +6,17 @@ use super::members::{Zones, join};
 use super::permission::{Class, Ends, Permission, Permissions, Place};
 use super::rule::Body;
 use super::sets::PortRange;
-use dsi_engine::permission::{ASSOCIATE, CHROOT, REQUEST};
-use dsi_engine::unix::UNIX_MASK;
+use dsi_engine::permission::{ASSOCIATE, CHROOT, CLOSED, REQUEST};
+use dsi_engine::unix::{UNIX_MASK, ZONE_SOCKETS};
 use dsi_engine::{NetworkPermission, ProcessPermission, ScId, SocketPermission};
 use std::collections::BTreeMap;
-
-/// The AF_UNIX sockets of `default` that every `<zone>` may use: the journal, service notification, and look-ups of users
-/// and hosts. None of them accepts commands for systemd.
-pub const ZONE_SOCKETS: &[&str] = &[
-    "/run/systemd/journal/socket",
-    "/run/systemd/journal/stdout",
-    "/run/systemd/journal/dev-log",
-    "/dev/log",
-    "/run/systemd/notify",
-    "/run/systemd/userdb/*",
-    "/run/systemd/resolve/io.systemd.Resolve",
-    "/run/nscd/socket",
-    "/run/nslcd/socket",
-    "/var/lib/sss/pipes/nss",
-];
 
 const CONNECT: u16 = NetworkPermission::Connect.bit();
 /// The port of packets that have none.
 const PING: PortRange = (0, 0);
 
 /// Permissions of one class for at most one network, range of ports and socket path. A piece can say a little more than
-/// the long form can: it may hold the bits [`REQUEST`], [`ASSOCIATE`] and [`CHROOT`], and port 0.
+/// the long form can: it may hold the bits [`REQUEST`], [`ASSOCIATE`], [`CHROOT`] and [`CLOSED`], and port 0.
 #[derive(Clone, Debug)]
 pub(crate) struct Piece<'r> {
     pub(crate) class: Class,
@@ -130,6 +115,12 @@ impl Access {
         self.packets(Class::Network, &self.traffic.services(), each);
         self.packets(Class::Protocol, &self.traffic.protocol_ranges(), each);
         if let (Some(from), Some(to)) = (&self.from.zones, &self.to.zones) {
+            if self.closes_all
+                && let Some(nodes) = self.from_nodes.intersection(&self.to_nodes)
+            {
+                let ends = Ends::local(from.clone(), nodes, to.clone());
+                each(Piece::new(Class::Process, ends, self.permissions(CLOSED)));
+            }
             for path in &self.traffic.unix {
                 // The parser has checked that the lists of a rule with `unix` share a node.
                 let nodes = self.from_nodes.intersection(&self.to_nodes);

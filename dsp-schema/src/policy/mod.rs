@@ -28,7 +28,6 @@ pub use defaults::Defaults;
 pub use files::{FilePath, ListedPath, PathError};
 pub(crate) use hosts::host_pattern;
 pub(crate) use lower::Piece;
-pub use lower::ZONE_SOCKETS;
 pub use members::{Nodes, Zones};
 pub use names::{Names, RuleName};
 pub use permission::{Class, Ends, Permission, Permissions, Place};

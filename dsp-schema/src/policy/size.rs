@@ -8,7 +8,8 @@ use super::permission::{Class, Ends};
 use super::rule::Body;
 use dsi_engine::image::{
     ContainerEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry, NodeLimit, OutsideEntry,
-    PortEntry, ProgramEntry, SocketEntry, SystemEntry, TransitionEntry, UnixEntry, WorkloadEntry,
+    PortEntry, ProcessEntry, ProgramEntry, SocketEntry, SystemEntry, TransitionEntry, UnixEntry,
+    WorkloadEntry,
 };
 
 /// How large a rule or a piece is in the image.
@@ -149,12 +150,13 @@ impl Access {
         );
         let paths = self.traffic.unix.iter();
         let paths: usize = paths.map(|path| UnixEntry::LEN + path.len()).sum();
+        let local = paths + usize::from(self.closes_all) * ProcessEntry::LEN;
         let peers = |peers: &Peers| zones(peers) + peers.remotes().count() as u64;
         let all = (services + protocols + self.traffic.unix.len()) as u64;
         Extent {
             factors: [peers(&self.from), peers(&self.to), all, 1, 1, 1],
             bytes: [
-                bytes(services) + from * to * paths as u128,
+                bytes(services) + from * to * local as u128,
                 bytes(protocols),
             ],
         }

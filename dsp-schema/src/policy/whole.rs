@@ -89,6 +89,11 @@ impl Policy {
         self.version_label.as_deref()
     }
 
+    /// The defaults with which the text was read.
+    pub const fn defaults(&self) -> Defaults {
+        self.defaults
+    }
+
     /// Permissive or enforcing.
     pub const fn mode(&self) -> Mode {
         self.mode
@@ -165,6 +170,13 @@ impl Policy {
         })
     }
 
+    /// Whether a `<deny>` closes everything between some zones.
+    pub fn closes_zones(&self) -> bool {
+        self.accesses().any(|(_, access)| {
+            access.closes_all && access.from.zones.is_some() && access.to.zones.is_some()
+        })
+    }
+
     /// Each `<allow>` with `names`.
     pub(crate) fn host_rules(&self) -> impl Iterator<Item = (&Rule, &Access)> {
         self.accesses().filter(|(_, it)| it.has_names())
@@ -202,10 +214,15 @@ impl Policy {
         self.file_mode
     }
 
+    /// The value of `files` for the zones that have none of their own.
+    pub fn general_file_mode(&self) -> FileMode {
+        self.file_mode.unwrap_or(self.defaults.file_mode())
+    }
+
     /// The value of `files` that applies to a zone other than `default`.
     pub fn file_mode_of(&self, zone: ScId) -> FileMode {
         let own = self.file_modes.get(&zone).copied();
-        own.or(self.file_mode).unwrap_or_default()
+        own.unwrap_or(self.general_file_mode())
     }
 
     /// The attribute `files` of each `<zone>` that has it.

@@ -55,14 +55,14 @@ fn every_policy_of_the_documentation_compiles() {
 #[test]
 fn the_manual_lists_every_socket_that_a_zone_implies() {
     let page = include_str!("../../../docs/policy/zones.md");
-    for path in dsp_schema::model::short_form::ZONE_SOCKETS {
+    for path in dsi_engine::unix::ZONE_SOCKETS {
         assert!(page.contains(&format!("`{path}`")), "{path}");
     }
 }
 
 #[test]
 fn only_the_journal_takes_a_confined_root_for_root() {
-    for path in dsp_schema::model::short_form::ZONE_SOCKETS {
+    for path in dsi_engine::unix::ZONE_SOCKETS {
         let is_journal = path.contains("/journal/") || *path == "/dev/log";
         let demotes = dsi_engine::unix::demotes_root(path.as_bytes(), || false);
         assert_eq!(demotes, !is_journal, "{path}");

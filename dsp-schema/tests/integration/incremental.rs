@@ -76,7 +76,7 @@ struct Chain {
 impl Chain {
     fn new(bytes: impl AsRef<[u8]>) -> Self {
         let bytes = bytes.as_ref().to_vec();
-        let reading = IncrementalPolicy::parse(NAME, &bytes).unwrap();
+        let reading = IncrementalPolicy::parse(NAME, &bytes, dsp_schema::Defaults::Safe).unwrap();
         assert_eq!(reading.policy(), &Policy::parse(NAME, &bytes).unwrap());
         assert!(!reading.was_partial());
         Self {
@@ -93,8 +93,9 @@ impl Chain {
     /// Checks a change against `parse`. A refused change leaves the document as it was.
     fn by(&mut self, next: &[u8], edits: &[[u32; 3]]) -> Read {
         let reading = self.reading.take();
-        let reading =
-            reading.unwrap_or_else(|| IncrementalPolicy::parse(NAME, &self.bytes).unwrap());
+        let reading = reading.unwrap_or_else(|| {
+            IncrementalPolicy::parse(NAME, &self.bytes, dsp_schema::Defaults::Safe).unwrap()
+        });
         let found = reading.change(NAME, &self.bytes, next, edits, Sha256::digest(next).into());
         let shown = || {
             let [from, to] = [&self.bytes, next].map(String::from_utf8_lossy);

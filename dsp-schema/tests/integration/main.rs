@@ -4,6 +4,7 @@
 mod analysis;
 mod analysis_short_form;
 mod containers;
+mod defaults;
 mod diagnostics;
 mod docs;
 mod examples;

@@ -195,7 +195,8 @@ fn an_incremental_parse_gives_the_same_image() {
     let (at, added) = (old.find("tcp=").unwrap(), "sctp='3868' ");
     let new = format!("{}{added}{}", &old[..at], &old[at..]);
     let edit = [at, 0, added.len()].map(|it| it as u32);
-    let parser = IncrementalPolicy::parse(NAME, old.as_bytes()).unwrap();
+    let parser =
+        IncrementalPolicy::parse(NAME, old.as_bytes(), dsp_schema::Defaults::Safe).unwrap();
     let parser = parser.change(
         NAME,
         old.as_bytes(),

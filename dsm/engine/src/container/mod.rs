@@ -145,6 +145,15 @@ impl<'a> Requirement<'a> {
 }
 
 impl<'a> Image<'a> {
+    /// Whether the policy enforces rules for pods, which hold only in a cluster that knows its pod networks.
+    pub fn needs_pod_networks(&self) -> bool {
+        let meta = self.meta();
+        let mut selectors = self.selectors::<ContainerEntry>();
+        meta.has_safe_defaults()
+            && meta.enforcing()
+            && selectors.any(|entry| entry.namespace.len != 0)
+    }
+
     /// The conditions of a container selector.
     pub fn selector(&self, entry: &ContainerEntry) -> Selector<'a> {
         // Validation accepts only ASCII.

@@ -11,11 +11,11 @@ use super::instance::{Instance, Name};
 use super::outside::{Address, Remote, MAX_PREFIX};
 use super::permission::{
     NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
-    ENCRYPT, PERMISSIVE, REQUEST,
+    CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
 };
 use super::policy::{Finding, Policy};
 use super::reason::{Mode, Reason};
-use super::unix::{canonical, ACTIVATION};
+use super::unix::{canonical, is_zone_socket, ACTIVATION};
 
 const SEND: u16 = NetworkPermission::Send.bit();
 const RECEIVE: u16 = NetworkPermission::Receive.bit();
@@ -484,8 +484,9 @@ impl Policy<'_> {
                 self.refuse(Reason::NoPermission)
             };
         }
+        let bits = process_bits(subject, target, permission, b"");
         self.settle(
-            self.find_process(subject, own_node, target, permission),
+            self.find_process(subject, own_node, target, bits),
             subject == target,
         )
     }
@@ -510,7 +511,8 @@ impl Policy<'_> {
             }
             return self.process(subject, own_node, target, permission);
         }
-        let by_zone = self.find_process(subject, own_node, target, permission);
+        let bits = process_bits(subject, target, permission, path);
+        let by_zone = self.find_process(subject, own_node, target, bits);
         let by_path = self.find_unix(subject, own_node, target, permission, path);
         self.settle_traffic(by_zone.with(by_path), subject == target, [subject, target])
     }
@@ -522,7 +524,7 @@ impl Policy<'_> {
             return self.refuse(Reason::NoPermission);
         }
         let connect = ProcessPermission::UnixConnect;
-        let by_zone = self.find_process(zone, node, ScId::DEFAULT, connect);
+        let by_zone = self.find_process(zone, node, ScId::DEFAULT, connect.bit());
         let by_path = self.find_unix(zone, node, ScId::DEFAULT, connect, WORKLOAD_SOCKET);
         let implied = self.find_system(zone, node, CHROOT).is_granted();
         self.settle(by_zone.with(by_path), implied)
@@ -543,7 +545,8 @@ impl Policy<'_> {
             return Decision::PERMIT;
         }
         let find = |target| {
-            let by_zone = self.find_process(subject, own_node, target, permission);
+            let bits = process_bits(subject, target, permission, path);
+            let by_zone = self.find_process(subject, own_node, target, bits);
             by_zone.with(self.find_unix(subject, own_node, target, permission, path))
         };
         let mut finding = find(ScId::DEFAULT);
@@ -569,7 +572,7 @@ impl Policy<'_> {
         let send = ProcessPermission::UnixSend;
         self.find_unix(client, own_node, server, send, path)
             .is_granted()
-            && self.find_process(server, own_node, client, send).deny == 0
+            && self.find_process(server, own_node, client, send.bit()).deny == 0
             && self
                 .unix(client, own_node, server, send, path)
                 .is_by_right()
@@ -694,6 +697,22 @@ impl Remote {
             self.reversed()
         }
     }
+}
+
+/// The bits of a process entry that decide a permission. `path` is the name of the AF_UNIX socket, if any.
+///
+/// [`CLOSED`] spares what a zone needs in order to run: its own processes, the sockets and descriptors that it gets from
+/// `default`, and being managed from there.
+fn process_bits(subject: ScId, target: ScId, permission: ProcessPermission, path: &[u8]) -> u16 {
+    let is_spared = subject == target
+        || match permission {
+            ProcessPermission::UnixConnect | ProcessPermission::UnixSend => {
+                target == ScId::DEFAULT && (path == WORKLOAD_SOCKET || is_zone_socket(path))
+            }
+            ProcessPermission::Signal | ProcessPermission::Trace => subject == ScId::DEFAULT,
+            ProcessPermission::UseFd => subject == ScId::DEFAULT || target == ScId::DEFAULT,
+        };
+    permission.bit() | if is_spared { 0 } else { CLOSED }
 }
 
 #[inline(always)]

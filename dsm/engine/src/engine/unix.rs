@@ -12,6 +12,33 @@ pub const UNIX_MASK: u16 = ProcessPermission::UnixConnect.bit() | ProcessPermiss
 /// not started, and so its owner is not known. Only for rules that may grant access to the default zone's sockets anyway.
 pub const ACTIVATION: u16 = 1 << 15;
 
+/// The AF_UNIX sockets of `default` that every `<zone>` may use: the journal, service notification, and look-ups of users
+/// and hosts. None of them accepts commands for systemd.
+pub const ZONE_SOCKETS: &[&str] = &[
+    "/run/systemd/journal/socket",
+    "/run/systemd/journal/stdout",
+    "/run/systemd/journal/dev-log",
+    "/dev/log",
+    "/run/systemd/notify",
+    "/run/systemd/userdb/*",
+    "/run/systemd/resolve/io.systemd.Resolve",
+    "/run/nscd/socket",
+    "/run/nslcd/socket",
+    "/var/lib/sss/pipes/nss",
+];
+
+/// Whether a socket's name is one of [`ZONE_SOCKETS`].
+pub fn is_zone_socket(path: &[u8]) -> bool {
+    let path = canonical(path);
+    ZONE_SOCKETS.iter().any(|listed| {
+        let listed = listed.as_bytes();
+        match listed.strip_suffix(b"*") {
+            Some(directory) => path.starts_with(directory),
+            None => path == listed,
+        }
+    })
+}
+
 /// A socket's name as rules spell it: `/var/run` is a link to `/run`.
 pub fn canonical(path: &[u8]) -> &[u8] {
     match path.strip_prefix(b"/var") {

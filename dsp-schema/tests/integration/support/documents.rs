@@ -28,8 +28,9 @@ pub fn read(source: impl AsRef<[u8]>) -> Document {
 pub fn places(found: Option<Diagnostics>) -> String {
     let each = found.iter().flat_map(|found| {
         let line = |at| found.source().position(at).line;
-        let reports = found.reports().filter(|it| it.code != "files-open");
-        reports.map(move |it| format!("{}@{}", it.code, line(it.span.start)))
+        found
+            .reports()
+            .map(move |it| format!("{}@{}", it.code, line(it.span.start)))
     });
     Vec::from_iter(each).join(" ")
 }

@@ -21,7 +21,7 @@ use super::image::{
 };
 use super::instance::{Instance, Name, ANY_USER};
 use super::outside::{Remote, IPV4_PREFIX, MAX_PREFIX};
-use super::permission::{ProcessPermission, SocketPermission, Tuple};
+use super::permission::{SocketPermission, Tuple};
 
 /// What the rules say about one permission: the first rule that grants it and the first that denies it, 0 for none.
 /// Staged ones, which have the bit [`CONDITIONAL`], only if none that is enforced does.
@@ -255,14 +255,14 @@ impl<'a> Policy<'a> {
         subject: ScId,
         node: SnId,
         target: ScId,
-        permission: ProcessPermission,
+        bits: u16,
     ) -> Finding {
         let mut finding = Finding::default();
-        let bit = permission.bit();
+        let policy = self.on(node);
         let table = &self.meta.processes;
-        self.probe_access::<true>(table, subject, SnId::NONE, target, bit, &mut finding);
+        policy.probe_access::<true>(table, subject, SnId::NONE, target, bits, &mut finding);
         if !node.is_none() {
-            self.probe_access::<true>(table, subject, node, target, bit, &mut finding);
+            policy.probe_access::<true>(table, subject, node, target, bits, &mut finding);
         }
         finding
     }

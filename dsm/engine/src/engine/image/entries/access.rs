@@ -5,7 +5,7 @@ use super::super::super::bytes::{array_at, u16_at, u32_at};
 use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::permission::{
-    ProcessPermission, SocketPermission, SystemPermission, CHROOT, ENCRYPT, PERMISSIVE,
+    ProcessPermission, SocketPermission, SystemPermission, CHROOT, CLOSED, ENCRYPT, PERMISSIVE,
     SCTP_SOCKETS,
 };
 use super::super::layout::Kind;
@@ -44,7 +44,7 @@ impl<const PROCESS: bool> AccessEntry<PROCESS> {
     };
     /// The permissions that it may name.
     const MASK: u16 = if PROCESS {
-        ProcessPermission::MASK
+        ProcessPermission::MASK | CLOSED
     } else {
         SocketPermission::MASK
     };

@@ -6,7 +6,7 @@ use super::super::super::condition::CONDITIONAL;
 use super::super::super::ids::{ScId, SnId};
 use super::super::super::outside::Prefixes;
 use super::super::super::permission::{
-    NetworkPermission, ASSOCIATE, CHROOT, ENCRYPT, PERMISSIVE, REQUEST, SCTP_SOCKETS,
+    NetworkPermission, ASSOCIATE, CHROOT, CLOSED, ENCRYPT, PERMISSIVE, REQUEST, SCTP_SOCKETS,
 };
 use super::super::super::policy::Policy;
 use super::super::super::protocols;
@@ -70,6 +70,7 @@ impl Summary {
             port_lists: false,
         };
         summary.add_sockets(bytes, meta)?;
+        check_processes(bytes, meta)?;
         summary.add_networks(bytes, meta)?;
         summary.add_outsides(bytes, meta)?;
         summary.add_systems(bytes, meta)?;
@@ -182,6 +183,20 @@ impl Summary {
             Ok(())
         })
     }
+}
+
+/// Checks that [`CLOSED`] occurs only as a deny, and only in a version that has it.
+fn check_processes(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageError> {
+    each(bytes, &meta.processes, |at, e: ProcessEntry| {
+        let at = at.wrapping_add(10);
+        has_bit(meta, (CLOSED, 12), at, [e.allow, e.deny])?;
+        check(
+            e.allow & CLOSED == 0,
+            at,
+            "known permissions only",
+            e.allow.into(),
+        )
+    })
 }
 
 /// Whether the permissions of an entry, which start at this byte, have a bit that is known from a version on.
@@ -345,6 +360,7 @@ fn conditioned<E: Entry>(bytes: &[u8], meta: &PolicyMeta, table: &Table) -> Resu
             | Kind::OutsidePermission
             | Kind::PortPermission
             | Kind::UnixPermission
+            | Kind::ProcessPermission
     );
     each(bytes, table, |at, e: E| {
         let rule = e.rule();
