@@ -250,6 +250,18 @@ pub enum Failure {
         file.display()
     )]
     NodesAtBoot { file: PathBuf, rule: String },
+    /// The administrator has not accepted the defaults that the policy would bring.
+    #[error("the policy would move the cluster to the new defaults; nothing was applied")]
+    NewDefaultsNotAccepted,
+    /// The server is of a release that lacks the safe defaults.
+    #[error("the server does not know the new defaults; nothing was applied")]
+    ServerWithFormerDefaults,
+    /// An enforcing policy selects pods, whose addresses the nodes do not know.
+    #[error(
+        "{policy} selects pods, but the cluster does not know the pod networks, so rules between pods would not hold; \
+         nothing was applied"
+    )]
+    PodNetworkUnknown { policy: String },
     /// A stored policy no longer compiles.
     #[error("this release of dsictl cannot compile policy {version}; nothing was applied")]
     NoLongerCompiles {

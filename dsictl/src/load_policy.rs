@@ -39,10 +39,15 @@ pub fn signed(policy: VerifiedPolicy) -> Result<NamedPolicy, Failure> {
     of_bundle(policy.into_bundle())
 }
 
-/// The same for a policy whose signature was checked before it was stored.
+/// The model of a stored policy, for its names and rules; `None` if this release cannot parse it.
+pub fn model(bundle: &PolicyBundle) -> Option<dsp_schema::Policy> {
+    dsp_schema::Policy::parse_stored("policy", &bundle.source, &bundle.image).ok()
+}
+
+/// As [`signed`], for a policy whose signature was checked before it was stored.
 pub fn of_bundle(bundle: PolicyBundle) -> Result<NamedPolicy, Failure> {
     let name = format!("policy {}", bundle.version);
-    let document = dsp_schema::Policy::parse(&name, &bundle.source)
+    let document = dsp_schema::Policy::parse_stored(&name, &bundle.source, &bundle.image)
         .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
     NamedPolicy::of_signed(name, bundle.source, document, bundle.image).map_err(Failure::from)
 }

@@ -115,14 +115,13 @@ impl NameCache {
             .client
             .get_policy(v1::GetPolicyRequest { version })
             .await;
-        let source = match answer {
-            Ok(answer) => answer.into_inner().policy.map(|policy| policy.source),
+        let bundle = match answer {
+            Ok(answer) => answer.into_inner().policy,
             Err(status) if matches!(status.code(), Code::NotFound | Code::DataLoss) => None,
             // Without names, callers would take every zone for one that the policy does not declare.
             Err(status) => return Err(Failure::server("fetching the zones' names")(status)),
         };
-        let Some(document) = source.and_then(|it| dsp_schema::Policy::parse("policy", &it).ok())
-        else {
+        let Some(document) = bundle.as_ref().and_then(crate::load_policy::model) else {
             return Ok(Names::default());
         };
         for rule in document.rules() {

@@ -6,6 +6,7 @@ mod apply;
 mod can;
 mod compile;
 mod confirm;
+pub mod defaults;
 mod delivery;
 mod diff;
 mod drift;

@@ -53,6 +53,9 @@ pub(super) struct ClusterStatus {
     /// The policy that awaits confirmation. It is the active policy, unless it has a canary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
+    /// Set while the active policy has the defaults of a release before 2.0.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_defaults: Option<dsi_advisor::lockout::Warning>,
     key_epoch: u32,
     /// The key epoch that is being distributed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -237,6 +240,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
                 zones::permissive(&mut client, &reports, status.policy_version).await?;
             Ok((status, unconfined, found, permissive, reports.concerns))
         })?;
+    let former_defaults = super::policy::defaults::Transition::reported(&status).warning();
     let node_networks = NodeNetwork::of(status.node_networks, &status.nodes);
     let newest = status.policy_version;
     // Canary nodes should have another policy version than the other nodes.
@@ -279,6 +283,7 @@ pub(super) fn fetch(session: &Session) -> Result<ClusterStatus, Failure> {
         }),
         mode: status.mode,
         permissive_zones,
+        former_defaults,
         key_epoch: status.key_epoch,
         next_key_epoch: Some(status.next_key_epoch).filter(|next| *next != 0),
         journal: status.journal_head,

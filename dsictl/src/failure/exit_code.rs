@@ -101,6 +101,9 @@ impl Failure {
             | Self::TakenBack { .. }
             | Self::NothingToConfirm { .. }
             | Self::NoRollbackPolicy
+            | Self::NewDefaultsNotAccepted
+            | Self::ServerWithFormerDefaults
+            | Self::PodNetworkUnknown { .. }
             | Self::NoCanary
             | Self::NoCanaries
             | Self::NoArbiters

@@ -121,6 +121,13 @@ impl Failure {
             Self::Infer(error) => error.help()?.to_owned(),
             Self::Import(error) => error.help()?.to_owned(),
             Self::Unanswered(cause) => return cause.help(),
+            Self::NewDefaultsNotAccepted => {
+                "review the listed changes, then add --accept-new-defaults, best with --confirm-within 5m".to_owned()
+            }
+            Self::ServerWithFormerDefaults => {
+                "upgrade the servers and the nodes first; until then, apply without --accept-new-defaults".to_owned()
+            }
+            Self::PodNetworkUnknown { .. } => "run `dsictl net kubernetes` first".to_owned(),
             Self::NoLongerCompiles { version, .. } => format!(
                 "run `dsictl policy show {version} --xml > {version}.xml`, fix the errors, then run `dsictl policy \
                  apply {version}.xml`"

@@ -118,10 +118,21 @@ fn networks_are_found_proposed_accepted_and_kept() {
     assert_eq!(networks("services"), ["10.96.0.0/12", "fd96::/112"]);
     assert_eq!(found["accepted"], false);
     assert!(warns(&world));
+    let enforcing = directory.path().join("enforcing.xml");
+    fs::write(&enforcing, xml.replace("permissive", "enforcing")).unwrap();
+    let enforce = ["policy", "apply", "--force", enforcing.to_str().unwrap()];
+    let refused = world.dsictl(&enforce).ends(1);
+    assert!(
+        refused.stderr.contains("dsictl net kubernetes"),
+        "{refused:?}"
+    );
 
     find(&world, &["--accept"]);
     world.restart(|_| ());
     assert_eq!(find(&world, &[])["accepted"], true);
+    world.dsictl(&enforce).ends(0);
+    let refused = run(&world, "net kubernetes --remove").ends(1);
+    assert!(refused.stderr.contains("selects pods"), "{refused:?}");
     assert!(!warns(&world));
     run(&world, "net kubernetes --remove").ends(0);
     assert_eq!(find(&world, &[])["accepted"], false);

@@ -129,21 +129,6 @@ pub struct Imported {
     pub document: String,
 }
 
-impl Imported {
-    /// Sets `files="audit"`. NetworkPolicy does not say which pods write to the host's directories, as kube-proxy and the
-    /// users of local volumes do, so `confined` would break them.
-    pub fn audit_files(&mut self) {
-        self.document = self.document.replacen(
-            " default=\"deny\">",
-            " default=\"deny\" files=\"audit\">",
-            1,
-        );
-        let note = "files=\"audit\" only logs what pods write on their node; run `dsictl policy learn`, and then change \
-                    it to \"confined\"";
-        self.remarks.notes.push(note.to_owned());
-    }
-}
-
 /// Translates the policy objects of some files.
 pub fn import(files: &[File], options: &Options) -> Result<Imported, ImportError> {
     import_with(files, &Settings::new(options.clone()))

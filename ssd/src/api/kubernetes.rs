@@ -1,7 +1,9 @@
 //! The `Kubernetes` gRPC service: shows and changes the cluster's Kubernetes settings.
 
 use dsi_api::v1::{self, kubernetes_server};
+use dsi_engine::Image;
 use ipnet::IpNet;
+use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
@@ -53,6 +55,32 @@ impl KubernetesService {
         Ok(Kubernetes { services })
     }
 
+    /// Refuses to forget the pod networks while the active or an unconfirmed policy depends on them.
+    async fn check_removal(&self) -> Result<(), Status> {
+        let versions = {
+            let state = self.0.store.state();
+            let pending = state
+                .pending()
+                .map(|pending| [pending.version, pending.way_back]);
+            Vec::from_iter(pending.into_iter().flatten().chain([state.newest_policy()]))
+        };
+        for version in versions {
+            let files = self.0.store.policy_files(version).await;
+            let files = files.map_err(|error| Status::internal(error.to_string()))?;
+            let needs_them = move || {
+                files.is_some_and(|files| {
+                    Image::validate(&files.image).is_ok_and(|image| image.needs_pod_networks())
+                })
+            };
+            if spawn_blocking(needs_them).await.unwrap_or(true) {
+                return Err(Status::failed_precondition(format!(
+                    "policy {version} selects pods and is enforcing; first apply one that is not"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn state(&self) -> Response<v1::KubernetesState> {
         let mut shown = v1::KubernetesState::default();
         shown.pod_addresses = self.0.pods.lock().addresses() as u32;
@@ -80,6 +108,9 @@ impl kubernetes_server::Kubernetes for KubernetesService {
         let services = asked.as_ref().map(|it| it.services.join(" "));
         let action = action.with_argument("services", services.unwrap_or_default());
         let settings = asked.map(|it| self.settings(&it)).transpose()?;
+        if settings.is_none() {
+            self.check_removal().await?;
+        }
         let proposal = action.for_kubernetes(settings);
         let stored = self.0.store.propose_kubernetes(proposal).await;
         stored.map_err(|error| status_of(&error))?;

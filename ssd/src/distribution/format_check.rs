@@ -24,6 +24,13 @@ pub struct TooNew {
     offline: Vec<String>,
 }
 
+impl TooNew {
+    /// The nodes that are in the way.
+    pub fn names(&self) -> String {
+        listed(&[&self.old[..], &self.offline[..]].concat(), FORMATS)
+    }
+}
+
 impl std::error::Error for TooNew {}
 
 impl fmt::Display for TooNew {

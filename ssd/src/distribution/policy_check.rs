@@ -2,7 +2,8 @@
 //! source.
 //!
 //! The source is compiled again and must give the same bytes, so that nobody, not even the signer, can show one text
-//! and enforce another. The same holds for a policy that arrives as a delta.
+//! and enforce another. The same holds for a policy that arrives as a delta. A stored image has passed this check, so a
+//! rollback to it is accepted even if today's compiler gives other bytes.
 
 use std::sync::Arc;
 
@@ -11,14 +12,15 @@ use dsi_bundle::delta;
 pub use dsi_bundle::policy::lost;
 use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
-use dsi_engine::image::header;
+use dsi_engine::image::{Image, header};
 use dsp_schema::analysis::{AnalysisError, Compiled, CutOff, cut_off};
-use dsp_schema::{CompileError, CompileInput, Diagnostics, IncrementalPolicy, Policy};
+use dsp_schema::compile::with_version;
+use dsp_schema::{CompileError, CompileInput, Defaults, Diagnostics, IncrementalPolicy, Policy};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::state::{PolicyRecord, Standing};
-use crate::store::PolicyFiles;
+use crate::store::{PolicyFiles, Store};
 
 /// The name of the policy's source in messages. The server has no file name for it.
 const SOURCE_NAME: &str = "policy.xml";
@@ -126,6 +128,22 @@ impl AcceptedPolicy {
         }
     }
 
+    /// The policy with its signed image.
+    pub fn verified(&self) -> &VerifiedPolicy {
+        &self.verified
+    }
+
+    /// The defaults with which the policy was compiled.
+    pub fn defaults(&self) -> Defaults {
+        Defaults::of_image(&self.verified.bundle().image)
+    }
+
+    /// Whether the policy may be applied only to a cluster that knows its pod networks.
+    pub fn needs_pod_networks(&self) -> bool {
+        Image::from_validated(&self.verified.bundle().image, *self.verified.meta())
+            .needs_pod_networks()
+    }
+
     /// The format version of the policy's image.
     pub fn image_format(&self) -> u32 {
         self.verified.meta().format()
@@ -163,6 +181,27 @@ pub fn encrypts(files: &PolicyFiles) -> bool {
     flags.is_some_and(|flags| u32::from_le_bytes(*flags) & mask != 0)
 }
 
+/// Whether a policy's image is that of a stored policy, under another version.
+pub async fn is_stored(store: &dyn Store, policy: &VerifiedPolicy) -> bool {
+    let image = &policy.bundle().image;
+    let versions: Vec<u64> = {
+        let state = store.state();
+        let alike = state.policies().values().rev().filter(|record| {
+            record.source_sha256 == *policy.meta().source_sha256()
+                && record.image_bytes == image.len() as u64
+        });
+        alike.map(|record| record.version).collect()
+    };
+    for version in versions {
+        if let Ok(Some(stored)) = store.policy_files(version).await
+            && with_version(&stored.image, policy.version()) == *image
+        {
+            return true;
+        }
+    }
+    false
+}
+
 /// Refuses a policy version that skips too many numbers, or that nodes with newer policies than the server (`lost`)
 /// have passed. Call it before proposing to the store: a committed command must stay valid, whatever a later release
 /// checks.
@@ -197,7 +236,8 @@ pub enum SubmittedPolicy {
 pub struct PolicyChecker(Mutex<Option<IncrementalPolicy>>);
 
 impl PolicyChecker {
-    /// Checks everything about a policy that one server can check alone. Takes a while for a large one.
+    /// Checks everything about a policy that one server can check alone. Takes a while for a large one. `is_stored` is
+    /// called only for an image that differs from its compiled source.
     ///
     /// # Errors
     /// See [`PolicyError`].
@@ -206,6 +246,7 @@ impl PolicyChecker {
         offer: SubmittedPolicy,
         signers: &Signers,
         cluster: Uuid,
+        is_stored: impl FnOnce(&VerifiedPolicy) -> bool,
     ) -> Result<AcceptedPolicy, PolicyError> {
         // Verify the signature before parsing any XML: a few lines of XML can cost seconds, and hundreds of megabytes.
         let (verified, reading) = match offer {
@@ -213,7 +254,12 @@ impl PolicyChecker {
                 let verified = policy::verify(bundle, signers, cluster)?;
                 // Drop the cached document first, so that only one is in memory.
                 drop(self.0.lock().take());
-                let reading = IncrementalPolicy::parse(SOURCE_NAME, &verified.bundle().source);
+                let bundle = verified.bundle();
+                let reading = IncrementalPolicy::parse(
+                    SOURCE_NAME,
+                    &bundle.source,
+                    Defaults::of_image(&bundle.image),
+                );
                 (verified, reading)
             }
             SubmittedPolicy::Delta(delta, base) => {
@@ -234,7 +280,7 @@ impl PolicyChecker {
         };
         let compiled = reading.policy().compile(&input)?;
         let image = &verified.bundle().image;
-        if compiled != *image {
+        if compiled != *image && !is_stored(&verified) {
             let same = compiled
                 .iter()
                 .zip(image)
@@ -261,10 +307,13 @@ impl PolicyChecker {
         let source = files.image.get(header::SOURCE..)?.first_chunk()?;
         if let Some(last) = &*self.0.lock()
             && last.policy().source_sha256() == source
+            && last.policy().defaults() == Defaults::of_image(&files.image)
         {
             return Some(look(last.policy()));
         }
-        Some(look(&Policy::parse(SOURCE_NAME, &files.source).ok()?))
+        Some(look(
+            &Policy::parse_stored(SOURCE_NAME, &files.source, &files.image).ok()?,
+        ))
     }
 
     /// Parses a source that results from applying `edits` to a stored policy's source, incrementally if that is cached.
@@ -281,9 +330,12 @@ impl PolicyChecker {
             .get(header::SOURCE..)
             .and_then(<[u8]>::first_chunk);
         let last = self.0.lock().take();
-        match last.filter(|last| Some(last.policy().source_sha256()) == of_base) {
+        let defaults = Defaults::of_image(&new.bundle().image);
+        let is_base =
+            |last: &Policy| Some(last.source_sha256()) == of_base && last.defaults() == defaults;
+        match last.filter(|last| is_base(last.policy())) {
             Some(last) => last.change(SOURCE_NAME, &base.source, source, edits, sha256),
-            None => IncrementalPolicy::parse(SOURCE_NAME, source),
+            None => IncrementalPolicy::parse(SOURCE_NAME, source, defaults),
         }
     }
 }
@@ -325,14 +377,14 @@ pub fn hold_open(
     if cut_off((&decides, SOURCE_NAME), before, ports, now).is_empty() {
         return Ok(());
     }
-    let document = Policy::parse(SOURCE_NAME, &accepted.verified.bundle().source);
+    let document = Policy::parse_stored(SOURCE_NAME, &accepted.verified.bundle().source, image);
     let document = document.map_err(|faults| invalid(&faults))?;
     let policy = Compiled::of_signed(document, image.clone());
     let policy = policy.map_err(unreadable)?;
     // Without an active policy, or with one that no longer parses, all fail-safe ports must stay open.
     let before = in_force.and_then(|(version, files)| {
         let name = format!("policy {version}");
-        let document = Policy::parse(&name, &files.source).ok()?;
+        let document = Policy::parse_stored(&name, &files.source, &files.image).ok()?;
         Some((
             Compiled::of_signed(document, files.image.clone()).ok()?,
             name,

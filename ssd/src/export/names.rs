@@ -87,7 +87,8 @@ impl NameCache {
         }
         let files = store.policy_files(version).await.ok()??;
         let parse = move || {
-            let document = dsp_schema::Policy::parse("policy.xml", &files.source);
+            let document =
+                dsp_schema::Policy::parse_stored("policy.xml", &files.source, &files.image);
             document.map(|it| it.names()).unwrap_or_default()
         };
         let names = Arc::new(tokio::task::spawn_blocking(parse).await.ok()?);

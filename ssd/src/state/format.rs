@@ -35,8 +35,11 @@ pub const KUBERNETES: u32 = 9;
 /// The store format that adds logins, and the cloud identities of pools.
 pub const SIGN_IN: u32 = KUBERNETES;
 
+/// The store format of the servers that accept policy images with the safe defaults.
+pub const SAFE_DEFAULTS: u32 = 10;
+
 /// The newest store format that this release supports.
-pub const NEWEST: u32 = KUBERNETES;
+pub const NEWEST: u32 = SAFE_DEFAULTS;
 
 /// The newest store format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a
 /// number.

@@ -115,6 +115,9 @@ fn check_policy_and_keys(status: &ClusterStatus, cluster: &mut Subject<'_>) {
             "add the rules that `dsictl policy learn` proposes, and remove the zones' mode=\"permissive\"",
         );
     }
+    if let Some(former) = &status.former_defaults {
+        cluster.warning(former.code, &former.message, &former.help);
+    }
     if let Some(pending) = &status.unconfirmed {
         let left = left_in_words(pending.left_seconds.saturating_mul(1000));
         cluster.warning(

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsi_advisor::policy::NamedPolicy;
 use dsi_bundle::policy::MAX_CONFIRM;
-use dsp_schema::Policy;
+use dsp_schema::{Defaults, Policy};
 
 use super::{
+    defaults::{NewDefaults, Transition, ask_consent},
     delivery::{ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version},
     live, lockout,
     validate::warn,
@@ -20,10 +20,8 @@ use crate::{
     },
     commands::shared::flows::parse_time,
     failure::Failure,
-    input::{
-        self,
-        policy_file::{check_separators, parse, read},
-    },
+    input::policy_file::{check_separators, read},
+    load_policy,
     output::Output,
 };
 
@@ -44,6 +42,9 @@ pub struct PolicyApply {
     /// Validate the policy and check it for lockouts and live flows, but neither sign nor send it
     #[arg(long)]
     pub dry_run: bool,
+    /// Do not ask before moving a cluster whose policy is from a release before 2.0.0 to the new defaults
+    #[arg(long)]
+    pub accept_new_defaults: bool,
     /// Comment for the policy history
     #[arg(long, default_value = "")]
     pub comment: String,
@@ -73,42 +74,58 @@ pub struct PolicyApply {
 
 /// `dsictl policy apply`
 pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result<(), Failure> {
-    let source = read(&arguments.file)?;
-    let document = parse(&arguments.file, &source)?;
-    check_separators(&arguments.file, &source, &document, None).or_else(|_| {
+    let file = &arguments.file;
+    let source = read(file)?;
+    // A cluster that is not wholly upgraded still takes a text that is valid only under the former defaults.
+    let parsed = Content::new(file, source.clone(), Defaults::Safe)
+        .or_else(|error| Content::new(file, source.clone(), Defaults::Former).map_err(|_| error))?;
+    check_separators(file, &source, &parsed.document, None).or_else(|_| {
         let active = active_document(profile)?;
-        check_separators(&arguments.file, &source, &document, active.as_ref())
+        check_separators(file, &source, &parsed.document, active.as_ref())
     })?;
     // In JSON, the policy's warnings are part of the `stored` progress line instead.
-    warn(&arguments.file, &source, &document, output);
-    let content = Content {
-        name: input::name(&arguments.file),
-        source,
-        document,
-    };
+    warn(file, &source, &parsed.document, output);
     let session = Session::open(profile)?;
     let signer = (!arguments.if_changed && !arguments.dry_run)
         .then(|| session.signer())
         .transpose()?;
     session.with_leader(async |mut client| {
         let status = status(&mut client).await?;
+        let transition = Transition::verified(&session, &mut client, &status).await?;
+        let is_former = !matches!(transition, Transition::Done);
+        let is_accepted = arguments.accept_new_defaults;
+        let may_skip = arguments.if_changed && !(is_former && is_accepted);
         // A policy that awaits confirmation may still be rolled back.
-        if arguments.if_changed && status.policy_version > 0 && status.pending.is_none() {
+        if may_skip && status.policy_version > 0 && status.pending.is_none() {
             let (_, active) = fetch_from(&session, &mut client, None).await?;
-            if active.bundle().source == content.source {
+            if active.bundle().source == source {
+                transition
+                    .warning()
+                    .into_iter()
+                    .for_each(|warning| output.warn(warning));
                 let version = active.version();
                 return output.line(&Step::Unchanged { version });
             }
         }
+        let defaults = transition.defaults(is_accepted);
+        let reparsed = (parsed.document.defaults() != defaults)
+            .then(|| Content::new(file, source.clone(), defaults))
+            .transpose()?;
+        let content = reparsed.as_ref().unwrap_or(&parsed);
         // A canary policy without `--confirm-within` gets the longest confirmation period, so that it is rolled back
         // even if it is forgotten.
         let canary_deadline = (!arguments.canary.is_empty()).then_some(MAX_CONFIRM);
         let within = arguments.confirmation.confirm_within.or(canary_deadline);
-        let asked = NamedPolicy::of(
-            &content.name,
-            content.source.clone(),
-            content.document.clone(),
-        )?;
+        let asked = content.analysed()?;
+        let changes_defaults = is_former && defaults == Defaults::Safe;
+        if changes_defaults {
+            if status.defaults.is_none() {
+                return Err(Failure::ServerWithFormerDefaults);
+            }
+            output.line(&NewDefaults::of(content, &asked, status.nodes.len()))?;
+        } else if let Some(warning) = transition.warning() {
+            output.warn(warning);
+        }
         let (force, rolls_back) = (arguments.force, within.is_some());
         let asked = (&asked, status.policy_version);
         lockout::check(&session, &mut client, asked, force, rolls_back, output).await?;
@@ -120,6 +137,9 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
         if arguments.dry_run {
             return output.line(&Step::Checked { version });
         }
+        if changes_defaults && !is_accepted {
+            ask_consent(output).await?;
+        }
         let signer = signer.map_or_else(|| session.signer(), Ok)?;
         let mut confirmation =
             Confirmation::sign(within, version, &session, &signer, &mut client, &status).await?;
@@ -128,7 +148,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             confirmation.abandon_after = arguments.abandon_after.unwrap_or(0);
         }
         let delivery = Delivery {
-            content: &content,
+            content,
             bundle: content.sign(&signer, version, session.profile.cluster.uuid)?,
             comment: arguments.comment.clone(),
             confirmation,
@@ -150,10 +170,6 @@ fn active_document(profile: &Path) -> Result<Option<Policy>, Failure> {
             return Ok(None);
         }
         let (_, active) = fetch_former(&session, &mut client, Some(version)).await?;
-        parse(
-            Path::new(&format!("policy {version}")),
-            &active.bundle().source,
-        )
-        .map(Some)
+        Ok(load_policy::model(active.bundle()))
     })
 }

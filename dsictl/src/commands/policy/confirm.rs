@@ -110,7 +110,7 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             let (asked, force) = ((&asked, status.policy_version), arguments.force);
             lockout::check(&session, &mut client, asked, force, false, output).await?;
         }
-        let content = Content::again(policy)?;
+        let content = Content::again(policy.into_bundle())?;
         let next = next_version(&status, arguments.force)?;
         let delivery = Delivery {
             content: &content,

@@ -14,4 +14,5 @@ pub use self::{
     send::{Delivery, Sending, take_back},
     signing::{Confirmation, Content, next_version},
     step::{Step, applied_in_words},
+    stranding::ask,
 };

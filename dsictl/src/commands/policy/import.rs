@@ -104,8 +104,7 @@ impl Report for Translation {
 /// `dsictl policy import`
 pub fn import(arguments: &PolicyImport, output: &Output) -> Result<Exit, Failure> {
     let source = &arguments.source;
-    let mut imported = import::import_with(&read(&source.files)?, &source.settings())?;
-    imported.audit_files();
+    let imported = import::import_with(&read(&source.files)?, &source.settings())?;
     if !output.is_json() {
         print_remarks(&imported, output);
     }

@@ -75,8 +75,9 @@ pub fn learn(arguments: &PolicyLearn, profile: &Path, output: &Output) -> Result
     let mut base = load_policy::open(arguments.policy.as_deref(), profile)?;
     if !arguments.replace.is_empty() {
         let source = rule_text::without(&base, &arguments.replace)?;
-        let document = dsp_schema::Policy::parse(&base.name, &source)
-            .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
+        let document =
+            dsp_schema::Policy::parse_with(&base.name, &source, base.policy.model().defaults())
+                .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
         base = NamedPolicy::of(&base.name, source, document)?;
     }
     let wider = Widening {

@@ -86,6 +86,10 @@ pub async fn check(
     if let Some(warning) = pods::unknown_networks(asked)
         && kubernetes::services(session).await?.is_empty()
     {
+        if asked.policy.needs_pod_networks() {
+            let policy = asked.name.clone();
+            return Err(Failure::PodNetworkUnknown { policy });
+        }
         output.warn(warning);
     }
     if let Some(warning) = identity::limit_warning(&asked.policy) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl policy rollback` and `abandon`: apply earlier content under the next version. Content that the current compiler
-//! rejects is not applied, nor, without `--force`, content that decides like the active policy.
+//! `dsictl policy rollback` and `abandon`: apply earlier content under the next version. Content that decides like the
+//! active policy is applied only with `--force`.
 
 use std::{
     io::{self, Write},
@@ -10,6 +10,7 @@ use std::{
 use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable, time::moment_ms};
 use dsi_api::v1;
+use dsp_schema::compile::with_version;
 use serde::Serialize;
 
 use super::{
@@ -153,18 +154,14 @@ pub fn rollback(
             0 => return Err(Failure::NothingEarlier { newest: None }),
             newest => newest,
         };
+        let (_, in_force) = fetch_from(&session, &mut client, Some(newest)).await?;
         let to = match arguments.version {
             Some(version) => version,
-            None => earlier(&list(&mut client).await?, newest)?,
+            None => earlier(&session, &mut client, in_force.bundle()).await?,
         };
-        let (_, in_force) = fetch_from(&session, &mut client, Some(newest)).await?;
         let (info, policy) = fetch_former(&session, &mut client, Some(to)).await?;
-        let content = Content::again(policy)?;
-        let after = NamedPolicy::of(
-            &content.name,
-            content.source.clone(),
-            content.document.clone(),
-        )?;
+        let content = Content::again(policy.into_bundle())?;
+        let after = content.analysed()?;
         let plan = Plan::new(
             info,
             &load_policy::signed(in_force)?,
@@ -248,10 +245,16 @@ pub fn taken_back(rollback: &v1::PolicyInfo) -> Failure {
     }
 }
 
-/// The newest earlier policy whose source differs from the active policy's, so that a wrong policy that was applied
+/// The newest earlier policy whose content differs from the active policy's, so that a wrong policy that was applied
 /// twice is skipped. Fails if the active policy is a rollback policy: the administrator came too late to roll back, and
 /// does not want the rolled-back policy restored.
-fn earlier(policies: &[v1::PolicyInfo], in_force: u64) -> Result<u64, Failure> {
+async fn earlier(
+    session: &Session,
+    client: &mut Client,
+    active: &v1::PolicyBundle,
+) -> Result<u64, Failure> {
+    let policies = list(client).await?;
+    let in_force = active.version;
     let none = || Failure::NothingEarlier {
         newest: Some(in_force),
     };
@@ -262,10 +265,16 @@ fn earlier(policies: &[v1::PolicyInfo], in_force: u64) -> Result<u64, Failure> {
     if newest.way_back_of != 0 {
         return Err(taken_back(newest));
     }
-    policies
-        .iter()
-        .filter(|policy| policy.version < in_force && !policy.unused)
-        .find(|policy| policy.source_sha256 != newest.source_sha256)
-        .map(|policy| policy.version)
-        .ok_or_else(none)
+    let candidates = policies.iter();
+    for policy in candidates.filter(|policy| policy.version < in_force && !policy.unused) {
+        if policy.source_sha256 != newest.source_sha256 {
+            return Ok(policy.version);
+        }
+        // The same text has another image if it was read with other defaults.
+        let (_, stored) = fetch_former(session, client, Some(policy.version)).await?;
+        if with_version(&stored.bundle().image, in_force) != active.image {
+            return Ok(policy.version);
+        }
+    }
+    Err(none())
 }

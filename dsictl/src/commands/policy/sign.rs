@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! `dsictl policy sign`: adds a signature to a policy that needs several. The last signature applies the policy.
 //!
-//! It signs nothing that it has not shown, and no image that differs from what its source compiles to.
+//! It signs nothing that it has not shown, and no new image that differs from what its source compiles to.
 
 use std::{
     io::{self, Write},
@@ -12,6 +12,7 @@ use clap::Args;
 use dsi_advisor::{policy::NamedPolicy, text::replace_unprintable};
 use dsi_api::v1;
 use dsi_bundle::{boot::BootPolicy, policy::MAX_MESSAGE_WITH_ROLLBACK, signers::add_signature};
+use dsp_schema::compile::with_version;
 use prost::Message as _;
 use serde::Serialize;
 
@@ -22,8 +23,8 @@ use super::{
 };
 use crate::{
     client::{
-        policies::{in_force, status},
-        session::Session,
+        policies::{fetch_former, in_force, list, status},
+        session::{Client, Session},
     },
     commands::boot,
     failure::Failure,
@@ -156,20 +157,12 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
     session.with_leader(async |mut client| {
         let signers = session.signers(&mut client).await?;
         let bundle = request.policy.clone().unwrap_or_default();
-        let read = |bundle: &v1::PolicyBundle| {
-            let name = format!("policy {}", bundle.version);
-            let document = parse(Path::new(&name), &bundle.source)?;
-            let cluster = session.profile.cluster.uuid;
-            if image(Path::new(&name), &document, bundle.version, cluster)? != bundle.image {
-                return Err(nothing(MISMATCH));
-            }
-            Ok(Content {
-                name,
-                source: bundle.source.clone(),
-                document,
-            })
-        };
-        let content = read(&bundle)?;
+        let content = Content::again(bundle.clone())?;
+        let cluster = session.profile.cluster.uuid;
+        let compiled = image(Path::new(&content.name), &content.document, bundle.version, cluster)?;
+        if compiled != bundle.image && !is_stored(&session, &mut client, &bundle).await? {
+            return Err(nothing(MISMATCH));
+        }
         let status = status(&mut client).await?;
         if bundle.version != next_version(&status, request.force || arguments.force)? {
             return Err(nothing(
@@ -179,10 +172,9 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         }
         let before = in_force(&session, &mut client).await?;
         if let Some(rollback) = &request.way_back {
-            // The rollback policy is signed too, without being shown, so it must have exactly the source of the active
+            // The rollback policy is signed too, without being shown, so it must have exactly the content of the active
             // policy.
-            let source = before.as_ref().map(|policy| &policy.bundle().source);
-            if source != Some(&rollback.source)
+            if !before.as_ref().is_some_and(|active| is_copy(rollback, active.bundle()))
                 || Some(rollback.version) != bundle.version.checked_add(1)
             {
                 return Err(nothing(
@@ -190,14 +182,9 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
                      the policy again",
                 ));
             }
-            read(rollback)?;
         }
         let before = before.map(load_policy::signed).transpose()?;
-        let after = NamedPolicy::of(
-            &content.name,
-            content.source.clone(),
-            content.document.clone(),
-        )?;
+        let after = content.analysed()?;
         let signed = signers.who_signed(&bundle.image, &bundle.signature);
         output.line(&Plan {
             step: "plan",
@@ -233,4 +220,26 @@ pub fn sign(arguments: &PolicySign, profile: &Path, output: &Output) -> Result<(
         };
         sending.run(&session, &mut client, file).await
     })
+}
+
+/// Whether a policy is a stored one under another version.
+fn is_copy(bundle: &v1::PolicyBundle, stored: &v1::PolicyBundle) -> bool {
+    bundle.source == stored.source && bundle.image == with_version(&stored.image, bundle.version)
+}
+
+/// Whether a policy restores one that the signers have signed before, perhaps with an earlier release's compiler.
+async fn is_stored(
+    session: &Session,
+    client: &mut Client,
+    bundle: &v1::PolicyBundle,
+) -> Result<bool, Failure> {
+    for info in list(client).await? {
+        if info.image_bytes == bundle.image.len() as u64
+            && let Ok((_, stored)) = fetch_former(session, client, Some(info.version)).await
+            && is_copy(bundle, stored.bundle())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

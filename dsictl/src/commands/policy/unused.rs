@@ -129,7 +129,7 @@ async fn document(
     version: u64,
 ) -> Result<Option<Policy>, Failure> {
     match fetch_former(session, client, Some(version)).await {
-        Ok((_, policy)) => Ok(Policy::parse("policy", &policy.into_bundle().source).ok()),
+        Ok((_, policy)) => Ok(crate::load_policy::model(policy.bundle())),
         Err(Failure::Server { action, status }) if status.code() != Code::NotFound => {
             Err(Failure::Server { action, status })
         }

@@ -80,11 +80,7 @@ pub async fn cluster_names(policy: Option<&Path>, cache: &mut NameCache) -> Resu
 fn stored_names(file: &Path) -> Option<Names> {
     let bytes = files::read(file, MAX_MESSAGE as u64).ok()?;
     let bundle = PolicyBundle::decode(bytes.as_slice()).ok()?;
-    Some(
-        dsp_schema::Policy::parse("policy", &bundle.source)
-            .ok()?
-            .names(),
-    )
+    Some(crate::load_policy::model(&bundle)?.names())
 }
 
 /// A process's program, unit, user and container. A field is null if it is not known. Control characters are not

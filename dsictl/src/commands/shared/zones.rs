@@ -9,7 +9,7 @@ use std::{
 use dsi_advisor::text::replace_unprintable;
 use dsi_api::v1::{self, ZoneUnitKind};
 use dsi_engine::instance::ANY_USER;
-use dsp_schema::{Names, Policy, policy::Body};
+use dsp_schema::{Names, policy::Body};
 use serde::Serialize;
 use tonic::Code;
 
@@ -83,7 +83,7 @@ pub async fn permissive(
     if reports.permissive_zones.is_empty() {
         return Ok(Vec::new());
     }
-    let document = Policy::parse("policy", &bundle(client, version).await?.source);
+    let document = crate::load_policy::model(&bundle(client, version).await?);
     let names = document.map(|it| it.names()).unwrap_or_default();
     let zones = reports.permissive_zones.iter();
     Ok(zones.map(|zone| names.spell_context(*zone)).collect())
@@ -98,9 +98,9 @@ pub async fn idle_workloads(
     if reports.selecting.len() >= reports.workloads as usize {
         return Ok(Vec::new());
     }
-    let source = bundle(client, version).await?.source;
+    let stored = bundle(client, version).await?;
     // A policy of a later release may not parse. Its own dsictl reports the workloads.
-    let Ok(document) = Policy::parse("policy", &source) else {
+    let Some(document) = crate::load_policy::model(&stored) else {
         return Ok(Vec::new());
     };
     let names = document.names();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use dsi_engine::{Heap, ScId, files::Tree};
 use dsp_schema::{
-    Policy,
+    Defaults, Policy,
     analysis::{Compiled, FileAddition, Proposal, ProposalError, with_files, zone_names},
     input::{encoding, files},
     policy::FilePath,
@@ -106,6 +106,7 @@ impl FileLearner {
         }
         let mut files =
             files::unpack("proposal", &proposal.source).map_err(|_| ProposalError::NoPlace)?;
+        let defaults = proposal.policy.model().defaults();
         let declared = files
             .iter()
             .map(|it| zone_names(&encoding::decode("", &it.bytes).unwrap_or_default()));
@@ -115,7 +116,7 @@ impl FileLearner {
             let index = declared.iter().position(|names| names.contains(&name));
             for mut rule in zone_rules(&name, paths, &mut left_out) {
                 let added = match index {
-                    Some(index) => add(&mut files, index, &mut rule)?,
+                    Some(index) => add(&mut files, index, &mut rule, defaults)?,
                     None => Err(format!(
                         "only a <zone> can have <files>; declare {name} with one, in place of any <context>"
                     )),
@@ -135,7 +136,7 @@ impl FileLearner {
         proposal.main = with_files(&proposal.main, &additions).ok_or(ProposalError::NoPlace)?;
         *main = encoding::encode(main, &proposal.main);
         proposal.source = files::pack(&files);
-        let document = Policy::parse("proposal", &proposal.source);
+        let document = Policy::parse_with("proposal", &proposal.source, defaults);
         proposal.policy =
             Compiled::of(document.map_err(|faults| ProposalError::Faults(Box::new(faults)))?)?;
         let tree = Tree::new(&proposal.policy.policy()).ok_or(ProposalError::Refused)?;
@@ -159,6 +160,7 @@ fn add(
     files: &mut [files::File],
     index: usize,
     rule: &mut FileRule,
+    defaults: Defaults,
 ) -> Result<Result<(), String>, ProposalError> {
     // The main document gets all its rules at once.
     if index == 0 {
@@ -169,7 +171,7 @@ fn add(
     let text =
         with_files(&text, std::slice::from_ref(&rule.addition)).ok_or(ProposalError::NoPlace)?;
     files[index].bytes = encoding::encode(&before, &text);
-    let Err(faults) = Policy::parse("proposal", &files::pack(files)) else {
+    let Err(faults) = Policy::parse_with("proposal", &files::pack(files), defaults) else {
         rule.part = Some(name);
         return Ok(Ok(()));
     };

@@ -80,12 +80,6 @@ impl ZoneChange {
         Self { old, new }
     }
 
-    /// Like [`Self::between`], from the sources; `None` if one cannot be parsed.
-    pub fn of_sources(old: &[u8], new: &[u8]) -> Option<Self> {
-        let [old, new] = [old, new].map(|it| Policy::parse("policy", it).ok());
-        Some(Self::between(&old?, &new?))
-    }
-
     /// The name of a ScID in the active policy.
     pub fn name(&self, scid: u32) -> String {
         self.old.names.spell_context(scid)

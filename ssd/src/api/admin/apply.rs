@@ -231,6 +231,14 @@ impl AdminService {
             None => None,
         };
         let mut accepted = self.check(policy).await.map_err(check)?;
+        self.check_defaults(&accepted)
+            .await
+            .map_err(|status| refused("format", status))?;
+        if accepted.needs_pod_networks() && self.context.store.state().kubernetes().is_none() {
+            return Err(check(Status::failed_precondition(
+                "the policy selects pods, but the cluster does not know the pod networks; run `dsictl net kubernetes` first",
+            )));
+        }
         self.check_nodes_support(&accepted, canary, force)
             .await
             .map_err(|status| refused("format", status))?;
@@ -261,7 +269,14 @@ impl AdminService {
             (state.signers().clone(), state.cluster().uuid)
         };
         let checker = self.checker.clone();
-        let accepted = tokio::task::spawn_blocking(move || checker.check(offer, &signers, cluster))
+        let store = self.context.store.clone();
+        let runtime = tokio::runtime::Handle::current();
+        let check = move || {
+            checker.check(offer, &signers, cluster, |policy| {
+                runtime.block_on(policy_check::is_stored(&*store, policy))
+            })
+        };
+        let accepted = tokio::task::spawn_blocking(check)
             .await
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(|refusal| status_of_refusal(&refusal))?;

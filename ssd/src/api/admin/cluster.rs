@@ -16,10 +16,11 @@ use crate::ops::backup;
 use crate::state::{Command, Pending, SnId, State};
 
 impl AdminService {
-    pub(super) fn handle_get_status(
+    pub(super) async fn handle_get_status(
         &self,
         request: v1::GetStatusRequest,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let defaults = Some(self.policy_defaults().await);
         let (nodes, more_nodes) = self.nodes(0, request.node_limit);
         let state = self.context.store.state();
         let newest = state.policies().get(&state.newest_policy());
@@ -46,6 +47,7 @@ impl AdminService {
             key_epoch: state.key_epochs().active,
             nodes,
             more_nodes,
+            defaults,
             started_unix_ms: self.started_unix_ms,
             next_key_epoch: state.key_epochs().next.unwrap_or(0),
             highest_policy_version: state.highest_policy(),

@@ -4,6 +4,7 @@ mod administrators;
 mod apply;
 mod audit;
 mod cluster;
+mod defaults;
 mod keys;
 mod network;
 mod nodes;

@@ -28,7 +28,7 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        self.handle_get_status(request.into_inner())
+        self.handle_get_status(request.into_inner()).await
     }
 
     async fn apply_policy(

@@ -11,6 +11,7 @@ use dsi_api::v1::{PolicyBundle, history_record::Body};
 use dsi_bundle::policy::{verify, verify_former};
 use dsi_bundle::signers::Signers;
 use dsi_transport::profile::Profile;
+use dsp_schema::{Defaults, Policy, analysis::Compiled};
 use prost::Message as _;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _};
 use smd::store::directory::Directory;
@@ -119,6 +120,9 @@ async fn check_server(release: &Release, root: &Path, name: &str) -> Vec<String>
             *image_format,
             "policy {version}"
         );
+        let model = Policy::parse_stored("policy", &files.source, &files.image).unwrap();
+        assert_eq!(model.defaults(), Defaults::Former);
+        Compiled::of_signed(model, files.image.clone()).unwrap();
     }
     if release.store_format >= format::KEY_REPORTS {
         check_settings_and_identities(&state);

@@ -3,14 +3,11 @@
 
 use std::{path::Path, time::Duration};
 
-use dsi_advisor::time::now;
+use dsi_advisor::{policy::NamedPolicy, time::now};
 use dsi_api::v1;
-use dsi_bundle::{
-    policy::VerifiedPolicy,
-    signature::{self, Signer},
-};
+use dsi_bundle::signature::{self, Signer};
 use dsi_engine::Image;
-use dsp_schema::Policy;
+use dsp_schema::{Defaults, Policy, compile::with_version};
 use uuid::Uuid;
 
 use super::step::Step;
@@ -20,7 +17,10 @@ use crate::{
         session::{Client, Session},
     },
     failure::Failure,
-    input::policy_file::{image, mode_name, parse},
+    input::{
+        self,
+        policy_file::{image, mode_name},
+    },
 };
 
 /// A policy that is about to be signed.
@@ -31,37 +31,63 @@ pub struct Content {
     pub source: Vec<u8>,
     /// The parsed policy.
     pub document: Policy,
+    /// The image of a policy that was signed before. It is signed again as it is, so that it keeps its meaning.
+    image: Option<Vec<u8>>,
 }
 
 impl Content {
-    /// Parses an already signed policy again, with the current compiler.
-    pub fn again(policy: VerifiedPolicy) -> Result<Self, Failure> {
-        let bundle = policy.into_bundle();
+    /// Parses a new policy.
+    pub fn new(file: &Path, source: Vec<u8>, defaults: Defaults) -> Result<Self, Failure> {
+        let name = input::name(file);
+        let document = Policy::parse_with(&name, &source, defaults)
+            .map_err(|faults| Failure::Diagnostics(Box::new(faults)))?;
+        Ok(Self {
+            name,
+            source,
+            document,
+            image: None,
+        })
+    }
+
+    /// A policy that was signed before. The caller must have verified its image.
+    pub fn again(bundle: v1::PolicyBundle) -> Result<Self, Failure> {
         let name = format!("policy {}", bundle.version);
-        let again = parse(Path::new(&name), &bundle.source).and_then(|document| {
-            // Compiles the policy in advance, so that a compile error does not interrupt the command halfway.
-            image(Path::new(&name), &document, bundle.version, Uuid::nil())?;
-            Ok(document)
-        });
-        let document = again.map_err(|cause| Failure::NoLongerCompiles {
+        let document = Policy::parse_stored(&name, &bundle.source, &bundle.image);
+        let document = document.map_err(|faults| Failure::NoLongerCompiles {
             version: bundle.version,
-            cause: Box::new(cause),
+            cause: Box::new(Failure::Diagnostics(Box::new(faults))),
         })?;
         Ok(Self {
             name,
             source: bundle.source,
             document,
+            image: Some(bundle.image),
         })
     }
 
-    /// Compiles the policy for a cluster and a version, and signs the image.
+    /// The policy as it would be enforced, for analysis.
+    pub fn analysed(&self) -> Result<NamedPolicy, Failure> {
+        let source = self.source.clone();
+        let document = self.document.clone();
+        Ok(match &self.image {
+            Some(image) => {
+                NamedPolicy::of_signed(self.name.clone(), source, document, image.clone())?
+            }
+            None => NamedPolicy::of(&self.name, source, document)?,
+        })
+    }
+
+    /// Signs the policy's image for a cluster and a version.
     pub fn sign(
         &self,
         signer: &Signer,
         version: u64,
         cluster: Uuid,
     ) -> Result<v1::PolicyBundle, Failure> {
-        let image = image(Path::new(&self.name), &self.document, version, cluster)?;
+        let image = match &self.image {
+            Some(image) => with_version(image, version),
+            None => image(Path::new(&self.name), &self.document, version, cluster)?,
+        };
         // Never signs an image that a kernel would refuse.
         Image::validate(&image).map_err(|error| Failure::Protocol {
             detail: error.to_string(),
@@ -121,7 +147,7 @@ impl Confirmation {
             return Err(Failure::NoRollbackPolicy);
         }
         let (_, policy) = fetch_from(session, client, Some(before)).await?;
-        let content = Content::again(policy)?;
+        let content = Content::again(policy.into_bundle())?;
         Ok(Some(Self {
             within,
             before,

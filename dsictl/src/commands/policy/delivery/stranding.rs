@@ -86,7 +86,10 @@ impl Stranding {
         }
         let change = match timeout(PATIENCE, bundle(client, old)).await {
             Ok(Ok(old)) if !may_strand(&old.image, &new.image) => return Ok(Self::default()),
-            Ok(Ok(old)) => ZoneChange::of_sources(&old.source, &new.source),
+            Ok(Ok(old)) => {
+                let models = crate::load_policy::model(&old).zip(crate::load_policy::model(new));
+                models.map(|(old, new)| ZoneChange::between(&old, &new))
+            }
             _ => None,
         };
         let Some(change) = change else {
@@ -203,16 +206,18 @@ impl Stranding {
         let is_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
         let has_service = self.units.iter().any(|it| it.unit.ends_with(".service"));
         let asks = may_ask && is_terminal && has_service && !output.is_json();
-        // The connection to the leader must stay alive while the administrator thinks.
-        match restart || (asks && spawn_blocking(ask).await.unwrap_or(false)) {
+        match restart || (asks && ask("Restart these services once the policy is active?").await) {
             true => self.units,
             false => Vec::new(),
         }
     }
 }
 
-fn ask() -> bool {
-    eprint!("Restart these services once the policy is active? [y/N] ");
-    let answer = io::stdin().lines().next().and_then(Result::ok);
+/// Asks a question on the terminal; only a yes is true.
+pub async fn ask(question: &str) -> bool {
+    eprint!("{question} [y/N] ");
+    // The connection to the leader must stay alive while the administrator thinks.
+    let answer = spawn_blocking(|| io::stdin().lines().next()?.ok()).await;
+    let answer = answer.ok().flatten();
     answer.is_some_and(|it| ["y", "yes"].contains(&it.trim().to_lowercase().as_str()))
 }

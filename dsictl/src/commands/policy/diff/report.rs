@@ -332,6 +332,12 @@ fn meaning(name: &str, before: &str, after: &str) -> &'static str {
         ("perimeter", "closed") => ": non-members reach only what a rule for outside allows",
         ("perimeter", _) => ": packets from non-members reach the sockets' checks",
         ("files", mode) => super::files::meaning(before, mode),
+        ("defaults", "safe") => {
+            ": denies, nodes' addresses, the metadata service and unselected containers are treated as in 2.0.0"
+        }
+        ("defaults", _) => {
+            ": denies, nodes' addresses, the metadata service and unselected containers are treated as before 2.0.0"
+        }
         ("container_start", "checked") => {
             ": a container starts only after smd has assigned its zone"
         }
