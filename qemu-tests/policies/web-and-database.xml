@@ -1,4 +1,4 @@
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="strict" refusal="reject">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" refusal="reject">
   <zone name="web" ScID="10">
     <workload unit="nginx.service"/>
     <workload unit="fcgiwrap.service"/>

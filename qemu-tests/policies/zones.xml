@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite zones: 10 and 20 keep to themselves, 40 may send to 10 but only from munster. -->
-<DSP xmlns="urn:dsi:dsp:1" version_label="zones" mode="enforcing" default="deny" unload="permit">
+<DSP xmlns="urn:dsi:dsp:1" version_label="zones" mode="enforcing" default="deny" unload="permit" encryption="optional" files="open">
   <contexts>
     <context ScID="10" name="ten"/>
     <context ScID="20" name="twenty"/>

@@ -54,14 +54,25 @@ pub const ZONES: &str = "
 pub const WITHIN_10: &str = "<network_permission><source_ScID>10</source_ScID><target_ScID>10</target_ScID>\
 <grant>send receive connect</grant></network_permission>";
 
-/// A document with these rules, zones 10 and 20, and nodes 1 and 2.
+/// A document for tests of labels and sockets: unless it sets `encryption` or `files`, traffic stays on the wire, where the
+/// tests read and forge it, and their programs may use any file. Nodes without a manager have no tunnel anyway.
+pub fn in_the_clear(document: &str) -> String {
+    let (before, rest) = document.split_once("<DSP").unwrap_or(("", document));
+    let root = rest.split('>').next().unwrap_or_default();
+    let weaker = [(" encryption=", "'optional'"), (" files=", "'open'")];
+    let missing = weaker.iter().filter(|(name, _)| !root.contains(name));
+    let attributes: String = missing.flat_map(|(name, value)| [*name, *value]).collect();
+    format!("{before}<DSP{attributes}{rest}")
+}
+
+/// A document [in the clear](in_the_clear) with these rules, zones 10 and 20, and nodes 1 and 2.
 pub fn document(mode: &str, rules: &[&str]) -> String {
-    format!(
+    in_the_clear(&format!(
         "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"{mode}\" default=\"deny\" unload=\"permit\"><contexts><context ScID=\"10\" name=\"ten\"/>\
          <context ScID=\"20\" name=\"twenty\"/></contexts><nodes><node SnID=\"1\" name=\"munster\"/>\
          <node SnID=\"2\" name=\"colby\"/></nodes><rules>\n{}\n{SIGNALS}</rules></DSP>",
         rules.join("\n")
-    )
+    ))
 }
 
 /// The same document, with a label on each TCP segment.
@@ -193,14 +204,15 @@ impl Regime {
         Ok(())
     }
 
-    /// Installs a document on a node as the next version. What is in force there is noted only when the kernel has taken it:
+    /// Installs a document [in the clear](in_the_clear) on a node as the next version.
+    /// What is in force there is noted only when the kernel has taken it:
     /// after a refusal nothing is, and the next one is installed anew.
     pub fn install(&self, node: &Node, document: &str) -> Result<Output, Failure> {
         let fault = |detail: String| Fault::Prepare {
             what: "a policy of the suite".into(),
             detail,
         };
-        let policy = Policy::parse("suite", document.as_bytes())
+        let policy = Policy::parse("suite", in_the_clear(document).as_bytes())
             .map_err(|faults| fault(dsp_schema::diagnostics::render(&faults, false)))?;
         let version = {
             let mut state = self.lock();

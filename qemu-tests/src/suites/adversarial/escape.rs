@@ -229,7 +229,7 @@ const PAST_SOCKETS: &[&str] = &["vhost-net", "vhost-vsock", "ppp"];
 const OPENED: &[&str] = &["done", "errno-6", "errno-19"];
 
 /// Zone 10 may start programs of zone 20, and nothing else with it; zone 30 may do everything.
-const POLICY: &str = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\" default=\"deny\"><contexts>
+const POLICY: &str = "<DSP xmlns=\"urn:dsi:dsp:1\" mode=\"enforcing\" default=\"deny\" files=\"open\"><contexts>
 <context ScID=\"10\" name=\"ten\"/><context ScID=\"20\" name=\"twenty\"/><context ScID=\"30\" name=\"trusted\"/>
 <context ScID=\"40\" name=\"forty\"/></contexts><rules>
 <transition><parent_ScID>2</parent_ScID><binary_ScID>10</binary_ScID><new_ScID>10</new_ScID></transition>

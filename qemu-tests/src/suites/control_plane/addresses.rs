@@ -70,7 +70,7 @@ fn dsictl(cluster: &Cluster, arguments: &str) -> Result<Output, Failure> {
 
 fn apply(cluster: &Cluster, default: &str, rules: &str) -> TestResult {
     let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='{default}' unload='permit'><zone name='app' ScID='{APP}'/>\
+        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='{default}' unload='permit' encryption='optional' files='open'><zone name='app' ScID='{APP}'/>\
          <zone name='db' ScID='{DB}'/><zone name='other' ScID='{OTHER}'/>{rules}</DSP>"
     );
     cluster.node("colby")?.write("/root/policy.xml", policy)?;

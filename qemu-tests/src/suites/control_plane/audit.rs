@@ -59,7 +59,7 @@ const DB_TCP: u16 = 5432;
 const DB_UDP: u16 = 5433;
 
 /// The policy, and its file on colby.
-const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">
+const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" encryption="optional" files="open">
   <zone name="web" ScID="10"/>
   <zone name="db" ScID="20"/>
   <zone name="guest" ScID="30"/>

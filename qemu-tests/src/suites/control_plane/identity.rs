@@ -162,7 +162,7 @@ fn apply(cluster: &Cluster, rules: &str) -> TestResult {
         format!("<zone name='{name}' ScID='{scid}' {nodes}><workload user='{uid}'/></zone>\n")
     });
     let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'>
+        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' encryption='optional' files='open'>
          {}
          <allow from='default' to='default outside'/>
          <allow from='web db mail vault batch default' to='web db' tcp='8000-8999'/>

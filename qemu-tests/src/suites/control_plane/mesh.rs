@@ -196,7 +196,11 @@ fn apply_with(cluster: &Cluster, root: &str, rule: &str, further: &str) -> TestR
          <allow from='default' to='default outside'/><allow from='outside' to='default'/></DSP>"
     );
     let control = &kept(cluster)?.control;
-    control.ensure_policy(cluster, "/root/mesh.xml", &policy)
+    control.ensure_policy(
+        cluster,
+        "/root/mesh.xml",
+        &crate::support::policies::in_the_clear(&policy),
+    )
 }
 
 fn client(kind: &str, to: &str, size: usize, timeout_ms: &str) -> String {

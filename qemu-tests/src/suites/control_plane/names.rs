@@ -99,7 +99,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
 
 fn policy(settings: &str, rules: &str) -> String {
     format!(
-        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' refusal='reject' unload='permit' {settings}>\
+        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' refusal='reject' unload='permit' encryption='optional' files='open' {settings}>\
          <zone name='app' ScID='{APP}'/><zone name='other' ScID='{OTHER}'/>\
          <allow from='app other' to='outside' udp='53' tcp='53'/>{rules}</DSP>"
     )

@@ -89,7 +89,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
 /// Applies the policy with these settings, unless it is active.
 fn apply(cluster: &Cluster, settings: &str) -> TestResult {
     let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' {settings}><allow from='default' to='default'/>\
+        "<DSP xmlns='urn:dsi:dsp:1' encryption='optional' {settings}><allow from='default' to='default'/>\
          <allow from='outside' to='default' tcp='{RULED}' udp='{RULED}'/></DSP>"
     );
     control(cluster)?.ensure_policy(cluster, "/root/perimeter.xml", &policy)
@@ -397,7 +397,7 @@ fn reopened(cluster: &mut Cluster) -> TestResult {
 
 fn sctp(cluster: &mut Cluster) -> TestResult {
     let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' {CLOSED}><allow from='default' to='default'/>\
+        "<DSP xmlns='urn:dsi:dsp:1' encryption='optional' {CLOSED}><allow from='default' to='default'/>\
          <allow from='outside' to='default' sctp='{RULED}'/><allow from='default' to='outside' sctp='{UNRULED}'/></DSP>"
     );
     control(cluster)?.ensure_policy(cluster, "/root/perimeter.xml", &policy)?;

@@ -67,8 +67,9 @@ fn version(node: &Node) -> Result<u64, Failure> {
 
 fn enforce<'a>(cluster: &'a Cluster, elements: &str) -> Result<&'a Node, Failure> {
     let node = cluster.node("munster")?;
-    let document =
-        format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">{elements}</DSP>"#);
+    let document = format!(
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" files="open">{elements}</DSP>"#
+    );
     let policy = parse("suite", document.as_bytes())
         .map_err(|errors| Failure::new(dsp_schema::diagnostics::render(&errors, false)))?;
     let input = CompileInput {

@@ -121,8 +121,9 @@ fn install_policy<'a>(
     elements: &str,
 ) -> Result<&'a Node, Failure> {
     let node = cluster.node("munster")?;
-    let text =
-        format!(r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" {attributes}>{elements}</DSP>"#);
+    let text = format!(
+        r#"<DSP xmlns="urn:dsi:dsp:1" unload="permit" encryption="optional" {attributes}>{elements}</DSP>"#
+    );
     let document = Policy::parse("suite", text.as_bytes())
         .map_err(|errors| Failure::new(errors.to_string()))?;
     let input = CompileInput {

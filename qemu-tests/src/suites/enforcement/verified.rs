@@ -73,8 +73,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
 }
 
 fn install_as(cluster: &Cluster, version: u64, elements: &str) -> Result<Output, Failure> {
-    let document =
-        format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">{elements}</DSP>"#);
+    let document = format!(
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" files="open">{elements}</DSP>"#
+    );
     let policy = parse("suite", document.as_bytes())
         .map_err(|errors| Failure::new(dsp_schema::diagnostics::render(&errors, false)))?;
     let input = CompileInput {

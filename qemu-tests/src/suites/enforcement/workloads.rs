@@ -63,6 +63,7 @@ pub const SUITE: Suite = Suite {
         "ping-to-outside-without-rule-denied" => rules::ping_denied,
         "unix-listed-paths-ok" => rules::unix_allowed,
         "unix-other-path-or-owner-denied" => rules::unix_denied,
+        "unix-under-a-deny-with-two-ends-denied-the-journal-ok" => rules::unix_closed,
         "unix-datagram-to-another-socket-denied-reply-ok" => rules::unix_replies,
         "unix-connection-whose-path-is-withdrawn-denied" => rules::unix_revoked,
         "unix-relative-name-elsewhere-denied-in-the-listed-directory-ok" => rules::unix_relative,

@@ -19,7 +19,7 @@ pub const SUITE: Suite = Suite {
     tests: tests!["half-a-cluster-denied-before-and-after-ok" => compare,],
 };
 
-const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'><allow from='default' to='default outside'/>\
+const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' encryption='optional'><allow from='default' to='default outside'/>\
     <allow from='outside' to='default'/></DSP>";
 
 /// Measures from a node to one of another node's addresses.

@@ -10,7 +10,7 @@ use dsi_harness::suite::TestResult;
 const MANUAL: &str = include_str!("../../../../docs/integrations/pkcs11.md");
 
 /// Nginx on colby, and a client in the default zone on munster.
-const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' unload='permit'>
+const POLICY: &str = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' unload='permit' encryption='optional' files='open'>
 <zone name='shop' ScID='40'><workload unit='nginx.service'/></zone>
 <allow from='default' to='default outside'/><allow from='default' to='shop' tcp='443'/></DSP>";
 

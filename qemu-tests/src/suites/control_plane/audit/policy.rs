@@ -15,7 +15,7 @@ use crate::support::traffic::V4;
 const SHOP: &str = "40";
 const SPARE_TCP: u16 = 5440;
 
-const BROAD: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">
+const BROAD: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" encryption="optional" files="open">
   <zone name="web" ScID="10"/>
   <zone name="db" ScID="20"/>
   <zone name="shop" ScID="40"/>

@@ -7,7 +7,7 @@ use crate::support::enrol::in_zone;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::suite::TestResult;
 
-const STRICT: &str = r#"mode="enforcing" files="strict""#;
+const STRICT: &str = r#"mode="enforcing""#;
 /// A shared library that needs only the C library.
 const LIBRARY: &str = "$(find /usr/lib -name libm.so.6 -print -quit)";
 

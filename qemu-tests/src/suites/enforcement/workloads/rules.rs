@@ -464,6 +464,34 @@ pub(super) fn unix_denied(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
+/// A deny without traffic attributes also ends a connection that a rule for its path has allowed.
+pub(super) fn unix_closed(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, UNIX)?;
+    let (node, path) = (cluster.node("munster")?, "/run/db/main.sock");
+    let _server = start(node, DB, &greet(node, path)?)?;
+    let connect = |path: &str| format!("socket,s,1,1,0 connect,s,{path} send,s,hi recv,s");
+    let steps = format!("{} say,ready until,{GO} send,s,more", connect(path));
+    let client = start(node, APP, &steps)?;
+    enforce(
+        cluster,
+        &format!(r#"{UNIX}<deny from="app" to="db default"/>"#),
+    )?;
+    node.write(GO, "")?;
+    client.wait_line(&format!("send errno={EACCES}"))?;
+
+    let _server = start(node, DB, &greet(node, path)?)?;
+    let mark = node.kernel_mark();
+    let steps = format!("socket,s,1,1,0 connect,s,{path}");
+    fails(run(node, APP, &steps)?, "connect", EACCES)?;
+    Denial::wait(node, mark, "denied sscid=30 ")?.says("path", path)?;
+    let journal = "/run/systemd/journal/stdout";
+    let _journal = start(node, "", &greet(node, journal)?)?;
+    run(node, APP, &connect(journal))?
+        .ok()?
+        .says("hello")
+        .map(drop)
+}
+
 /// Postfix binds its sockets by such names.
 pub(super) fn unix_relative(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, UNIX)?;
