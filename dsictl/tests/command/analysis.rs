@@ -149,8 +149,10 @@ fn answers_name_the_zone_that_implies_a_grant_and_each_case_that_is_left_open() 
 #[test]
 fn a_difference_lists_encryption_and_the_perimeter() {
     let files = Files::new();
-    let before = files.policy("before.xml", "<allow from='web' to='db'/>");
-    let text = fs::read_to_string(&before).unwrap();
+    let text =
+        fs::read_to_string(files.policy("before.xml", "<allow from='web' to='db'/>")).unwrap();
+    let text = text.replace("mode=", "encryption='optional' mode=");
+    let before = files.write("before.xml", text.clone());
     let text = text
         .replace("to='db'", "to='db' encryption='required'")
         .replace("mode=", "perimeter='closed' mode=");
@@ -173,13 +175,13 @@ fn a_difference_lists_ports_replies_paths_workloads_and_kernel_sockets() {
     let text = fs::read_to_string(files.policy("after.xml", RULES)).unwrap();
     let text = text
         .replace("nginx", "caddy")
-        .replace("mode=", "kernel_sockets=\"default\" mode=");
+        .replace("mode=", "kernel_sockets=\"exempt\" mode=");
     let after = files.write("after.xml", text);
     let run = dsictl(&["policy", "diff", &before, &after]).ends(1);
     shows(
         &run,
         &[
-            "! kernel_sockets is default, was exempt",
+            "! kernel_sockets is exempt, was default",
             "~ processes (unit caddy.service) now run in web instead of default (workload)\n",
             "~ processes (unit nginx.service) now run in default instead of web (workload)\n",
             "+ web may now unix_connect, unix_send processes of db at /run/postgresql/* (process)\n",

@@ -181,12 +181,9 @@ fn a_cluster_is_made_once_and_its_keys_are_private() {
 #[test]
 fn a_valid_policy_is_described() {
     let file = example("two-operators.xml");
-    let mut described = dsictl(&["--json", "policy", "validate", &file])
+    let described = dsictl(&["--json", "policy", "validate", &file])
         .ends(0)
         .json();
-    // The article's policy says nothing about files.
-    let warnings = described.as_object_mut().unwrap().remove("warnings");
-    assert_eq!(warnings.unwrap()["warnings"][0]["code"], "files-open");
     assert_eq!(
         described,
         json!({

@@ -137,6 +137,7 @@ fn what_cannot_be_compared_is_not_reported_as_drift() {
 #[test]
 fn a_relabelled_pod_is_reported_until_it_is_recreated() {
     let world = World::start();
+    world.set_up_kubernetes();
     let directory = tempfile::tempdir().unwrap();
     let imported = import(directory.path(), DB);
     let colby = world.join("colby", 1, Temper::Inspected);

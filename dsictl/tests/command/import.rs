@@ -37,7 +37,7 @@ fn the_printed_policy_is_valid_and_gives_the_verdicts_of_its_input() {
         run.stdout.contains("<!-- Not expressed (localhost): "),
         "{run:?}"
     );
-    assert!(run.stdout.contains(" files=\"audit\">"), "{run:?}");
+    assert!(!run.stdout.contains(" files="), "{run:?}");
     let policy = write(directory.path(), "db.xml", &run.stdout);
     // Without a rule for egress, NetworkPolicy leaves the metadata service open too.
     let warnings = dsictl(&["policy", "validate", &policy]).ends(0).stderr;

@@ -500,7 +500,7 @@ fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
     let [munster, _colby] = pair(&world);
     let encrypted = |port| applying(&world, "encryption='required'", port);
     let canary = |port| format!("{} --canary munster", encrypted(port));
-    run(&world, &applying(&world, "", 80)).ends(0);
+    run(&world, &applying(&world, "encryption='optional'", 80)).ends(0);
     run(&world, &canary(81)).ends(0);
     run(&world, "policy abandon").ends(0);
 
@@ -524,7 +524,7 @@ fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
         "cannot set up the tunnel: munster",
     );
     run(&world, &format!("{} --force", encrypted(85))).ends(0);
-    run(&world, &applying(&world, "", 86)).ends(0);
+    run(&world, &applying(&world, "encryption='optional'", 86)).ends(0);
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn page_explains_flows_and_keeps_untrusted_text_as_text() {
     browser.shows(
         "#details",
         &[
-            "Access to files: open",
+            "Access to files: strict",
             "frontend → ads · tcp/9555",
             "9,120 flows",
             "ads → outside · tcp/443",

@@ -33,7 +33,9 @@ const DOCTOR: [&str; 5] = [
 /// Writes a policy with these zones, and returns its file.
 fn write(world: &World, zones: &str) -> String {
     let file = world.cluster.file("zones.xml").display().to_string();
-    let source = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{zones}</DSP>"#);
+    let source = format!(
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" encryption="optional">{zones}</DSP>"#
+    );
     fs::write(&file, source).unwrap();
     file
 }

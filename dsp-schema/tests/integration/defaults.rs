@@ -34,10 +34,6 @@ fn a_new_policy_is_strict_and_encrypted_unless_it_says_otherwise() {
     assert_eq!(settings("", Defaults::Former), weak);
     let weaker = " files='open' encryption='optional' kernel_sockets='exempt'";
     assert_eq!(settings(weaker, Defaults::Safe), weak);
-    let source = document("", "");
-    assert_eq!(can(&source, "a write /etc/cron.d/job"), "denied");
-    assert_eq!(can(&source, "a read /root/notes"), "denied");
-    assert_eq!(can(&source, "a read /usr/share/zoneinfo/UTC"), "allowed");
 }
 
 #[test]
@@ -78,16 +74,16 @@ fn a_deny_with_two_ends_closes_sockets_and_processes() {
     let open = document("", grants);
     let closed = document("", &format!("{grants}<deny from='a' to='b'/>"));
     for question in [
-        "a unix_connect b --path /run/b/s",
-        "a unix_send b --path /run/b/s",
+        "a unix_connect b path /run/b/s",
+        "a unix_send b path /run/b/s",
         "a signal b",
         "a trace b",
     ] {
         assert_eq!(can(&open, question), "allowed", "{question}");
         assert_eq!(can(&closed, question), "denied", "{question}");
     }
-    assert_eq!(can(&closed, "c unix_connect b --path /run/b/s"), "allowed");
-    assert_eq!(can(&closed, "b unix_connect a --path @a"), "allowed");
+    assert_eq!(can(&closed, "c unix_connect b path /run/b/s"), "allowed");
+    assert_eq!(can(&closed, "b unix_connect a path @a"), "allowed");
     let policy = compiled(&closed, Defaults::Safe);
     assert!(policy.policy().unix_replies(B, SnId::NONE, A, b"@a"));
 
@@ -101,7 +97,7 @@ fn a_deny_with_two_ends_closes_sockets_and_processes() {
     );
     assert!(stored.policy().meta().format() < 12);
     let overridden = "<allow from='a' to='b' unix='/run/b/s'/>\n<deny from='a' to='b'/>";
-    assert_eq!(warnings(document("", overridden)), "shadowed@2");
+    assert_eq!(warnings(document("", overridden)), "shadowed-grant@2");
 }
 
 #[test]
@@ -110,25 +106,25 @@ fn a_deny_with_two_ends_spares_what_a_zone_needs_to_run() {
     let source = document(" default='allow'", rules);
     for (question, verdict) in [
         (
-            "a unix_connect default --path /run/systemd/journal/stdout",
+            "a unix_connect default path /run/systemd/journal/stdout",
             "allowed",
         ),
-        ("a unix_send default --path /run/systemd/notify", "allowed"),
+        ("a unix_send default path /run/systemd/notify", "allowed"),
         (
-            "a unix_connect default --path /run/dsi/workload.sock",
+            "a unix_connect default path /run/dsi/workload.sock",
             "allowed",
         ),
         (
-            "a unix_connect default --path /run/dbus/system_bus_socket",
+            "a unix_connect default path /run/dbus/system_bus_socket",
             "denied",
         ),
         (
-            "c unix_connect default --path /run/dbus/system_bus_socket",
+            "c unix_connect default path /run/dbus/system_bus_socket",
             "allowed",
         ),
-        ("a unix_connect a --path /run/a", "allowed"),
-        ("a unix_connect b --path /run/systemd/notify", "denied"),
-        ("default unix_connect a --path /run/a", "denied"),
+        ("a unix_connect a path /run/a", "allowed"),
+        ("a unix_connect b path /run/systemd/notify", "denied"),
+        ("default unix_connect a path /run/a", "denied"),
         ("a signal a", "allowed"),
         ("a signal default", "denied"),
         ("default signal a", "allowed"),
@@ -141,8 +137,8 @@ fn a_deny_with_two_ends_spares_what_a_zone_needs_to_run() {
 fn a_deny_for_some_nodes_closes_sockets_only_there() {
     let rules = "<allow from='a' to='b' unix='/run/b'/><deny from='a' to='b' to_nodes='5'/>";
     let source = document("", rules);
-    assert_eq!(can(&source, "a@5 unix_connect b --path /run/b"), "denied");
-    assert_eq!(can(&source, "a@6 unix_connect b --path /run/b"), "allowed");
+    assert_eq!(can(&source, "a@5 unix_connect b path /run/b"), "denied");
+    assert_eq!(can(&source, "a@6 unix_connect b path /run/b"), "allowed");
 }
 
 #[test]

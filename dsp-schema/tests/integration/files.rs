@@ -212,14 +212,8 @@ fn file_rules_are_numbered_after_all_others() {
 }
 
 #[test]
-fn open_zones_ways_out_and_expired_rules_cause_warnings() {
-    let undecided = document("", "", "");
-    assert_eq!(warnings(&undecided), "files-open@1");
-    assert_eq!(
-        warnings(&undecided.replace("'10'", "'10' files='open'")),
-        "files-open@1"
-    );
-    assert_eq!(warnings(&undecided.replace("0'>", "0' files='open'>")), "");
+fn ways_out_and_expired_rules_cause_warnings() {
+    assert_eq!(warnings(&document("", "", "")), "");
     assert_eq!(warnings(&document("files='open'", "", "")), "");
     for (attributes, expected) in [
         ("write='/etc/cron.d'", "way-out@3"),
@@ -343,7 +337,7 @@ fn the_schema_agrees_with_the_parser() {
 #[test]
 fn a_damaged_section_of_file_rules_is_refused() {
     let text = document(CONFINED, "<files write='/srv/aa /srv/bb'/>", "");
-    let image = read(text).compile(&INPUT).unwrap();
+    let image = crate::support::documents::former(text).image().to_vec();
     assert_eq!(Image::validate(&image).unwrap().meta().format(), 10);
     let path = image.windows(7).position(|it| it == b"/srv/bb").unwrap();
     let head = path - FileEntry::HEAD_LEN;

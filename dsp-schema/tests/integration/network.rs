@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of what image version 7 adds: required encryption and the perimeter.
 
+use crate::support::documents::former;
 use dsi_engine::image::{flags, header};
 use dsi_engine::{Image, Moment, ScId};
 use dsp_schema::analysis::{ChangeKind, Compiled, Set, difference};
@@ -25,8 +26,9 @@ fn long_form(attributes: &str, target: &str, effect: &str) -> String {
     )
 }
 
+/// Under the former defaults, a policy requires no encryption unless it says so.
 fn compiled(settings: &str, rules: &str) -> Compiled {
-    Compiled::new(parse("policy.xml", document(settings, rules).as_bytes()).unwrap()).unwrap()
+    former(document(settings, rules))
 }
 
 /// Whether web, db, log and default must use the tunnel, after every rule has expired.

@@ -132,8 +132,8 @@ fn only_a_permissive_zone_needs_the_newest_image() {
     let format = |mode| {
         let source = document("", &format!("<zone name='p' ScID='40' mode='{mode}'/>"));
         assert!(dsp_schema::parse(NAME, source.as_bytes()).is_err());
-        let image = read(source).compile(&INPUT).unwrap();
-        let image = Image::validate(&image).unwrap();
+        let policy = crate::support::documents::former(source);
+        let image = Image::validate(policy.image()).unwrap();
         (image.meta().format(), image.permissive_zones().count())
     };
     assert_eq!(["permissive", "enforcing"].map(format), [(10, 1), (6, 0)]);

@@ -58,7 +58,11 @@ fn each_zone_has_its_own_restriction_and_pins() {
 
 #[test]
 fn only_a_policy_that_restricts_programs_has_version_8() {
-    let meta = |children: &str| *compiled(children).policy().meta();
+    let meta = |children: &str| {
+        *crate::support::documents::former(document(children))
+            .policy()
+            .meta()
+    };
     let encrypted = "<allow from='web' to='web' encryption='required'/>";
     assert_eq!(meta(&zone("")).format(), 6);
     assert_eq!(meta(&(zone("") + encrypted)).format(), 7);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Tests of the attribute `sctp`: errors, warnings, consent and the image. `protocols::model` has its decisions.
 
-use crate::support::documents::{INPUT, NAME, document, places, with_parts};
+use crate::support::documents::{INPUT, NAME, document, former, places, with_parts};
 use crate::support::xmllint;
 use dsi_engine::{Peer, Remote, ScId, SnId, outside::Address};
 use dsp_schema::analysis::{Compiled, Topic};
@@ -66,7 +66,7 @@ fn errors_and_warnings_are_those_of_tcp() {
         (&format!("<allow from='a' to='b'/>{allow}"), ""),
         (
             "<allow from='a' to='b' protocols='gre sctp'/>",
-            "sctp-without-ports@2",
+            "sctp-without-ports@2 unlabelled-protocols@2",
         ),
     ] {
         assert_eq!(review(document("", rules)), expected, "{rules}");
@@ -138,7 +138,7 @@ fn only_the_attribute_needs_image_version_11() {
         ("<deny from='192.0.2.9' to='a' sctp='1'/>", 11),
         ("<allow from='a' to='b' protocols='sctp'/>", 10),
     ] {
-        let policy = compiled(document("", rule));
+        let policy = former(document("", rule));
         assert_eq!(policy.policy().meta().format(), format, "{rule}");
         assert_eq!(
             policy.policy().must_encrypt(ScId(20)),

@@ -668,7 +668,12 @@ fn sound() -> Vec<String> {
                 include_str!("../../examples/three-operators/ringbell.xml"),
                 include_str!("../../examples/three-operators/tenderly.xml"),
             ]
-            .map(str::to_owned),
+            // `files.rs` compares the two on file rules.
+            .map(|text| {
+                text.split_inclusive('\n')
+                    .filter(|line| !line.contains("<files "))
+                    .collect::<String>()
+            }),
         );
     }
     sound

@@ -9,18 +9,23 @@ use dsi_bundle::delta::{DeltaError, Parts, apply, make};
 use dsi_engine::image::{
     DESCRIPTOR_LEN, Entry as _, HEADER_LEN, Image, MAGIC, MAGIC_CONDITIONS, NetworkEntry, header,
 };
-use dsp_schema::{CompileInput, Document};
+use dsp_schema::{CompileInput, Defaults, Policy};
 use generate::{document, rule};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
 
+/// With the former defaults, whose images have the most different formats.
 fn policy(version: u64, source: &str) -> PolicyBundle {
+    policy_with(version, source, Defaults::Former)
+}
+
+fn policy_with(version: u64, source: &str, defaults: Defaults) -> PolicyBundle {
     let input = CompileInput {
         cluster_uuid: [7; 16],
         version,
     };
-    let document = Document::parse("policy.xml", source.as_bytes()).unwrap();
+    let document = Policy::parse_with("policy.xml", source.as_bytes(), defaults).unwrap();
     PolicyBundle {
         version,
         image: document.compile(&input).unwrap(),
@@ -192,6 +197,25 @@ fn sections_come_and_go_with_the_format() {
     assert!(plain.image.starts_with(&MAGIC) && conditional.image.starts_with(&MAGIC_CONDITIONS));
     for (base, new) in [(&plain, &conditional), (&conditional, &plain)] {
         assert!(delta(base, new).encoded_len() < 700);
+    }
+}
+
+#[test]
+fn the_safe_defaults_come_stay_and_go_in_few_bytes() {
+    let source = with_zones(&pairs(5000));
+    let defaults = [
+        Defaults::Former,
+        Defaults::Safe,
+        Defaults::Safe,
+        Defaults::Former,
+    ];
+    let versions = Vec::from_iter(
+        (1..)
+            .zip(defaults)
+            .map(|(version, defaults)| policy_with(version, &source, defaults)),
+    );
+    for pair in versions.windows(2) {
+        assert!(delta(&pair[0], &pair[1]).encoded_len() < 1000);
     }
 }
 

@@ -65,6 +65,7 @@ async fn connect(cluster: &Cluster, credentials: &ClientCredentials) -> ManagerC
 async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager> {
     let hello = v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
     };
     let hello = v1::FromManager {

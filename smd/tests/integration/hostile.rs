@@ -61,6 +61,7 @@ async fn connect(cluster: &Cluster, who: &ClientCredentials) -> Channel {
 fn hello() -> Body {
     Body::Hello(v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
     })
 }

@@ -240,10 +240,10 @@ impl Node {
     }
 }
 
-/// The text of a small policy.
+/// The text of a small policy. The simulated nodes have no tunnel.
 pub fn source(mode: &str) -> String {
     format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" version_label="a test" mode="{mode}" default="deny">
+        r#"<DSP xmlns="urn:dsi:dsp:1" version_label="a test" mode="{mode}" default="deny" encryption="optional">
   <contexts><context ScID="10" name="phonemania"/></contexts>
   <rules>
     <socket_label><protocol>udp</protocol><port>8800</port><new_ScID>10</new_ScID></socket_label>

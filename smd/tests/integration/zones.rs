@@ -1,8 +1,10 @@
 //! Policies that select processes: old modules are protected from them, and no process stays outside its zone unreported.
 
 use dsi_api::v1::{self, PolicyBundle, UnconfinedCause as Cause};
+use dsi_bundle::signature::sign_detached;
 use dsi_engine::ScId;
 use dsi_testing::{Cluster, until};
+use dsp_schema::{CompileInput, Defaults, Policy};
 use smd::containers::{Description, Membership, Runtime};
 use smd::scan::Process;
 use smd::store::directory::Directory;
@@ -11,7 +13,7 @@ use tonic::Code;
 use crate::support::kernel::FakeProcess;
 use crate::support::{ClusterExt as _, Node, assert_refused, bundle, next};
 
-const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny">
+const ZONES: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" encryption="optional">
   <contexts><context ScID="30" name="labelled"/></contexts>
   <zone name="web" ScID="10"><workload unit="web@*.service"/><workload path="/usr/bin/httpd"/></zone>
   <zone name="db" ScID="20"><workload user="70"/><workload unit="sql.service"/></zone>
@@ -222,6 +224,19 @@ async fn selectors_are_stored_for_the_boot_guard_also_after_an_upgrade() {
     assert_eq!(again, stored);
 }
 
+/// A small policy with the former defaults, in the oldest image format.
+fn former(cluster: &Cluster, version: u64) -> PolicyBundle {
+    let mut policy = cluster.policy(version);
+    let input = CompileInput {
+        cluster_uuid: cluster.uuid().into_bytes(),
+        version,
+    };
+    let model = Policy::parse_with("policy.xml", &policy.source, Defaults::Former).unwrap();
+    policy.image = model.compile(&input).unwrap();
+    policy.signature = sign_detached(&cluster.signer, &policy.image).unwrap();
+    policy
+}
+
 async fn replace_module(cluster: &Cluster, node: &Node, is_old: bool) {
     node.kernel.replace(is_old);
     let format = if is_old { 5 } else { dsi_engine::image::FORMAT };
@@ -241,21 +256,13 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
     assert_refused(
         refused,
         Code::FailedPrecondition,
-        "cannot enforce it: colby;",
+        "needs image version 12; these nodes cannot enforce it: colby;",
     );
-    let encrypted = ZONES.replace("mode=", "encryption='required' mode=");
-    let signed = ZONES.replacen("<zone ", "<zone programs='signed' ", 1);
-    for (policy, format) in [(encrypted, 7), (signed, 8)] {
-        assert_refused(
-            cluster
-                .apply(bundle(&cluster.signer, cluster.uuid(), 1, &policy))
-                .await,
-            Code::FailedPrecondition,
-            &format!("needs image version {format}; these nodes cannot enforce it: colby;"),
-        );
-    }
     assert_eq!(munster.kernel.state().policy_version, 0);
-    assert_eq!(cluster.apply(cluster.policy(1)).await.unwrap().enforcing, 2);
+    assert_eq!(
+        cluster.apply(former(&cluster, 1)).await.unwrap().enforcing,
+        2
+    );
 
     replace_module(&cluster, &colby, false).await;
     assert_eq!(
@@ -268,7 +275,7 @@ async fn policy_is_refused_until_every_node_can_enforce_it() {
 async fn offline_node_holds_up_the_first_new_policy_and_is_shown_when_it_returns_old() {
     let (mut cluster, mut node) = started().await;
     replace_module(&cluster, &node, true).await;
-    cluster.apply(cluster.policy(1)).await.unwrap();
+    cluster.apply(former(&cluster, 1)).await.unwrap();
     node.stop().await;
     // A restarted server does not know which policy images the offline node's module supports.
     cluster.first.stop().await;

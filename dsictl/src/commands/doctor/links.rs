@@ -161,7 +161,7 @@ mod tests {
     fn private_paths_and_the_write_paths_of_confined_zones_are_scanned() {
         let policy = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
             <zone name="a" ScID="10" files="confined"><files write="/a/write" read="/a/read"/></zone>
-            <zone name="b" ScID="11"><files private="/b/private" write="/b/write"/></zone></DSP>"#;
+            <zone name="b" ScID="11" files="open"><files private="/b/private" write="/b/write"/></zone></DSP>"#;
         let policy = Compiled::of(Policy::parse("", policy.as_bytes()).unwrap()).unwrap();
         assert_eq!(
             listed(policy.image()),

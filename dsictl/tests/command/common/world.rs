@@ -68,6 +68,12 @@ impl World {
         self.cluster.dsictl(arguments)
     }
 
+    /// Gives the cluster pod networks, without which no policy for pods is enforced.
+    pub fn set_up_kubernetes(&self) {
+        let line = "net kubernetes --pods 10.244.0.0/16 --services 10.96.0.0/12 --accept";
+        self.dsictl(&Vec::from_iter(line.split(' '))).ends(0);
+    }
+
     /// The server's port on loopback.
     pub fn port(&self) -> u16 {
         self.cluster.first.address.port()

@@ -2,6 +2,7 @@
 //! Tests of image version 9 and its validation.
 
 use super::{HEX, compiled, document, named, zone_of, zones};
+use crate::support::documents::former;
 use dsi_engine::image::{ContainerEntry, DESCRIPTOR_LEN, Entry, HEADER_LEN, header};
 use dsi_engine::{Image, Instance, ScId};
 use dsp_schema::compile::image::{ContainerRule, Contents, Extensions};
@@ -10,13 +11,17 @@ use dsp_schema::parse;
 
 #[test]
 fn only_a_policy_with_container_selectors_has_version_9() {
-    let plain = compiled(&zones(&["unit='a.service'"]));
+    let plain = former(document(&zones(&["unit='a.service'"])));
     let meta = plain.policy().meta();
     assert!(meta.format() == 6 && !meta.has_containers());
     assert!(!plain.policy().is_container_zone(ScId(10)));
 
     let pinned = format!("user='7'/><program sha256='{HEX}'");
-    let all = compiled(&zones(&["unit='a.service'", "image='a'", &pinned]));
+    let all = former(document(&zones(&[
+        "unit='a.service'",
+        "image='a'",
+        &pinned,
+    ])));
     let policy = all.policy();
     assert!(policy.meta().format() == 9 && policy.meta().has_containers());
     assert_eq!(

@@ -3,12 +3,14 @@
 
 mod model;
 
-use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
+use crate::support::documents::{
+    INPUT, NAME, can, document, errors, former, read, warnings, with_parts,
+};
 use crate::support::xmllint;
 use dsi_engine::ScId;
 use dsi_engine::image::{Image, OutsideEntry};
 use dsi_engine::protocols::{MASK, NAMED, is_nameable};
-use dsp_schema::{Document, IncrementalParser, parse};
+use dsp_schema::{Defaults, Document, IncrementalParser, Policy, parse};
 use sha2::{Digest, Sha256};
 
 #[test]
@@ -109,7 +111,16 @@ fn rules_that_promise_too_much_get_a_warning() {
             "<allow from='outside' to='default' protocols='gre'/>",
             "idle-protocols@2",
         ),
-        ("", "<allow from='a' to='default' protocols='gre'/>", ""),
+        (
+            " encryption='optional'",
+            "<allow from='a' to='default' protocols='gre'/>",
+            "",
+        ),
+        (
+            "",
+            "<allow from='a' to='default' protocols='gre'/>",
+            "unlabelled-protocols@2",
+        ),
         ("", deny, ""),
         ("", &format!("{deny}{raw}"), "idle-protocols@2"),
         (" default='allow'", deny, "idle-protocols@2"),
@@ -130,7 +141,7 @@ fn rules_that_promise_too_much_get_a_warning() {
             "unlabelled-protocols@3",
         ),
         ("", &format!("{vrrp}<deny from='a' to='c'/>"), ""),
-        (" encryption='required'", vrrp, "unlabelled-protocols@2"),
+        ("", vrrp, ""),
         (
             " encryption='required'",
             "<allow from='a' to='outside' protocols='gre'/>",
@@ -152,7 +163,7 @@ fn rules_that_promise_too_much_get_a_warning() {
             "",
         ),
         (
-            "",
+            " encryption='optional'",
             "<allow from='a' to='b'/><allow from='a' to='b' tcp='80' protocols='gre'/>",
             "",
         ),
@@ -189,7 +200,10 @@ fn a_part_needs_reach_and_consent() {
         [can(&agreed, "p sctp q"), can(&agreed, "p gre q")],
         ["allowed", "denied"]
     );
-    assert_eq!(warnings(with_parts("", [grant, "", ""])), "across-parts@2");
+    assert_eq!(
+        warnings(with_parts("", [grant, "", ""])),
+        "unlabelled-protocols@2 across-parts@2"
+    );
 }
 
 #[test]
@@ -209,7 +223,8 @@ fn a_parts_deny_does_not_cut_off_another_files_zone() {
 #[test]
 fn a_policy_without_the_attribute_keeps_its_image() {
     let rules = "<allow from='outside' to='a' tcp='112 132'/><deny from='192.0.2.9' to='a'/><deny from='a' to='b'/>";
-    let image = read(document("", rules)).compile(&INPUT).unwrap();
+    let policy = Policy::parse_with(NAME, document("", rules).as_bytes(), Defaults::Former);
+    let image = policy.unwrap().compile(&INPUT).unwrap();
     let hash = String::from_iter(Sha256::digest(&image).iter().map(|it| format!("{it:02x}")));
     // As the release before the attribute compiles it.
     assert_eq!(
@@ -223,7 +238,7 @@ fn only_image_version_10_has_protocols() {
     let with = |traffic| {
         let rules =
             format!("<allow from='a' to='192.0.2.9' {traffic}/><deny from='192.0.2.7' to='a b'/>");
-        read(document("", &rules)).compile(&INPUT).unwrap()
+        former(document("", &rules)).image().to_vec()
     };
     let bytes = with("protocols='gre'");
     let image = Image::validate(&bytes).unwrap();

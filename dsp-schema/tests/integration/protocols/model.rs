@@ -102,6 +102,34 @@ impl Rule {
         }
     }
 
+    /// Whether a deny with two ends takes a protocol from a zone, because its other end may exchange it with nodes too.
+    fn cuts_off(&self, case: &Case, rules: &[Self]) -> bool {
+        let is_zone = |end: &&str| ZONES.iter().any(|zone| zone.0 == *end);
+        let is_granted = |zone: &str| {
+            let grants = rules
+                .iter()
+                .filter(|rule| rule.allow && rule.protocols.contains(&case.protocol));
+            let mut ends = grants.flat_map(|rule| {
+                [
+                    (&rule.ends[0], &rule.ends[1]),
+                    (&rule.ends[1], &rule.ends[0]),
+                ]
+            });
+            zone != "default"
+                && ends.any(|(near, far)| near.contains(&zone) && far.iter().any(is_zone))
+        };
+        let [from, to] = &self.ends;
+        let zone = case.zone.0;
+        let is_client =
+            from.contains(&zone) && to.iter().any(|end| *end == "default" || is_granted(end));
+        let is_server = to.contains(&zone) && from.contains(&"default");
+        let applies = self.is_bare_deny()
+            && self.holds(case.moment)
+            && case.far == Far::Node
+            && case.address.is_none();
+        applies && is_granted(zone) && (is_client || is_server)
+    }
+
     fn matches(&self, case: &Case) -> bool {
         let is_named = self.protocols.contains(&case.protocol)
             || (self.is_bare_deny() && case.address.is_some());
@@ -160,7 +188,9 @@ fn cases() -> Vec<Case> {
 
 fn expected(rules: &[Rule], case: &Case) -> (Reason, Outcome) {
     let any = |allow, staged| {
-        let mut rules = rules.iter().filter(|it| it.matches(case));
+        let mut rules = rules
+            .iter()
+            .filter(|it| it.matches(case) || it.cuts_off(case, rules));
         rules.any(|it| it.allow == allow && it.condition.starts_with("stage") == staged)
     };
     let is_granted = any(true, false) || any(true, true);

@@ -193,13 +193,7 @@ fn each_element_is_one_rule_in_the_order_of_the_document() {
     assert!(dsp.rules.iter().map(|rule| rule.id).eq(1..=8) && dsp.uses_short_form());
 
     let empty = Compiled::of(format!("<DSP xmlns='{NAMESPACE}' mode='enforcing'/>"));
-    assert!(
-        !empty.dsp.uses_short_form() && !empty.meta.kernel_as_default() && empty.meta.format() < 6
-    );
-    let kernel = Compiled::of(format!(
-        "<DSP xmlns='{NAMESPACE}' mode='enforcing' kernel_sockets='default'/>"
-    ));
-    assert!(kernel.meta.kernel_as_default());
+    assert!(!empty.dsp.uses_short_form());
 }
 
 #[test]

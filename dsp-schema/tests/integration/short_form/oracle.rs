@@ -169,6 +169,7 @@ impl Rule {
         let listed = match service {
             Service::Tcp(port) => all || has(&self.tcp, port),
             Service::Udp(port) => all || has(&self.udp, port) || (port == 0 && self.echo),
+            Service::Unix(_) if all => !self.allow && from != to,
             Service::Unix(path) => self
                 .unix
                 .iter()

@@ -3,7 +3,7 @@
 
 use dsp_schema::analysis::{Compiled, ProtocolAnalysis};
 use dsp_schema::input::files::{File, pack};
-use dsp_schema::{CompileInput, Diagnostics, Document, NAMESPACE};
+use dsp_schema::{CompileInput, Defaults, Diagnostics, Document, NAMESPACE, Policy};
 
 pub const NAME: &str = "policy.xml";
 pub const INPUT: CompileInput = CompileInput {
@@ -22,6 +22,13 @@ pub fn document(attributes: &str, rules: &str) -> String {
 #[track_caller]
 pub fn read(source: impl AsRef<[u8]>) -> Document {
     Document::parse(NAME, source.as_ref()).unwrap_or_else(|faults| panic!("{faults}"))
+}
+
+/// A document as a cluster with the former defaults compiles it: to the oldest image format that holds it.
+#[track_caller]
+pub fn former(source: impl AsRef<[u8]>) -> Compiled {
+    let policy = Policy::parse_with(NAME, source.as_ref(), Defaults::Former);
+    Compiled::of(policy.unwrap_or_else(|faults| panic!("{faults}"))).unwrap()
 }
 
 /// Each diagnostic as `CODE@LINE`.

@@ -25,10 +25,7 @@ fn run_with(text: &str, settings: &Settings) -> Result<Imported, ImportError> {
 
 /// Compiles an imported document. Its only warnings may be about what the input leaves open or closed too.
 fn compile(imported: &Imported) -> Compiled {
-    let (text, expected) = (
-        &imported.document,
-        ["files-open", "metadata-service", "no-resolver"],
-    );
+    let (text, expected) = (&imported.document, ["metadata-service", "no-resolver"]);
     let found = warnings(text);
     assert!(
         found.iter().all(|it| expected.contains(it)),
@@ -230,7 +227,7 @@ fn the_metadata_service_stays_open_until_its_deny_is_uncommented() {
             .document
             .replace("<!-- <deny", "<deny")
             .replace("254\"/> -->", "254\"/>");
-        assert_eq!(warnings(&closed), ["files-open"], "{closed}");
+        assert!(warnings(&closed).is_empty(), "{closed}");
     }
     let denied = translate(
         "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {name: a},

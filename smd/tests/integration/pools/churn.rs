@@ -32,7 +32,7 @@ use crate::support::{ClusterExt as _, Node, bundle};
 
 /// In a child process, the directory of the manager that it is to run.
 const MANAGER: &str = "DSI_CHURN_MANAGER";
-const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" encryption="optional">
   <zone name="web" ScID="10"><workload unit="web.service"/></zone>
 </DSP>"#;
 

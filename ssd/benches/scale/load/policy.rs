@@ -148,7 +148,7 @@ impl Author {
 pub fn document(rules: u32, version: u64) -> String {
     let zones = rules.isqrt() + 1;
     let mut text = format!(
-        "<DSP xmlns=\"{}\" mode=\"enforcing\">\n<contexts>\n",
+        "<DSP xmlns=\"{}\" mode=\"enforcing\" encryption=\"optional\">\n<contexts>\n",
         dsp_schema::NAMESPACE
     );
     let mut line = |line: std::fmt::Arguments<'_>| {

@@ -50,7 +50,7 @@ fn the_rules_come_back_in_the_order_of_their_paths() {
 
 #[test]
 fn an_image_without_file_rules_still_closes_the_keys() {
-    let image = compile("mode=\"enforcing\"", &zone(WEB, "", ""));
+    let image = compile("mode=\"enforcing\" files=\"open\"", &zone(WEB, "", ""));
     assert_eq!(Image::validate(&image).unwrap().policy().files().count(), 0);
     let tree = tree(&image);
     let (key, other) = (

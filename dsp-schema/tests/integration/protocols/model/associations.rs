@@ -180,6 +180,7 @@ impl Model {
             });
             is_denied |= any(false, &|rule| {
                 rule.matches(&case) && (has_protocol || !rule.is_bare_deny())
+                    || rule.cuts_off(&case, &self.rules)
             });
             by_protocols &= any(true, &|rule| rule.matches(&case));
         }
