@@ -6,6 +6,7 @@ use dsi_engine::files::FileMode;
 use dsi_engine::{Image, ProcessPermission, ScId, SnId};
 use dsp_schema::analysis::{AnalysisError, Compiled};
 use dsp_schema::{Defaults, Policy};
+use sha2::{Digest, Sha256};
 
 const A: ScId = ScId(10);
 const B: ScId = ScId(20);
@@ -185,4 +186,26 @@ fn an_earlier_format_cannot_hold_such_a_deny() {
     image[7] = 11;
     let error = Image::validate(&image).unwrap_err().to_string();
     assert!(error.contains("known permissions only"), "{error}");
+}
+
+/// A server of 1.1.0 compiles each text again, and accepts only the same bytes.
+#[test]
+fn the_former_defaults_give_the_image_of_the_last_release() {
+    let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+  <zone name="web" ScID="10"><workload unit="web.service"/><files private="/var/lib/web"/></zone>
+  <zone name="db" ScID="20" files="strict"><workload container="db-*"/></zone>
+  <allow from="web" to="db" unix="/run/db/*" sctp="3868"/>
+  <allow from="web db" to="web db outside" protocols="gre"/>
+  <allow from="web" to="outside"/>
+  <deny from="web" to="db default"/>
+  <deny from="db" to="web" to_nodes="5"/>
+</DSP>
+"#;
+    let policy = Policy::parse_with(NAME, source.as_bytes(), Defaults::Former).unwrap();
+    let hash = Sha256::digest(policy.compile(&INPUT).unwrap());
+    // From `dsictl policy compile --unsigned` of 7ace5f1e.
+    assert_eq!(
+        String::from_iter(hash.iter().map(|byte| format!("{byte:02x}"))),
+        "544095789749bc95d39679a0c06aff2870098a7ad2fae9eeeb8628b9220e4c2b"
+    );
 }
