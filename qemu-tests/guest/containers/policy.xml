@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `containers`. The suite replaces its two digests with the ID and the manifest digest of `pinned`. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="strict" refusal="reject">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" refusal="reject">
   <!-- Two tenants with one image. The longer pattern wins. -->
   <zone name="north" ScID="10">
     <workload container="north-*" image="registry.example/team/shop"/>

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The policy of the suite `services`. 10.77.0.3 is the name, DHCP and time server outside the cluster. -->
-<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="audit" refusal="reject" kernel_sockets="default">
+<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="deny" files="audit" refusal="reject">
   <!-- The tests run clients in these two. -->
   <zone name="client" ScID="10" files="open"/>
   <zone name="intruder" ScID="11" files="confined"/>

@@ -72,9 +72,8 @@ pub const UPGRADE: Suite = Suite {
         "older-server-leads-newer-ones-ok" => |c| made_to_lead(c, turn(5)?, "munster"),
         "last-manager-is-upgraded-ok" => |c| manager_upgraded(c, turn(7)?, "munster"),
         "first-module-is-upgraded-ok" => |c| module_upgraded(c, "limerick"),
-        "short-form-while-modules-are-old-denied" => short_form_refused,
-        "sctp-rule-while-modules-are-old-denied-protocols-ok" => features::sctp_between_releases,
-        "sign-in-while-a-server-is-old-denied" => features::sign_in_refused,
+        "new-defaults-while-modules-are-old-refused-strict-zone-ok" => new_defaults_refused,
+        "sctp-between-releases-ok" => features::sctp_between_releases,
         "second-module-is-upgraded-ok" => |c| module_upgraded(c, "colby"),
         "last-module-is-upgraded-ok" => |c| module_upgraded(c, "munster"),
         "short-form-once-all-modules-are-new-ok" => short_form_accepted,
@@ -391,7 +390,8 @@ impl Life {
             "while :; do
                read n </proc/sys/kernel/random/uuid; echo \"tries $n\"
                {{ cat {POLICY}; echo '<!--'; head -c 12000 /dev/urandom | base64; echo '-->'; }} >/tmp/next.xml
-               dsictl policy apply --comment $n --no-wait /tmp/next.xml; code=$?
+               dsictl policy apply --comment $n --no-wait $accept /tmp/next.xml 2>/tmp/next.err; code=$?
+               cat /tmp/next.err; accept=; ! grep -q 'add --accept-new-defaults' /tmp/next.err || accept=--accept-new-defaults
                echo '{TRIED}'; [ $code != 0 ] || exit 0
                sleep 1
              done"
@@ -742,7 +742,7 @@ fn newcomer(cluster: &mut Cluster, fault: Fault) -> TestResult {
 }
 
 /// Has these programs of this revision be found instead of the former ones.
-fn link(node: &Node, programs: &[&str]) -> TestResult {
+pub(super) fn link(node: &Node, programs: &[&str]) -> TestResult {
     for program in programs {
         let found = || node.sh(&format!("readlink -f $(type -p {program})"));
         found()?.ok()?.says_not(GUEST_BIN)?;
@@ -777,30 +777,24 @@ fn manager_upgraded(cluster: &mut Cluster, fault: Fault, name: &str) -> TestResu
     life.suffers(cluster, true, |_| Ok(()))
 }
 
-/// Whether the running module can be replaced without a reboot.
-fn is_replaceable(node: &Node) -> Result<bool, Failure> {
-    let found = node.run(&["test", "-e", "/sys/module/dsm/parameters/retired"])?;
-    Ok(found.code == Some(0))
-}
-
-/// The module is replaced under traffic. If it is too old for that, the machine restarts with the new one.
-fn module_upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
-    of(cluster, name)?.has_new_module = true;
-    let node = cluster.node(name)?;
-    if !is_replaceable(node)? {
-        let life = Life::begin(cluster, Fault::PowerOff, name)?;
-        return life.suffers(cluster, true, |_| Ok(()));
-    }
-    // With this fault, which never strikes, the traffic goes to the node itself.
-    let life = Life::begin(cluster, Fault::Kill, name)?;
+/// Replaces the last release's running module with this revision's.
+pub(super) fn replace_module(node: &Node) -> TestResult {
     let script = format!(
         "insmod {GUEST_NEXT_MODULE} && rmmod dsm && insmod {GUEST_MODULE} && rmmod dsm_next"
     );
-    node.sh(&script)?.ok()?;
+    node.sh(&script)?.ok().map(drop)
+}
+
+/// The module is replaced under traffic.
+fn module_upgraded(cluster: &mut Cluster, name: &str) -> TestResult {
+    of(cluster, name)?.has_new_module = true;
+    // With this fault, which never strikes, the traffic goes to the node itself.
+    let life = Life::begin(cluster, Fault::Kill, name)?;
+    replace_module(cluster.node(name)?)?;
     until("the server to learn of the new module", || {
         let listed = ask(cluster.node(life.at)?, &["node", "list"])?;
         let mut nodes = listed["nodes"].as_array().into_iter().flatten();
-        Ok(nodes.any(|it| it["name"] == name && it["image_format"].as_u64() >= Some(10)))
+        Ok(nodes.any(|it| it["name"] == name && it["image_format"].as_u64() >= Some(12)))
     })?;
     life.lost_nothing(cluster)
 }
@@ -826,24 +820,18 @@ fn apply_short_form(node: &Node, attributes: &str) -> Result<Output, Failure> {
     Ok(node.sh(&apply)?)
 }
 
-/// A policy with file rules needs modules that read image format 10, as those of 1.0.0 do. A strict zone needs newer ones.
-fn short_form_refused(cluster: &mut Cluster) -> TestResult {
-    const REFUSED: &str = "these nodes cannot enforce it: munster, colby;";
+/// A half-upgraded cluster takes any policy that the last release takes, with that release's defaults.
+fn new_defaults_refused(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
     let node = cluster.node(life.at)?;
-    let listed = ask(node, &["node", "list"])?;
-    let mut nodes = listed["nodes"].as_array().into_iter().flatten();
-    let applied = apply_short_form(node, r#"files="confined""#)?;
-    if nodes.all(|it| it["image_format"].as_u64() >= Some(10)) {
-        applied.ok()?.says("is active on 3 of 3")?;
-        let restore = format!("dsictl policy apply --timeout 170s {POLICY}");
-        node.sh(&restore)?.ok()?;
-    } else {
-        applied.exits_with(1)?.says(REFUSED)?;
-    }
     apply_short_form(node, r#"files="strict""#)?
+        .ok()?
+        .says("is active on 3 of 3")?;
+    let restore = format!("dsictl policy apply --timeout 170s {POLICY}");
+    node.sh(&format!("{restore} --accept-new-defaults"))?
         .exits_with(1)?
-        .says(REFUSED)?;
+        .says("all servers")?;
+    node.sh(&restore)?.ok()?;
     life.lost_nothing(cluster)
 }
 

@@ -11,6 +11,7 @@ pub mod large_map;
 pub mod leaving;
 pub mod mesh;
 pub mod names;
+pub mod new_defaults;
 pub mod perimeter;
 pub mod pod_networks;
 pub mod pod_starts;

@@ -98,7 +98,11 @@ fn lay_out(cluster: &Cluster, kind: &str, settings: &str) -> Result<Vec<Process>
             false => "<allow from='other' to='outside'/><allow from='outside' to='db'/>",
         }
     );
-    kept::<Control>(cluster)?.ensure_policy(cluster, "/root/pods.xml", &policy)?;
+    kept::<Control>(cluster)?.ensure_policy(
+        cluster,
+        "/root/pods.xml",
+        &crate::support::policies::in_the_clear(&policy),
+    )?;
     for command in ["down", "up"] {
         let script =
             |node: &Node| format!("sh -e /root/network.sh {kind} {} {command}", node.index);

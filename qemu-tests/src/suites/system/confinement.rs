@@ -100,7 +100,7 @@ fn confine<'a>(cluster: &'a Cluster, files: [&str; 2], more: &str) -> Result<&'a
     });
     let node = cluster.node("munster")?;
     let policy = format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confined" kernel_sockets="default">
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confined">
            <zone name="web" ScID="10"><workload unit="web.service"/>{web}</zone>
            <zone name="db" ScID="20"><workload unit="db.service"/>{db}</zone>{more}
            <allow from="default" to="default outside"/><allow from="outside" to="default" tcp="22"/></DSP>"#

@@ -70,7 +70,7 @@ const DB_CONTAINER: [&str; 2] = ["172.18.1.1", "fd00:18::1:1"];
 
 /// Edits of the policy: a text and its replacement.
 type Edit<'a> = (&'a str, &'a str);
-const ENCRYPTED: Edit<'_> = ("<DSP ", "<DSP encryption=\"required\" ");
+const ENCRYPTED: Edit<'_> = (" encryption=\"optional\"", "");
 const CLOSED: Edit<'_> = ("<DSP ", "<DSP perimeter=\"closed\" ");
 
 /// munster, colby and gateway.

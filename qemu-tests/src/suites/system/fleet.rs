@@ -36,7 +36,7 @@ pub const SUITE: Suite = Suite {
     },
 };
 
-const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="open">
+const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <nodes><group name="web">100-199</group></nodes>
   <zone name="shop" ScID="10"><workload unit="shop.service" nodes="web"/></zone>
   <zone name="db" ScID="20"><workload unit="db.service"/></zone>

@@ -74,7 +74,7 @@ fn poll(node: &Node, script: &str, text: &str) -> Result<Output, Failure> {
 /// Writes a policy with these rules and the usual ones for `default`, and returns the command that applies it.
 fn write(munster: &Node, mode: &str, rules: &str) -> Result<String, Failure> {
     let policy = format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}">{rules}
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="{mode}" files="open">{rules}
            <allow from="default" to="default outside"/><allow from="outside" to="default" tcp="22"/></DSP>"#
     );
     munster.write(POLICY, policy)?;

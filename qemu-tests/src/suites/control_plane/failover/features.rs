@@ -1,6 +1,6 @@
-//! Tests that new features wait for the machines that they need, and that what they replace keeps working.
+//! Tests that tokens, logins and SCTP keep working across an upgrade.
 
-use super::{DISK, POLICY, ask, led_by_limerick};
+use super::{DISK, POLICY, led_by_limerick};
 use crate::support::sctp::{self, DEFAULT, MME};
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
@@ -15,14 +15,11 @@ const PROVIDER: &str = "issuer = 'https://jobs.invalid'\naudience = 'dsi'\nkeys 
 const CLOUD_POOL: &str =
     "dsictl pool create cloud --snids 200-299 --cloud aws --account 123456789012 --role web";
 
-/// It is a pool's, if the release has pools. It must outlast a clock that is a day ahead.
+/// It is a pool's, because it must outlast a clock that is a day ahead.
 pub(super) fn make_token(cluster: &mut Cluster) -> TestResult {
     let script = format!(
-        "if dsictl pool --help >/dev/null 2>&1; then
-           until dsictl pool create web --snids 100-199; do sleep 1; done; dsictl pool token web
-         else
-           dsictl node join-token late --ttl 72h
-         fi >{DISK}/earlier.out && tail -n 1 {DISK}/earlier.out >{DISK}/earlier.token && sync"
+        "until dsictl pool create web --snids 100-199; do sleep 1; done
+         dsictl pool token web >{DISK}/earlier.out && tail -n 1 {DISK}/earlier.out >{DISK}/earlier.token && sync"
     );
     cluster.node("munster")?.sh(&script)?.ok().map(drop)
 }
@@ -31,15 +28,6 @@ fn set_provider(node: &Node) -> Result<Output, Failure> {
     node.write("/root/keys.json", KEYS)?;
     node.write("/root/jobs.toml", PROVIDER)?;
     Ok(node.sh("cd /root && dsictl provider set jobs jobs.toml")?)
-}
-
-pub(super) fn sign_in_refused(cluster: &mut Cluster) -> TestResult {
-    let life = led_by_limerick(cluster)?;
-    let node = cluster.node(life.at)?;
-    for refused in [set_provider(node)?, node.sh(CLOUD_POOL)?] {
-        refused.exits_with(1)?.says("needs store format")?;
-    }
-    life.lost_nothing(cluster)
 }
 
 /// The administrator's profile is still the one that the earlier release made.
@@ -55,7 +43,7 @@ pub(super) fn sign_in_accepted(cluster: &mut Cluster) -> TestResult {
     munster.sh(&join)?.ok().map(drop)
 }
 
-/// limerick has the new module, and colby the earlier one. Releases before 1.0.0 allow SCTP only in `default`.
+/// limerick has the new module, and colby the earlier one.
 pub(super) fn sctp_between_releases(cluster: &mut Cluster) -> TestResult {
     let life = led_by_limerick(cluster)?;
     let (at, old, new) = (
@@ -71,19 +59,10 @@ pub(super) fn sctp_between_releases(cluster: &mut Cluster) -> TestResult {
             "sed 's|<rules>|{rules}|' {POLICY} | dsictl policy apply --timeout 170s -"
         ))
     };
-    apply(r#"sctp="3868""#)?
-        .exits_with(1)?
-        .says("these nodes cannot enforce it: munster, colby;")?;
-    let listed = ask(at, &["node", "list"])?;
-    let mut nodes = listed["nodes"].as_array().into_iter().flatten();
-    let mut zones = vec![DEFAULT];
-    if nodes.all(|it| it["image_format"].as_u64() >= Some(10)) {
-        apply(r#"protocols="sctp""#)?.ok()?;
-        zones.push(MME);
-    }
+    apply(r#"sctp="3868""#)?.ok()?;
     sctp::install(old)?;
     sctp::install(new)?;
-    for zone in zones {
+    for zone in [DEFAULT, MME] {
         for (client, server) in [(old, new), (new, old)] {
             let _server = sctp::start(server, zone, &format!("serve {} 3868 one", server.ip))?;
             let question = format!("ask {} {} 3868 100 9000", client.ip, server.ip);

@@ -91,7 +91,7 @@ pub fn one_off(cluster: &mut Cluster) -> TestResult {
         .unwrap_or_default();
     let name = zone.split('"').nth(1).unwrap_or_default();
     let policy = format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confined" kernel_sockets="default">{zone}
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" files="confined">{zone}
            <allow from="{name}" to="10.77.0.2" tcp="80"/>
            <allow from="default" to="default outside"/><allow from="outside" to="default" tcp="22"/></DSP>"#
     );

@@ -30,6 +30,8 @@ pub fn verdicts(cluster: &Cluster) -> TestResult {
          dsictl policy import --allow-from-nodes --allow-within-zones /root/objects.yaml"
     );
     let policy = run(munster, &import)?.stdout;
+    // The tests' pods take their jobs from a directory of the node.
+    let policy = policy.replace("<DSP ", "<DSP files='audit' ");
     munster.write("/root/pods.xml", policy.replace("</DSP>", SYSTEM_PODS))?;
     apply(munster, "/root/pods.xml")?;
 

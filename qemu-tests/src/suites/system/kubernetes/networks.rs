@@ -108,11 +108,10 @@ pub fn encrypted(cluster: &Cluster) -> TestResult {
         let mut ports = frames.iter().filter_map(|frame| frame.ipv4()?.ports());
         Ok::<_, dsi_harness::fault::Failure>(ports.any(|(_, to)| to == RULED))
     };
-    under(cluster, ("<DSP ", "<DSP encryption='required' "), || {
-        check!(!in_the_clear()?, "pods' packets are on the wire");
-        Ok(())
-    })?;
-    until("packets outside the tunnel", in_the_clear)
+    check!(!in_the_clear()?, "pods' packets are on the wire");
+    under(cluster, ("<DSP ", "<DSP encryption='optional' "), || {
+        until("packets outside the tunnel", in_the_clear)
+    })
 }
 
 /// Waits until `dsictl status` has a text, or has it no more.
@@ -123,14 +122,17 @@ fn wait_status(node: &Node, text: &str, is_there: bool) -> TestResult {
     })
 }
 
+/// The networks cannot be removed while a policy for pods is enforced.
+const PERMISSIVE: (&str, &str) = (r#"mode="enforcing""#, r#"mode="permissive""#);
+
 pub fn found(cluster: &Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
-    run(
-        munster,
-        "dsictl net kubernetes --remove; dsictl net unaccept 10.244.0.0/16",
-    )?;
-    let found = run(munster, SET_UP)?.says("pods      10.244.0.0/16")?;
-    found.says("services  10.96.0.0/12")?;
+    under(cluster, PERMISSIVE, || {
+        let forget = "dsictl net kubernetes --remove; dsictl net unaccept 10.244.0.0/16";
+        run(munster, forget)?;
+        let found = run(munster, SET_UP)?.says("pods      10.244.0.0/16")?;
+        found.says("services  10.96.0.0/12").map(drop)
+    })?;
     (SHOP_WEB.client(cluster)?).wait_for(&[SHOP_FAR.into()])
 }
 
@@ -187,11 +189,20 @@ pub fn pod_network(cluster: &Cluster) -> TestResult {
 
 pub fn service_range(cluster: &Cluster) -> TestResult {
     let (munster, advice) = (cluster.node("munster")?, "Service range");
-    run(munster, "dsictl net kubernetes --remove")?;
-    let result =
-        wait_status(munster, advice, true).and_then(|()| SHOP_WEB.is_kept_in(cluster, SHOP_FAR));
-    run(munster, SET_UP_BY_HAND)?;
-    result?;
+    let remove = "dsictl net kubernetes --remove";
+    munster.sh(remove)?.exits_with(1)?.says("selects pods")?;
+    under(cluster, PERMISSIVE, || {
+        run(munster, remove)?;
+        let result = wait_status(munster, advice, true)
+            .and_then(|()| {
+                munster
+                    .sh("sed s/permissive/enforcing/ /root/policy.xml | dsictl policy apply -")
+                    .map_err(Into::into)
+            })
+            .and_then(|refused| refused.exits_with(1)?.says("dsictl net kubernetes"));
+        run(munster, SET_UP_BY_HAND)?;
+        result.map(drop)
+    })?;
     wait_status(munster, advice, false)?;
     SHOP_WEB.reaches(cluster, SHOP_FAR)
 }

@@ -53,7 +53,10 @@ fn enforce(munster: &Node, settings: &str) -> TestResult {
              <socket_permission><source_ScID>kube_system</source_ScID><target_ScID>kube_system</target_ScID><grant>create_unmediated</grant></socket_permission></rules>
          </DSP>"
     );
-    munster.write("/root/policy.xml", policy)?;
+    munster.write(
+        "/root/policy.xml",
+        crate::support::policies::in_the_clear(&policy),
+    )?;
     apply(munster, "/root/policy.xml").map(drop)
 }
 
