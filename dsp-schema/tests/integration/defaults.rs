@@ -135,6 +135,20 @@ fn a_deny_with_two_ends_spares_what_a_zone_needs_to_run() {
 }
 
 #[test]
+fn a_socket_that_systemd_holds_for_a_zone_is_closed_with_that_zone() {
+    let starts = |deny: &str| {
+        let rules = format!("<allow from='a' to='b' unix='/run/b'/><deny from='a' to='{deny}'/>");
+        let policy = compiled(&document("", &rules), Defaults::Safe);
+        let connect = ProcessPermission::UnixConnect;
+        policy
+            .policy()
+            .unix_activated(A, SnId::NONE, connect, b"/run/b")
+            .permit
+    };
+    assert_eq!(["default", "b"].map(starts), [true, false]);
+}
+
+#[test]
 fn a_deny_for_some_nodes_closes_sockets_only_there() {
     let rules = "<allow from='a' to='b' unix='/run/b'/><deny from='a' to='b' to_nodes='5'/>";
     let source = document("", rules);

@@ -544,25 +544,32 @@ impl Policy<'_> {
         if subject.is_exempt() {
             return Decision::PERMIT;
         }
-        let find = |target| {
-            let bits = process_bits(subject, target, permission, path);
+        let find = |target, bits| {
             let by_zone = self.find_process(subject, own_node, target, bits);
             by_zone.with(self.find_unix(subject, own_node, target, permission, path))
         };
-        let mut finding = find(ScId::DEFAULT);
+        let bits_for = |target| process_bits(subject, target, permission, path);
+        let mut activation = Finding::default();
         self.each_unix(subject, Name::whole(canonical(path)), |e| {
             if e.allow & ACTIVATION != 0 {
-                finding.note(
+                activation.note(
                     &self.on(own_node),
                     permission.bit(),
                     e.allow,
                     e.deny,
                     e.rule,
                 );
-                let deny = find(e.target).deny;
-                finding = finding.with(Finding { grant: 0, deny });
+                let deny = find(e.target, bits_for(e.target)).deny;
+                activation = activation.with(Finding { grant: 0, deny });
             }
         });
+        // Closing `default` does not close another zone's socket, which systemd only holds.
+        let bits = if activation.grant == 0 {
+            bits_for(ScId::DEFAULT)
+        } else {
+            permission.bit()
+        };
+        let finding = find(ScId::DEFAULT, bits).with(activation);
         self.settle(finding, subject == ScId::DEFAULT)
     }
 
