@@ -93,7 +93,7 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         objects::TABLE.import(&Record { words, ..*record })?;
     }
     match record.kind {
-        kind::IDENTITY..=kind::NETWORKS | kind::POD => {
+        kind::IDENTITY..=kind::NETWORKS | kind::POD | kind::BLOCKED => {
             nodes::handover::import(record).map_err(|it| it.errno())?
         }
         kind::ANCHOR => signers::set_anchor(record.bytes).map_err(|it| it.errno())?,

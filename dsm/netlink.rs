@@ -368,6 +368,14 @@ pub(crate) fn networks_set(request: &Request<'_>) -> Result<(), Refusal> {
     change_addresses(|map| map.set_networks(snid, list))
 }
 
+/// `blocked-set`.
+pub(crate) fn blocked_set(request: &Request<'_>) -> Result<(), Refusal> {
+    let attr = attribute::NETWORKS_NETWORKS;
+    let mut list = List::new();
+    list.read(Kind::Blocked, request.bytes(attr).unwrap_or_default(), attr)?;
+    change_addresses(|map| map.set_blocked(list))
+}
+
 /// `pods-set`.
 pub(crate) fn pods_set(request: &Request<'_>) -> Result<(), Refusal> {
     let entries = request.bytes(attribute::PODS_ENTRIES).unwrap_or_default();

@@ -458,6 +458,9 @@ pub enum Failure {
         /// The node's name as it was typed.
         name: String,
     },
+    /// No removed node of this name has blocked addresses.
+    #[error("no removed node `{name}` has blocked addresses")]
+    NotBlocked { name: String },
     /// A release names a node that has not been removed.
     #[error(
         "SnID {snid} is the member `{name}`; to release it, run `dsictl node remove {name} --release FILE`"

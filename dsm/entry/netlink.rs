@@ -77,6 +77,7 @@ entries! {
             bindings::DSI_CMD_NODE_SET => ("node-set", netlink::node_set(request)),
             bindings::DSI_CMD_NODE_DEL => ("node-del", netlink::node_del(request)),
             bindings::DSI_CMD_NETWORKS_SET => ("networks-set", netlink::networks_set(request)),
+            bindings::DSI_CMD_BLOCKED_SET => ("blocked-set", netlink::blocked_set(request)),
             bindings::DSI_CMD_PODS_SET => ("pods-set", netlink::pods_set(request)),
             bindings::DSI_CMD_TRANSPORT_SET => ("transport-set", netlink::transport_set(request)),
             bindings::DSI_CMD_KEY_SET => ("key-set", netlink::key_set(request)),

@@ -4,7 +4,7 @@
 
 use super::define::entries;
 use super::errno::errno;
-use crate::hooks::packets::{admit, incoming, known, labels, output, protocols, raw};
+use crate::hooks::packets::{admit, blocked, incoming, known, labels, output, protocols, raw};
 use crate::hooks::sockets::unix;
 use crate::sys::bindings;
 use crate::sys::net::SockRef;
@@ -89,13 +89,17 @@ entries! {
     fn dsm_on_arrival(sk: *mut bindings::sock, skb: *mut bindings::sk_buff, read: *const bindings::dsm_incoming) -> c_int {
         // SAFETY: the receive hook's arguments, and what the shim has read of this packet of the IP layer.
         let ((sock, held), packet) = unsafe { (of_packet(sk), Incoming::from_raw(sk, skb, &*read)) };
+        if let Some(verdict) = blocked::check_incoming(sock, &packet.packet(), &held) {
+            return errno(verdict, EACCES);
+        }
         errno(if packet.is_raw() { raw::check_incoming(sock, packet, &held) } else { incoming::check_incoming(sock, &packet, &held) }, EACCES)
     }
 
     fn dsm_on_other_arrival(sk: *mut bindings::sock, skb: *mut bindings::sk_buff, read: *const bindings::dsm_incoming) -> c_int {
         // SAFETY: as above.
         let (sock, packet) = unsafe { (SockRef::from_raw(sk), Packet::incoming(&*read, skb)) };
-        ptrmap::read(|held| protocols::check_incoming(sock, &packet, held)).map_or(0, |verdict| errno(verdict, EACCES))
+        let verdict = ptrmap::read(|held| blocked::check_incoming(sock, &packet, held).or_else(|| protocols::check_incoming(sock, &packet, held)));
+        verdict.map_or(0, |verdict| errno(verdict, EACCES))
     }
 
     fn dsm_may_stay(sk: *const bindings::sock, skb: *const bindings::sk_buff, read: *const bindings::dsm_incoming) -> bool {

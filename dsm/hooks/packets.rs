@@ -5,6 +5,7 @@
 //! docs/internals/packet-path.md follows a SYN and a datagram through these modules.
 
 pub(crate) mod admit;
+pub(crate) mod blocked;
 mod departure;
 pub(super) mod egress;
 mod flows;

@@ -4,7 +4,9 @@
 //! contains an address, a lookup tries each prefix length in use, longest first.
 
 use super::snid_map::SnIdMap;
-use crate::engine::network::{MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED};
+use crate::engine::network::{
+    MAX_BLOCKED, MAX_LINK_LOCAL, MAX_NETWORKS, MAX_PRIVATE, MAX_UNLISTED,
+};
 use crate::engine::outside::{Address, IPV4_PREFIX, MAX_PREFIX};
 use crate::engine::SnId;
 use crate::refusal::Refusal;
@@ -15,30 +17,33 @@ use core::net::IpAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kernel::{alloc::KVVec, prelude::*};
 
-/// Whether a node's IP network is known to the whole cluster, exists only inside the local node, or
-/// is only claimed by the node.
+/// Whether a node's IP network is known to the whole cluster, exists only inside the local node, is
+/// only claimed by the node, or is blocked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Every node of the cluster knows that the network belongs to this node.
     Routed,
     /// The network exists only inside the local node, like a container bridge.
     Private,
-    /// A node claims the network, but the server has not registered it for that node. Its addresses
-    /// do not count as the node's, and no rule for a host name allows them.
+    /// A node claims the network, but the server has not registered it for that node, or it is a
+    /// link-local address. Its addresses do not count as the node's, and no rule for a host name
+    /// allows them.
     Unlisted,
+    /// The network is a quarantined or removed node's.
+    Blocked,
 }
 
 /// The hash table key of an IP network: two words of address, and one word with the network's
 /// [`Kind`] and prefix length.
 type Key = [u64; 3];
 
-/// Maps each IP network to the node that owns it. A network that exists only inside the local node
+/// Maps each IP network to the node that owns it. A private or blocked network
 /// maps to `SnId::NONE`.
 static OWNERS: RcuMap<Key, SnId> = RcuMap::empty();
 
 /// Bitmaps of the prefix lengths that have been used, for each kind of network and IP version. Bit
 /// n stands for the length n + 1.
-static LENGTHS: [[AtomicU64; 2]; 6] = [const { [const { AtomicU64::new(0) }; 2] }; 6];
+static LENGTHS: [[AtomicU64; 2]; 8] = [const { [const { AtomicU64::new(0) }; 2] }; 8];
 
 fn lengths(kind: Kind, address: Address) -> Option<&'static [AtomicU64; 2]> {
     LENGTHS.get(2 * kind as usize + usize::from(address.is_ipv4()))
@@ -67,7 +72,7 @@ pub(crate) fn owner(kind: Kind, address: IpAddr, held: &Held<'_>) -> Option<SnId
     None
 }
 
-/// A validated list of networks from the netlink command `networks-set`.
+/// A validated list of networks from the netlink command `networks-set` or `blocked-set`.
 pub(crate) struct List(KVVec<(Kind, Address, u8)>);
 
 impl List {
@@ -81,7 +86,8 @@ impl List {
         let most = match kind {
             Kind::Routed => MAX_NETWORKS,
             Kind::Private => MAX_PRIVATE,
-            Kind::Unlisted => MAX_UNLISTED,
+            Kind::Unlisted => MAX_UNLISTED + MAX_LINK_LOCAL,
+            Kind::Blocked => MAX_BLOCKED,
         };
         let entries = bytes.chunks(17);
         if entries.len() > most {
@@ -115,6 +121,7 @@ impl List {
 pub(super) struct Networks {
     owners: Writer<Key, SnId>,
     lists: SnIdMap<List>,
+    blocked: List,
 }
 
 impl Networks {
@@ -122,6 +129,7 @@ impl Networks {
         Ok(Self {
             owners: Writer::new(&OWNERS)?,
             lists: SnIdMap::new(),
+            blocked: List::new(),
         })
     }
 
@@ -129,14 +137,29 @@ impl Networks {
     /// With `SnId::NONE`, sets the networks that exist only inside the local node. Returns whether
     /// a network was removed from this node or taken from another.
     pub(super) fn set(&mut self, snid: SnId, list: List) -> Result<bool, Refusal> {
-        let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
-        let mut lost = false;
-        for key in list.keys() {
-            lost |= self.owners.get(key).is_some_and(|owner| *owner != snid);
-            entries.push(Prepared::new(key, snid)?, GFP_KERNEL)?;
-        }
+        let is_taken = |key| self.owners.get(key).is_some_and(|owner| *owner != snid);
+        let lost = list.keys().any(is_taken);
         if self.lists.get(snid).is_none() {
             self.lists.insert(snid, List::new())?;
+        }
+        self.publish(snid, &list)?;
+        Ok(self.replace(snid, list) || lost)
+    }
+
+    /// Replaces the blocked networks. Returns whether one of them is new.
+    pub(super) fn set_blocked(&mut self, list: List) -> Result<bool, Refusal> {
+        let has_new = list.keys().any(|key| self.owners.get(key).is_none());
+        self.publish(SnId::NONE, &list)?;
+        withdraw(&mut self.owners, SnId::NONE, &self.blocked, &list);
+        self.blocked = list;
+        Ok(has_new)
+    }
+
+    /// Adds all of a node's networks to the lookup table, or none if memory runs out.
+    fn publish(&mut self, snid: SnId, list: &List) -> Result<(), Refusal> {
+        let mut entries = KVVec::with_capacity(list.0.len(), GFP_KERNEL)?;
+        for key in list.keys() {
+            entries.push(Prepared::new(key, snid)?, GFP_KERNEL)?;
         }
         for &(kind, address, bits) in list.0.iter() {
             let bit = usize::from(bits - 1);
@@ -147,7 +170,7 @@ impl Networks {
         for entry in entries {
             self.owners.put(entry);
         }
-        Ok(self.replace(snid, list) || lost)
+        Ok(())
     }
 
     /// Writes each node's IP networks for the new module during an upgrade, in the format of the
@@ -164,13 +187,7 @@ impl Networks {
                     .get(key(kind, address, bits))
                     .is_some_and(|owner| *owner == snid)
                 {
-                    for part in [
-                        &address.0.to_be_bytes()[..],
-                        &address.1.to_be_bytes(),
-                        &[bits],
-                    ] {
-                        bytes.extend_from_slice(part, GFP_KERNEL)?;
-                    }
+                    append(&mut bytes, address, bits)?;
                     if kind != Kind::Unlisted {
                         listed = bytes.len() as u64;
                     }
@@ -178,6 +195,11 @@ impl Networks {
             }
             sink.put(kind::NETWORKS, &[snid.get().into(), listed], &bytes);
         }
+        let mut bytes = KVVec::new();
+        for &(_, address, bits) in self.blocked.0.iter() {
+            append(&mut bytes, address, bits)?;
+        }
+        sink.put(kind::BLOCKED, &[], &bytes);
         Ok(())
     }
 
@@ -187,20 +209,33 @@ impl Networks {
         self.lists.remove(snid);
     }
 
-    /// Stores a node's new list of networks. Removes the node's other networks from the lookup
-    /// table, except those that another node has taken over. Returns whether any network was
-    /// removed.
+    /// Stores a node's new list of networks, and [withdraws](withdraw) its others. Returns whether
+    /// any network was removed.
     fn replace(&mut self, snid: SnId, new: List) -> bool {
         let Some(list) = self.lists.get_mut(snid) else {
             return false;
         };
-        let mut lost = false;
-        for key in list.keys() {
-            if self.owners.get(key) == Some(&snid) && !new.keys().any(|kept| kept == key) {
-                lost |= self.owners.remove(key);
-            }
-        }
+        let lost = withdraw(&mut self.owners, snid, list, &new);
         *list = new;
         lost
     }
+}
+
+/// Removes a node's `old` networks from the lookup table, except those in `new` and those that
+/// another node has taken over. Returns whether any network was removed.
+fn withdraw(owners: &mut Writer<Key, SnId>, snid: SnId, old: &List, new: &List) -> bool {
+    let mut lost = false;
+    for key in old.keys() {
+        if owners.get(key) == Some(&snid) && !new.keys().any(|kept| kept == key) {
+            lost |= owners.remove(key);
+        }
+    }
+    lost
+}
+
+/// Appends a network in the format that [`List::read`] reads.
+fn append(bytes: &mut KVVec<u8>, address: Address, bits: u8) -> Result {
+    bytes.extend_from_slice(&address.0.to_be_bytes(), GFP_KERNEL)?;
+    bytes.extend_from_slice(&address.1.to_be_bytes(), GFP_KERNEL)?;
+    Ok(bytes.push(bits, GFP_KERNEL)?)
 }

@@ -162,6 +162,12 @@ pub(crate) fn is_unmapped(address: IpAddr, held: &Held<'_>) -> bool {
     !address.is_loopback() && get(address, held).is_none()
 }
 
+/// Whether an address is a quarantined or removed node's, and no member has it now. Any context.
+#[inline]
+pub(crate) fn is_blocked(address: IpAddr, held: &Held<'_>) -> bool {
+    networks::owner(Kind::Blocked, address, held).is_some() && is_unmapped(address, held)
+}
+
 /// An entry that maps an address or a node ID to a node. It is allocated in advance, so that
 /// inserting it into its lookup table cannot fail.
 enum Entry {
@@ -527,6 +533,12 @@ impl Map {
             return Err(Refusal::UnknownNode { snid: snid.get() });
         }
         self.networks.set(snid, list)
+    }
+
+    /// Replaces the addresses and networks of quarantined and removed nodes. Returns whether one of
+    /// them is new.
+    pub(crate) fn set_blocked(&mut self, list: List) -> Result<bool, Refusal> {
+        self.networks.set_blocked(list)
     }
 
     /// Returns the addresses that the node `snid` gives up if it keeps only those in `stay`, so

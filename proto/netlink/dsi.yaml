@@ -46,6 +46,7 @@ definitions:
       - plaintext
       - unverified-program
       - unclassified-container
+      - blocked-node
   -
     type: enum
     name: phase
@@ -118,7 +119,7 @@ attribute-sets:
     attributes:
       - {name: snid, type: u32, doc: "A node of the map; absent means this node's private networks"}
       - {name: networks, type: binary, doc: "17 bytes each: an IPv6 or IPv4-mapped address, and the length of the prefix within its 128 bits"}
-      - {name: unlisted, type: binary, doc: "In the same format: addresses that the node reports and the server has not accepted"}
+      - {name: unlisted, type: binary, doc: "In the same format: the node's link-local addresses, and those that it reports and the server has not accepted"}
   -
     name: pods
     attributes:
@@ -247,7 +248,7 @@ operations:
     - {name: container-answer, doc: "Let that exec continue in a zone, or refuse it", attribute-set: container, do: {request: {attributes: [id, policy-version, scid]}}}
     - {name: keys-wanted, doc: "The module needs the keys of these nodes; repeated every second until it has them", attribute-set: transport, event: {attributes: [wanted]}, mcgrp: keys}
     - {name: node-release, doc: "Allow unloading whatever the active policy says; data is this node's release (docs/internals/signer-sets.md), signed like a policy", attribute-set: policy, do: {request: {attributes: [data, signature]}}}
-    - {name: batch-begin, doc: "Let this socket's node-set, node-del and networks-set reply before the connections that they forbid are aborted; one sweep does that at batch-end, when the socket is closed, or after 5 s without such a command", attribute-set: node, do: {}}
+    - {name: batch-begin, doc: "Let this socket's node-set, node-del, networks-set and blocked-set reply before the connections that they forbid are aborted; one sweep does that at batch-end, when the socket is closed, or after 5 s without such a command", attribute-set: node, do: {}}
     - {name: batch-end, doc: "End the batch; access that its changes do not allow is revoked before the reply", attribute-set: node, do: {}}
     - {name: dns-reply, doc: "A socket has received an answer from port 53, under a policy that has names or resolvers, or that is permissive for some zone", attribute-set: hosts, event: {attributes: [scid, sscid, ssnid, address, contained, stream, sequence, opens, data]}, mcgrp: hosts}
     - {name: host-question, doc: "A process or a SYN waits to reach an address that only a rule with names could allow; repeated every 250 ms for 3 s", attribute-set: hosts, event: {attributes: [id, scid, address]}, mcgrp: hosts}
@@ -256,6 +257,7 @@ operations:
     - {name: hosts-get, doc: "Dump the addresses of host names, each with the time of its last use", attribute-set: records, dump: {reply: {attributes: [data]}}}
     - {name: dns-reset, doc: "Abort TCP connections to port 53, so that their clients connect again; entries holds their values of stream", attribute-set: hosts, do: {request: {attributes: [entries]}}}
     - {name: pods-set, doc: "Add, move or remove addresses of pods; cached verdicts stay valid unless one of the addresses was looked up", attribute-set: pods, do: {request: {attributes: [entries, stamp, prune]}}}
+    - {name: blocked-set, doc: "Replace the addresses and networks of quarantined and removed nodes, with which only management sockets may communicate; an address of a node in the map is never blocked", attribute-set: networks, do: {request: {attributes: [networks]}}}
 
 mcast-groups:
   list:

@@ -5,9 +5,11 @@ mod map;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::Deref;
 
 use dsi_api::v1;
+use ipnet::IpNet;
 use zeroize::Zeroize as _;
 
 pub(crate) use self::editor::Editor;
@@ -207,6 +209,9 @@ pub struct StoredPeers {
     /// Whether `keys` has label keys only for the nodes that this node has asked for (its contacts), and not for all.
     #[prost(bool, tag = "7")]
     pub on_demand: bool,
+    /// The addresses and networks of quarantined and removed nodes.
+    #[prost(string, repeated, tag = "8")]
+    pub blocked: Vec<String>,
 }
 
 impl StoredPeers {
@@ -233,6 +238,7 @@ impl StoredPeers {
         std::mem::swap(&mut self.keys, &mut merged.keys);
         self.map = Some(map);
         (self.tag, self.on_demand) = (update.tag, update.on_demand);
+        self.blocked = update.blocked;
         Ok(())
     }
 
@@ -268,6 +274,32 @@ impl StoredPeers {
         Some(left)
     }
 
+    /// Like [`Self::without`], and blocks the addresses of those nodes until a server sends its own list.
+    pub fn blocking(&self, is_revoked: impl Fn(u32) -> bool) -> Option<Self> {
+        let mut left = self.without(&is_revoked)?;
+        let mut blocked = Vec::new();
+        for node in self
+            .map
+            .as_ref()?
+            .nodes
+            .iter()
+            .filter(|node| is_revoked(node.snid))
+        {
+            let addresses = node
+                .addresses
+                .iter()
+                .chain(&node.unlisted)
+                .chain(&node.link_local);
+            let addresses = addresses.filter_map(|text| text.parse::<IpAddr>().ok());
+            blocked.extend(addresses.map(|address| IpNet::from(address).to_string()));
+            blocked.extend_from_slice(&node.networks);
+        }
+        // A module takes only the first ones of a long list.
+        blocked.append(&mut left.blocked);
+        left.blocked = blocked;
+        Some(left)
+    }
+
     /// Adds a server's keys of one epoch. The two newest epochs are kept, and at most one is active.
     pub fn take_keys(&mut self, keys: v1::Keys) {
         if keys.active {
@@ -292,11 +324,11 @@ impl StoredPeers {
         let Some(map) = &self.map else {
             return Ok(None);
         };
+        let mut map = NodeMap::read_into(map, own, owners)?;
+        map.on_demand = self.on_demand;
+        map.read_blocked(&self.blocked);
         Ok(Some(Peers {
-            map: NodeMap {
-                on_demand: self.on_demand,
-                ..NodeMap::read_into(map, own, owners)?
-            },
+            map,
             keys: self.keys.iter().map(Keys::read).collect::<Result<_, _>>()?,
         }))
     }
@@ -433,6 +465,39 @@ mod tests {
             Keys::read(&v1::Keys { send, ..good }),
             Err(PeersError::Key(2))
         );
+    }
+
+    #[test]
+    fn revoked_node_is_blocked_until_a_server_sends_its_list() {
+        let mut revoked = node(2, &["192.0.2.2"]);
+        revoked.networks = vec!["10.244.2.0/24".into()];
+        revoked.link_local = vec!["fe80::2".into()];
+        let update = v1::Peers {
+            nodes: map(vec![node(1, &["192.0.2.1"]), revoked])
+                .encode_to_vec()
+                .into(),
+            blocked: vec!["192.0.2.9/32".into()],
+            self_snid: 1,
+            ..v1::Peers::default()
+        };
+        let blocked = |stored: &StoredPeers| -> Vec<String> {
+            let peers = stored.read(1).unwrap().unwrap();
+            peers.map.blocked.iter().map(IpNet::to_string).collect()
+        };
+        let mut stored = StoredPeers::default();
+        stored.take(update.clone()).unwrap();
+        let mut left = stored.blocking(|snid| snid == 2).unwrap();
+        assert_eq!(
+            blocked(&left),
+            [
+                "192.0.2.2/32",
+                "fe80::2/128",
+                "10.244.2.0/24",
+                "192.0.2.9/32"
+            ]
+        );
+        left.take(update).unwrap();
+        assert_eq!(blocked(&left), ["192.0.2.9/32"]);
     }
 
     fn encoded(nodes: &[(u32, &str)]) -> prost::bytes::Bytes {

@@ -25,7 +25,7 @@ use crate::{
 /// `dsictl net`
 #[derive(Debug, Subcommand)]
 pub enum NetCommand {
-    /// Show the transport settings, the accepted networks and the floating addresses
+    /// Show the transport settings, the accepted networks, and the floating and blocked addresses
     #[command(
         after_help = "Examples:\n  dsictl net show\n  dsictl --json net show | jq -r .transport"
     )]
@@ -166,6 +166,15 @@ struct Network {
     settings: Settings,
     accepted: Vec<String>,
     floating: Vec<Floating>,
+    blocked: Vec<Blocked>,
+}
+
+#[derive(Serialize)]
+struct Blocked {
+    address: String,
+    node: String,
+    /// The node's state: `quarantined` or `removed`.
+    state: &'static str,
 }
 
 #[derive(Serialize)]
@@ -184,6 +193,14 @@ impl Report for Network {
             let node = node.as_deref().unwrap_or("no node");
             writeln!(out, "floating  {address} on {node}")?;
         }
+        for Blocked {
+            address,
+            node,
+            state,
+        } in &self.blocked
+        {
+            writeln!(out, "blocked   {address} of {node}, which is {state}")?;
+        }
         Ok(())
     }
 }
@@ -198,9 +215,19 @@ fn show(session: &Session, output: &Output) -> Result<(), Failure> {
         address: it.address,
         node: Some(it.node).filter(|node| !node.is_empty()),
     });
+    let blocked = network.blocked.into_iter().map(|blocked| Blocked {
+        address: blocked.address,
+        node: blocked.node,
+        state: if blocked.removed {
+            "removed"
+        } else {
+            "quarantined"
+        },
+    });
     output.report(&Network {
         settings: network.settings.unwrap_or_default().into(),
         accepted: network.accepted,
         floating: floating.collect(),
+        blocked: blocked.collect(),
     })
 }

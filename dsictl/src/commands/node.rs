@@ -2,6 +2,7 @@
 //! `dsictl node`: its subcommands and their dispatch.
 
 mod address;
+mod blocked;
 mod enrolment;
 mod isolation;
 mod list;
@@ -13,6 +14,7 @@ use clap::Subcommand;
 
 use self::{
     address::AddressCommand,
+    blocked::Unblock,
     enrolment::{Approve, JoinToken, SetId},
     isolation::{Quarantine, RemoveNode, Restore},
     release::{NodeRelease, NodeSign},
@@ -47,17 +49,22 @@ pub enum NodeCommand {
     SetId(SetId),
     /// Remove a node, and revoke its certificate, its labels and its SnID
     ///
-    /// The other nodes deny its packets and close their connections to it. The machine can join again as a new node.
-    /// It keeps enforcing its policy until it runs `smd leave` with a release.
+    /// The other nodes close their connections to it, and block its addresses unless it is released or in a pool. The
+    /// machine can join again as a new node. It keeps enforcing its policy until it runs `smd leave` with a release.
     #[command(
         after_help = "Examples:\n  dsictl node remove munster\n  dsictl node remove munster --release munster.release\n  dsictl --json node remove munster | jq '.refused_by'"
     )]
     #[command(visible_alias = "rm")]
     Remove(RemoveNode),
+    /// Free the addresses of a removed node, so that they count as `outside`
+    ///
+    /// Use this before a machine outside the cluster gets one of them. A node that gets one needs no such step.
+    #[command(after_help = "Examples:\n  dsictl net show\n  dsictl node unblock munster")]
+    Unblock(Unblock),
     /// Sign a release for a node that is already removed, or whose servers are gone
     ///
     /// With the release, `smd leave` returns the node to an ordinary machine. It needs as many signatures as a policy,
-    /// and is valid until the node gets a newer policy.
+    /// and is valid until the node gets a newer policy. Without --offline, the node's addresses are unblocked.
     #[command(
         after_help = "Examples:\n  dsictl node release --snid 2 --out munster.release\n  dsictl node release --snid 2 --out munster.release --offline --policy-version 7"
     )]
@@ -93,6 +100,7 @@ pub fn run(command: NodeCommand, profile: &Path, output: &Output) -> Result<(), 
         NodeCommand::Address(command) => address::run(command, profile, output),
         NodeCommand::SetId(arguments) => enrolment::set_id(&arguments, profile, output),
         NodeCommand::Remove(arguments) => isolation::remove(&arguments, profile, output),
+        NodeCommand::Unblock(arguments) => blocked::unblock(&arguments, profile, output),
         NodeCommand::Release(arguments) => release::release(&arguments, profile, output),
         NodeCommand::Sign(arguments) => release::sign(&arguments, profile, output),
         NodeCommand::Quarantine(arguments) => isolation::quarantine(&arguments, profile, output),

@@ -121,6 +121,7 @@ impl Failure {
             | Self::KeysNotInUse { .. }
             | Self::Proposal { .. }
             | Self::UnknownNode { .. }
+            | Self::NotBlocked { .. }
             | Self::StillAMember { .. }
             | Self::NoIdentity { .. }
             | Self::System { .. }

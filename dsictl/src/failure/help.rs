@@ -216,6 +216,7 @@ impl Failure {
             }
             Self::NoIdentity { .. } => "`dsictl identity list` lists the zones that have one".to_owned(),
             Self::UnknownNode { .. } => "`dsictl node list` lists the nodes".to_owned(),
+            Self::NotBlocked { .. } => "`dsictl net show` lists the blocked addresses; `dsictl node restore` ends a quarantine".to_owned(),
             Self::NameWithoutPolicy { .. } => "use the numeric ScID, or pass the policy with --policy FILE".to_owned(),
             Self::UnknownName { known, .. } if known.is_empty() => "the policy declares no zones".to_owned(),
             Self::UnknownName { known, .. } => format!("the policy declares: {}", known.join(", ")),

@@ -180,6 +180,7 @@ fn node_takes_no_pod_from_another_as_a_pod_or_as_its_network() {
         addresses: vec!["10.0.0.2/24".into()],
         interfaces: vec![2],
         routed: vec!["10.244.1.0/24".into(), "10.244.2.0/24".into()],
+        link_local: Vec::new(),
     };
     (second.manager).send(&world, from_manager::Body::Addresses(report));
     let listed = world.poll(&["node", "address", "ls", "node2"], |it| {

@@ -32,7 +32,7 @@ pub fn report(world: &World, manager: &Manager, addresses: &[&str]) {
     let report = v1::AddressReport {
         addresses: addresses.iter().map(|&text| text.to_owned()).collect(),
         interfaces: vec![2; addresses.len()],
-        routed: Vec::new(),
+        ..v1::AddressReport::default()
     };
     manager.send(world, Body::Addresses(report));
 }
@@ -72,6 +72,32 @@ fn with_key(key: u8) -> v1::TransportReport {
         }),
         ..v1::TransportReport::default()
     }
+}
+
+#[test]
+fn removed_node_is_blocked_until_it_is_unblocked_or_released() {
+    let world = World::start();
+    let names = ["munster", "colby", "cork"];
+    let _managers = [1, 2, 3].map(|n| world.join_at(names[n - 1], &[&format!("192.0.2.{n}")], NEW));
+    let blocked = || run(&world, "--json net show").ends(0).json()["blocked"].take();
+    let only = |address: &str, node: &str, state: &str| json!([{"address": address, "node": node, "state": state}]);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("release").display().to_string();
+
+    run(&world, "node quarantine munster").ends(0);
+    assert_eq!(blocked(), only("192.0.2.1", "munster", "quarantined"));
+    fails(&world, "node unblock munster", 1, "dsictl node restore");
+    run(&world, "node remove munster").ends(0);
+    assert_eq!(blocked(), only("192.0.2.1", "munster", "removed"));
+    run(&world, "node unblock munster").ends(0);
+    assert_eq!(blocked(), json!([]));
+
+    run(&world, "node remove colby").ends(0);
+    assert_eq!(blocked(), only("192.0.2.2", "colby", "removed"));
+    run(&world, &format!("node release --snid 2 --out {file}")).ends(0);
+    assert_eq!(blocked(), json!([]));
+    run(&world, &format!("node remove cork --release {file}")).ends(0);
+    assert_eq!(blocked(), json!([]));
 }
 
 #[test]

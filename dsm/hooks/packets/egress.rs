@@ -12,7 +12,7 @@ use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::protocols::SCTP;
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote, ScId, SnId};
-use crate::hooks::{decide, enforce, AuditContext, Verdict};
+use crate::hooks::{decide, enforce, refuse, AuditContext, Verdict};
 use crate::state::{nodes, policy};
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::Fate;
@@ -84,6 +84,12 @@ pub(in crate::hooks) fn is_guarded(remote: &Remote) -> bool {
     policy::guards_metadata() && remote.is_metadata_service()
 }
 
+/// Refuses a flow whose destination is missing from the node map, but is not an outside host's.
+fn refuse_node_address(flow: &Flow, held: &Held<'_>) -> Option<Decision> {
+    nodes::is_blocked(flow.daddr, held)
+        .then(|| refuse(policy::get(held).as_ref(), Reason::BlockedNode))
+}
+
 /// Evaluates the policy for a zone's flow to an outside host. `pattern` holds the host-name
 /// pattern, such as `*.example.com`, that last allowed the flow, if any. It is set to the pattern
 /// that allows the flow now.
@@ -98,6 +104,9 @@ pub(super) fn evaluate(
     // outside the cluster.
     if source.scid == ScId::MANAGEMENT {
         return Decision::PERMIT;
+    }
+    if let Some(refusal) = refuse_node_address(flow, held) {
+        return refusal;
     }
     let remote = Remote::receiver_of(flow);
     decide(policy::get(held).as_ref(), source.scid, |policy| {

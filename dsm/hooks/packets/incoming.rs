@@ -11,7 +11,7 @@ use super::admit::{record_labelled_segment, HOOK};
 use super::flows::{self, Packets};
 use super::rules::{Arrival, Ruling, SocketRole};
 use super::sender::{Sender, Stream};
-use super::{plaintext, resolver, sctp, unmapped};
+use super::{blocked, plaintext, resolver, sctp, unmapped};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{Role, Unlabelled};
 use crate::engine::flow::udp::{Event, Side};
@@ -579,6 +579,9 @@ pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Hel
         socket_role,
         ..
     } = Receiver::of(sock, packet, held);
+    if blocked::revokes(sockets::owner_of(socket), packet.saddr(), held) {
+        return false;
+    }
     let arrival = Arrival {
         sock,
         socket,

@@ -8,7 +8,7 @@ use super::egress::{self, FlowKind};
 use super::flows::{self, Packets};
 use super::hosts::Host;
 use super::sender::Sender;
-use super::{incoming, plaintext, protocols, rules};
+use super::{blocked, incoming, plaintext, protocols, rules};
 use crate::counters::{self, Event};
 use crate::engine::host::HostId;
 use crate::engine::packet::{TCP, UDP};
@@ -127,6 +127,9 @@ fn evaluate_policy(
 /// nothing.
 pub(crate) fn may_read_queued(sock: SockRef<'_>, packet: &Packet<'_>, held: &Held<'_>) -> bool {
     let owner = sockets::owner(sock, held);
+    if blocked::revokes(owner.unwrap_or(ScId::DEFAULT), packet.saddr(), held) {
+        return false;
+    }
     let by_label = || {
         evaluate_policy(
             policy::get(held).as_ref(),

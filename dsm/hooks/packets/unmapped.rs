@@ -7,10 +7,11 @@
 use super::egress::enforce_in_transit;
 use crate::audit;
 use crate::counters::{self, Event};
+use crate::engine::network::is_link_local;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::protocols::SCTP;
 use crate::engine::{Decision, Peer, Policy, Reason};
-use crate::hooks::PERIOD;
+use crate::hooks::{refuse, PERIOD};
 use crate::state::networks::{self, Kind};
 use crate::state::{nodes, policy, sockets};
 use crate::sys::packet::{Incoming, Packet};
@@ -119,6 +120,7 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
         Some(_) => !nodes::is_listed(destination, held),
         None => {
             networks::owner(Kind::Unlisted, source, held).is_some()
+                && !is_link_local(source)
                 && !nodes::is_listed(destination, held)
         }
     }
@@ -130,6 +132,20 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
 /// cannot check this, because it does not see the destination before NAT.
 #[inline(never)]
 pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
+    let flow = transit.before();
+    // After source NAT, the receiving node cannot see that the sender is blocked.
+    if nodes::is_blocked(flow.saddr, held) && flow.saddr != packet.saddr() {
+        if let Some(receiver) = nodes::get(packet.daddr(), held) {
+            let refusal = refuse(policy::get(held).as_ref(), Reason::BlockedNode);
+            return enforce_in_transit(
+                refusal,
+                Peer::OUTSIDE,
+                receiver.snid(),
+                (&flow, false),
+                held,
+            );
+        }
+    }
     let has_denies = |policy: &Policy<'_>| match packet.protocol() {
         TCP | UDP => policy.meta().has_zone_denies(),
         protocol => protocol == SCTP && policy.meta().has_sctp_zone_denies(),
@@ -137,7 +153,7 @@ pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: 
     let Some(policy) = policy::get(held).filter(has_denies) else {
         return Fate::Keep;
     };
-    let (flow, own) = (transit.before(), nodes::own());
+    let own = nodes::own();
     let is_translated = (flow.daddr, flow.dport) != (packet.daddr(), packet.dport());
     let is_ours = match nodes::get(packet.daddr(), held) {
         Some(node) => is_translated || node.snid() == own && !transit.is_delivered(),

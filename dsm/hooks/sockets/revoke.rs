@@ -13,7 +13,7 @@ use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
 use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::hooks::packets::hosts::Host;
-use crate::hooks::packets::{egress, rules, sender};
+use crate::hooks::packets::{blocked, egress, rules, sender};
 use crate::hooks::processes::workload;
 use crate::hooks::{decide, refuse};
 use crate::state::sockets::{self, Tcp};
@@ -194,6 +194,9 @@ fn may_continue(
         .permit
     };
     let [sender, receiver] = user.map_or(tcp.users(), |user| [user; 2]);
+    if blocked::revokes(owner, at.remote, held) {
+        return false;
+    }
     if owner.is_exempt() {
         return true;
     }

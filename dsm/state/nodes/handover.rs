@@ -69,6 +69,11 @@ pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
             map.set_snid(snid)
         }
         kind::POD => map.pods.set(record.bytes, first as u32, false).map(drop),
+        kind::BLOCKED => {
+            let mut list = List::new();
+            list.read(Kind::Blocked, record.bytes, 0)?;
+            map.set_blocked(list).map(drop)
+        }
         kind::SECRET => map.set_key(first as u32, secret(), second != 0),
         kind::NODE => {
             let mut addresses = KVec::new();

@@ -976,6 +976,7 @@ static const struct genl_split_ops ops[] = {
 	RECORDS_DUMP(DSI_CMD_HOSTS_GET),
 	MANAGER_DO(DSI_CMD_DNS_RESET, do_command, hosts_policy),
 	MAP_DO(DSI_CMD_PODS_SET, do_command, pods_policy),
+	MAP_DO(DSI_CMD_BLOCKED_SET, do_command, networks_policy),
 };
 
 static const struct genl_multicast_group groups[] = {

@@ -39,6 +39,7 @@ enum {
 	DSI_CMD_HOSTS_GET = 33,
 	DSI_CMD_DNS_RESET = 34,
 	DSI_CMD_PODS_SET = 35,
+	DSI_CMD_BLOCKED_SET = 36,
 };
 
 enum {

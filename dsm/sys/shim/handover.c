@@ -16,7 +16,7 @@
 #include "shim.h"
 
 /* Rises with any change to the structures below or to the records. A module takes over from every earlier version. */
-#define VERSION 4
+#define VERSION 5
 /* How long the old module may stay busy. */
 #define PATIENCE (10 * HZ)
 /* How long a task may stay in the kernel without sleeping. The old module takes commands meanwhile. */

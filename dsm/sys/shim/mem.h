@@ -41,7 +41,7 @@ enum dsm_counter {
 	DSM_COUNT_OUT_TAGGED,
 	DSM_COUNT_C_END,
 };
-#define DSM_COUNTERS 80
+#define DSM_COUNTERS 88
 
 /* See Size in dsm/sys/sync/size.rs. */
 enum dsm_size {

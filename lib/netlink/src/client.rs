@@ -274,6 +274,15 @@ impl Netlink {
         self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
     }
 
+    /// Replaces the addresses and networks of quarantined and removed nodes.
+    ///
+    /// # Errors
+    /// Refused if there are too many, or the module is too old.
+    pub fn blocked_set(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
+        let request = Payload::new(operation::BLOCKED_SET);
+        self.order(request.bytes(networks::NETWORKS, &encode_networks(networks)?))
+    }
+
     /// Gives each pod's address to a node, or removes it if the SnID is 0. The module keeps `stamp` with it.
     ///
     /// # Errors

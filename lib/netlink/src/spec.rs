@@ -124,6 +124,8 @@ enumeration! {
         UnverifiedProgram = 20 "unverified-program",
         /// The policy selects containers, and the manager has not said which zone this one is in.
         UnclassifiedContainer = 21 "unclassified-container",
+        /// The other end has an address of a quarantined or removed node.
+        BlockedNode = 22 "blocked-node",
     }
 }
 

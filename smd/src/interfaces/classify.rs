@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use dsi_api::network::is_host;
 use dsi_api::v1::AddressReport;
-use dsi_engine::network::{MAX_NETWORKS, MAX_UNLISTED, TUNNEL_PREFIX};
+use dsi_engine::network::{
+    MAX_LINK_LOCAL, MAX_NETWORKS, MAX_UNLISTED, TUNNEL_PREFIX, is_link_local,
+};
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
 
@@ -176,6 +178,8 @@ impl Inventory {
         let own: BTreeSet<IpAddr> = reported.iter().map(|it| it.address.addr()).collect();
         let addresses = self.addresses.iter().filter(|it| is_private(it.interface));
         let addresses = addresses.map(|it| it.address.addr());
+        // Services such as NodeLocal DNSCache listen in 169.254.0.0/16. In IPv6, every veth has a link-local address.
+        let addresses = addresses.filter(|address| address.is_ipv4() || !is_link_local(*address));
         let private: Vec<IpNet> = (routes.map(|route| route.destination))
             .chain(addresses.filter(|it| !own.contains(it)).map(IpNet::from))
             .chain(settings.private_networks.iter().copied())
@@ -184,6 +188,7 @@ impl Inventory {
             addresses: reported.iter().map(|it| it.address.to_string()).collect(),
             interfaces: reported.iter().map(|it| it.interface).collect(),
             routed: routed.iter().map(ToString::to_string).collect(),
+            link_local: self.link_local(settings),
         };
         (report, IpNet::aggregate(&private))
     }
@@ -241,20 +246,48 @@ impl Inventory {
         networks
     }
 
+    /// The device of an address that other nodes may reach; `None` for any other address.
+    fn reporting_device(&self, address: &Address, settings: &AddressSettings) -> Option<&Link> {
+        let Some((link, Role::Reported)) = self.links.get(&address.interface) else {
+            return None;
+        };
+        let is_tunnel = link.kind == "wireguard" && link.name.starts_with(TUNNEL_PREFIX);
+        let mut private = settings.private_networks.iter();
+        let is_reported = link.is_up
+            && !is_tunnel
+            && !address.is_host_scope
+            && !settings.excludes(&link.name)
+            && !private.any(|network| network.contains(&address.address.addr()));
+        is_reported.then_some(link)
+    }
+
+    /// The link-local addresses to report, those of the oldest devices first. The ports of a bridge or a bond receive
+    /// nothing at theirs, and come and go with containers.
+    fn link_local(&self, settings: &AddressSettings) -> Vec<String> {
+        let is_port = |link: &Link| {
+            let controller = link.controller.and_then(|index| self.links.get(&index));
+            controller.is_some_and(|(controller, _)| controller.kind != "vrf")
+        };
+        let mut found = BTreeSet::new();
+        for address in &self.addresses {
+            let device = self.reporting_device(address, settings);
+            if is_link_local(address.address.addr()) && device.is_some_and(|link| !is_port(link)) {
+                found.insert((address.interface, address.address.addr()));
+            }
+        }
+        // The VLANs of a device share its address.
+        let mut seen = BTreeSet::new();
+        let distinct = found
+            .into_iter()
+            .filter(|(_, address)| seen.insert(*address));
+        let kept = distinct.take(MAX_LINK_LOCAL);
+        kept.map(|(_, address)| address.to_string()).collect()
+    }
+
     /// Temporary addresses are reported because programs send from them. They come last, so that a limit drops them first.
     fn reported(&self, settings: &AddressSettings, routed: usize) -> Vec<Address> {
         let is_reported = |address: &Address| {
-            let Some((link, Role::Reported)) = self.links.get(&address.interface) else {
-                return false;
-            };
-            let is_tunnel = link.kind == "wireguard" && link.name.starts_with(TUNNEL_PREFIX);
-            let mut private = settings.private_networks.iter();
-            link.is_up
-                && !is_tunnel
-                && !address.is_host_scope
-                && is_global(address.address.addr())
-                && !settings.excludes(&link.name)
-                && !private.any(|network| network.contains(&address.address.addr()))
+            is_global(address.address.addr()) && self.reporting_device(address, settings).is_some()
         };
         let mut reported: Vec<_> = self.addresses.iter().copied().filter(is_reported).collect();
         reported.sort_by_key(|it| {

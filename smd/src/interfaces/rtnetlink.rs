@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use dsi_engine::network::is_link_local;
 use ipnet::IpNet;
 use netlink_packet_core::{
     DecodeError, DoneBuffer, ErrorBuffer, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
@@ -110,7 +111,7 @@ pub(crate) fn addresses() -> io::Result<Vec<Address>> {
     Ok(addresses)
 }
 
-/// Like [`addresses`], and also those in 169.254.0.0/16, on which services such as NodeLocal DNSCache listen.
+/// Like [`addresses`], and also the link-local ones.
 pub(super) fn addresses_with_link_local() -> io::Result<Vec<Address>> {
     let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
     dump(request, |payload| {
@@ -289,8 +290,7 @@ fn to_address(message: &AddressMessage) -> Option<Address> {
     }
     let header = &message.header;
     let is_duplicate = header.flags.contains(AddressHeaderFlags::Dadfailed);
-    let is_usable =
-        |it: &IpAddr| is_global(*it) || matches!(it, IpAddr::V4(it) if it.is_link_local());
+    let is_usable = |address: &IpAddr| is_global(*address) || is_link_local(*address);
     let address = address.filter(|address| is_usable(address) && !is_duplicate)?;
     Some(Address {
         interface: header.index,
@@ -302,11 +302,10 @@ fn to_address(message: &AddressMessage) -> Option<Address> {
 
 /// Whether an address is unicast and valid beyond one link.
 pub(super) fn is_global(address: IpAddr) -> bool {
-    let is_link_local = match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    !(is_link_local || address.is_loopback() || address.is_multicast() || address.is_unspecified())
+    !(is_link_local(address)
+        || address.is_loopback()
+        || address.is_multicast()
+        || address.is_unspecified())
 }
 
 /// Whether a routing daemon has learned the route from another machine, and it is not a default route. There may be a
@@ -391,7 +390,8 @@ mod tests {
         assert!(one("fd77::1", AddressHeaderFlags::Deprecated).is_some());
         assert_eq!(one("fd77::1", AddressHeaderFlags::Dadfailed), None);
         assert!(one("169.254.20.10", none).is_some());
-        for text in ["127.0.0.1", "::1", "fe80::1", "239.1.1.1"] {
+        assert!(one("fe80::1", none).is_some());
+        for text in ["127.0.0.1", "::1", "239.1.1.1"] {
             assert_eq!(one(text, none), None, "{text}");
         }
     }

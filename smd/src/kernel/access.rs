@@ -64,6 +64,10 @@ pub trait Kernel: Send {
     fn set_private_networks(&mut self, _networks: &[IpNet]) -> Result<(), NetlinkError> {
         Err(unsupported("networks-set"))
     }
+    /// Replaces the addresses and networks of quarantined and removed nodes.
+    fn set_blocked(&mut self, _networks: &[IpNet]) -> Result<(), NetlinkError> {
+        Err(unsupported("blocked-set"))
+    }
     /// Sets the option number of labels, and whether only verified nodes get labels while no policy is enforced.
     fn set_transport(&mut self, _label_option: u8, _probing: bool) -> Result<(), NetlinkError> {
         Err(unsupported("transport-set"))
@@ -235,6 +239,10 @@ impl Kernel for Netlink {
 
     fn set_private_networks(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
         self.private_networks_set(networks)
+    }
+
+    fn set_blocked(&mut self, networks: &[IpNet]) -> Result<(), NetlinkError> {
+        self.blocked_set(networks)
     }
 
     fn set_transport(&mut self, label_option: u8, probing: bool) -> Result<(), NetlinkError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dsi_api::v1::Transport;
 use dsi_daemon::watchdog::Progress;
 use dsi_engine::label::OPTION_TYPE;
-use dsi_engine::network::is_label_option;
+use dsi_engine::network::{MAX_BLOCKED, is_label_option, is_link_local};
 use dsi_netlink::{NetlinkError, Phase, TxKey};
 use ipnet::IpNet;
 
@@ -16,6 +16,10 @@ use crate::peers::{Keys, NodeMap, Peers};
 
 /// The most problems that the node's error names. The log has all of them.
 const SHOWN: usize = 3;
+
+/// The oldest policy image version under which link-local addresses matter. An older module would apply them to earlier
+/// policies, and so change their meaning.
+const FORMAT_WITH_LINK_LOCAL: u32 = 12;
 
 /// An element of a node's `networks-set`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,9 @@ pub(super) struct LoadedMap {
     /// The nodes for which the module refused a request, and why. The next load tries them again.
     refused: BTreeMap<u32, String>,
     lacks_networks: bool,
+    takes_link_local: bool,
+    /// The blocked addresses and networks that the module has; `None` if they are unknown.
+    blocked: Option<Vec<IpNet>>,
     transport: Option<(u8, bool)>,
     /// Whether the module requests keys on demand.
     fetching: Option<bool>,
@@ -83,6 +90,7 @@ impl LoadedMap {
             *self = Self {
                 forgotten: keyed.map(|it| it.snid).filter(|it| *it != own).collect(),
                 addresses: (nodes.into_iter().map(|it| (it.snid, it.addresses))).collect(),
+                takes_link_local: kernel.image_format()? >= FORMAT_WITH_LINK_LOCAL,
                 ..Self::new(self.progress.clone())
             };
         }
@@ -94,7 +102,13 @@ impl LoadedMap {
         }
         // A module that is too old for batches sweeps the sockets for each change.
         let is_batch = refusal(kernel.begin_batch())?.is_none();
-        let loaded = self.set_nodes(kernel, own, last.as_deref(), wanted);
+        // A node is blocked before it is deleted, so that it is never `outside`.
+        let loaded = self
+            .set_blocked(kernel, &wanted.map.blocked)
+            .and_then(|problem| {
+                problems.extend(problem);
+                self.set_nodes(kernel, own, last.as_deref(), wanted)
+            });
         let ended = if is_batch { kernel.end_batch() } else { Ok(()) };
         loaded.and(ended)?;
         if !wanted.map.on_demand {
@@ -107,7 +121,7 @@ impl LoadedMap {
         let refused = self.refused.iter();
         problems.extend(refused.map(|(snid, why)| format!("node {snid}: {why}")));
         if self.lacks_networks
-            && !(wanted.map.networks.is_empty() && wanted.map.unlisted.is_empty())
+            && (wanted.map.nodes.keys()).any(|snid| !self.extras_of(&wanted.map, *snid).is_empty())
         {
             problems.push("the kernel module is too old for routed networks, unlisted addresses and more than 8 \
                            addresses of a node; upgrade dsm.ko".to_owned());
@@ -135,6 +149,42 @@ impl LoadedMap {
     /// manager has none.
     pub fn forgotten_contacts(&self) -> Vec<u32> {
         self.forgotten.iter().copied().collect()
+    }
+
+    /// Loads the addresses of quarantined and removed nodes. Returns why some of them are not blocked.
+    fn set_blocked(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        wanted: &[IpNet],
+    ) -> Result<Option<String>, NetlinkError> {
+        let (taken, rest) = wanted.split_at(wanted.len().min(MAX_BLOCKED));
+        if self.blocked.as_deref() != Some(taken) {
+            match refusal(kernel.set_blocked(taken))? {
+                Some(error) if !is_unsupported(&error) => return Ok(Some(error.to_string())),
+                Some(_) if !taken.is_empty() => {
+                    let text = "the kernel module is too old to block quarantined and removed nodes; upgrade dsm.ko";
+                    return Ok(Some(text.to_owned()));
+                }
+                _ => self.blocked = Some(taken.to_vec()),
+            }
+        }
+        Ok((!rest.is_empty()).then(|| {
+            format!(
+                "only {MAX_BLOCKED} addresses of quarantined and removed nodes are blocked; free those of machines \
+                 that are gone with `dsictl node unblock`"
+            )
+        }))
+    }
+
+    /// The networks and unlisted addresses of a node that the module gets.
+    fn extras_of(&self, map: &NodeMap, snid: u32) -> Vec<Extra> {
+        let networks = map.networks.get(&snid).into_iter().flatten().copied();
+        let unlisted = map.unlisted.get(&snid).into_iter().flatten().copied();
+        let unlisted = unlisted.filter(|address| self.takes_link_local || !is_link_local(*address));
+        networks
+            .map(Extra::Network)
+            .chain(unlisted.map(Extra::Unlisted))
+            .collect()
     }
 
     fn set_fetching(
@@ -223,7 +273,7 @@ impl LoadedMap {
             }
             let differ = |(old, new): (&Keys, &Keys)| old.send.get(&snid) != new.send.get(&snid);
             let has_new_keys = last.is_none_or(|it| it.keys.iter().zip(&wanted.keys).any(differ));
-            if addresses.is_empty() && !extras(map, snid).is_empty() {
+            if addresses.is_empty() && !self.extras_of(map, snid).is_empty() {
                 let why = "it has no accepted address; see `dsictl node address ls`";
                 self.refused.insert(snid, why.to_owned());
             }
@@ -234,7 +284,7 @@ impl LoadedMap {
         }
         // Update a node that gains a network before the node that loses it, so that the network always has an owner.
         let mut changed: Vec<_> = (scope.iter().filter(|it| self.addresses.contains_key(it)))
-            .map(|&snid| (snid, extras(map, snid)))
+            .map(|&snid| (snid, self.extras_of(map, snid)))
             .filter(|(snid, wanted)| self.extras.get(snid) != Some(wanted))
             .collect();
         changed.sort_by_cached_key(|(snid, wanted)| {
@@ -279,7 +329,7 @@ impl LoadedMap {
             let mut parked = self
                 .extras
                 .remove(&snid)
-                .unwrap_or_else(|| extras(map, snid));
+                .unwrap_or_else(|| self.extras_of(map, snid));
             parked.extend(lost.into_iter().map(|it| Extra::Network(it.into())));
             refusal(send_extras(kernel, snid, &parked))?;
             if kept.is_empty() {
@@ -378,15 +428,6 @@ fn same_epochs(old: &[Keys], new: &[Keys]) -> bool {
     let same =
         |(a, b): (&Keys, &Keys)| (a.epoch, a.active) == (b.epoch, b.active) && a.secret == b.secret;
     old.len() == new.len() && old.iter().zip(new).all(same)
-}
-
-fn extras(map: &NodeMap, snid: u32) -> Vec<Extra> {
-    let networks = map.networks.get(&snid).into_iter().flatten().copied();
-    let unlisted = map.unlisted.get(&snid).into_iter().flatten().copied();
-    networks
-        .map(Extra::Network)
-        .chain(unlisted.map(Extra::Unlisted))
-        .collect()
 }
 
 fn send_extras(kernel: &mut dyn Kernel, snid: u32, extras: &[Extra]) -> Result<(), NetlinkError> {

@@ -91,11 +91,11 @@ impl Machine {
         if version > held {
             self.peers.stored.revocations = Some(revocations);
         }
-        match self.peers.stored.without(|snid| snids.contains(&snid)) {
+        match self.peers.stored.blocking(|snid| snids.contains(&snid)) {
             Some(left) => {
                 tracing::warn!(
                     ?snids,
-                    "another manager reports that these nodes are revoked; rejecting their labels"
+                    "another manager reports that these nodes are revoked; blocking them"
                 );
                 self.receive_peers(left, actions);
             }

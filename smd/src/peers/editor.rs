@@ -74,6 +74,10 @@ impl Editor {
         ) else {
             return false;
         };
+        edit.read_blocked(&update.blocked);
+        if !edit.skipped.is_empty() {
+            return false;
+        }
         self.revision += 1;
         (edit.revision, edit.on_demand) = (self.revision, update.on_demand);
         let mut next = match spare {
@@ -114,6 +118,7 @@ impl Editor {
         std::mem::swap(&mut self.stored.keys, &mut keys.keys);
         self.stored.tag.clone_from(&update.tag);
         self.stored.on_demand = update.on_demand;
+        self.stored.blocked.clone_from(&update.blocked);
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use dsi_api::v1;
-use dsi_engine::network::{ENTRY_ADDRESSES, MAX_NETWORKS, MAX_UNLISTED};
+use dsi_engine::network::{ENTRY_ADDRESSES, MAX_LINK_LOCAL, MAX_NETWORKS, MAX_UNLISTED};
 use dsi_netlink::Phase;
 use ipnet::IpNet;
 
@@ -25,8 +25,10 @@ pub struct NodeMap {
     pub phase: Phase,
     /// The routed networks and further addresses of the nodes that have any.
     pub networks: BTreeMap<u32, Vec<IpNet>>,
-    /// The addresses outside the accepted networks, of the nodes that report any.
+    /// The link-local addresses and those outside the accepted networks, of the nodes that report any.
     pub unlisted: BTreeMap<u32, Vec<IpAddr>>,
+    /// The addresses and networks of quarantined and removed nodes.
+    pub blocked: Vec<IpNet>,
     /// The tunnel ends of the nodes that have one.
     pub tunnels: BTreeMap<u32, v1::Tunnel>,
     /// The cluster's network settings; none if the server is too old.
@@ -84,6 +86,7 @@ impl NodeMap {
             phase: Phase::Execution,
             networks: BTreeMap::new(),
             unlisted: BTreeMap::new(),
+            blocked: Vec::new(),
             tunnels: BTreeMap::new(),
             network: map.network,
             skipped: Vec::new(),
@@ -159,7 +162,18 @@ impl NodeMap {
         }
         (self.version, self.phase, self.network) = (edit.version, edit.phase, edit.network);
         (self.on_demand, self.revision) = (edit.on_demand, edit.revision);
+        self.blocked.clone_from(&edit.blocked);
         self.changed.clone_from(&edit.changed);
+    }
+
+    /// Reads the blocked addresses and networks.
+    pub(super) fn read_blocked(&mut self, texts: &[String]) {
+        for text in texts {
+            match text.parse::<IpNet>() {
+                Ok(prefix) => self.blocked.push(prefix.trunc()),
+                Err(_) => self.skipped.push(PeersError::Address(excerpt(text))),
+            }
+        }
     }
 
     /// A node's addresses and routed networks.
@@ -203,7 +217,8 @@ impl NodeMap {
         if node.unlisted.len() > MAX_UNLISTED {
             self.skipped.push(PeersError::TooMany(node.snid));
         }
-        for text in node.unlisted.iter().take(MAX_UNLISTED) {
+        let link_local = node.link_local.iter().take(MAX_LINK_LOCAL);
+        for text in node.unlisted.iter().take(MAX_UNLISTED).chain(link_local) {
             match address(text) {
                 Some(address) if seen.claim(address.into(), node.snid) => {
                     self.unlisted.entry(node.snid).or_default().push(address);

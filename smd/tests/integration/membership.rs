@@ -26,7 +26,10 @@ async fn removed_node_is_gone_from_every_kernel_and_cannot_return() {
     }
     let mut admin = cluster.admin().await;
     let mut remove = async |name: &str| {
-        let request = v1::RemoveNodeRequest { name: name.into() };
+        let request = v1::RemoveNodeRequest {
+            name: name.into(),
+            released: false,
+        };
         let mut progress = admin.remove_node(request).await?.into_inner();
         let messages = within("the others refuse it", collect(&mut progress)).await?;
         Ok(messages.last().expect("there is a last message").clone())
@@ -191,6 +194,7 @@ async fn offline_node_refuses_a_removed_one_after_it_reconnects() {
     let mut admin = cluster.admin().await;
     let request = v1::RemoveNodeRequest {
         name: "munster".into(),
+        released: false,
     };
     let mut progress = admin.remove_node(request).await.unwrap().into_inner();
     let answer = next("the answer", &mut progress).await;

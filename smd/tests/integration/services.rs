@@ -172,6 +172,7 @@ async fn policy_is_distributed_through_relays_and_bypasses_an_offline_relay() {
     fetch(&who).await.unwrap();
     let request = v1::RemoveNodeRequest {
         name: "colby".into(),
+        released: false,
     };
     let removing = cluster.admin().await.remove_node(request).await;
     collect(removing.unwrap().get_mut()).await.unwrap();

@@ -242,7 +242,10 @@ async fn quarantine_removal_and_a_narrowed_rule_withdraw_the_ca_and_replace_the_
                 quarantine(&cluster, &name, false).await;
             }
             "removal" => {
-                let request = v1::RemoveNodeRequest { name };
+                let request = v1::RemoveNodeRequest {
+                    name,
+                    released: false,
+                };
                 cluster.admin().await.remove_node(request).await.unwrap();
                 assert_refused(node.certify().await, Code::PermissionDenied, "not a member");
             }

@@ -59,6 +59,23 @@ pub(super) fn refused(state: &State, node: &Node) -> Vec<v1::NodeAddress> {
     record.refused.keys().map(describe).collect()
 }
 
+/// Describes the addresses and networks of quarantined and removed nodes.
+pub(super) fn blocked(state: &State) -> Vec<v1::BlockedAddress> {
+    let describe = |net, name: &str, snid, removed| {
+        let mut blocked = v1::BlockedAddress::default();
+        blocked.address = text(net);
+        blocked.node = name.to_owned();
+        blocked.snid = snid;
+        blocked.removed = removed;
+        blocked
+    };
+    let quarantined = state.blocked_by_quarantine();
+    let quarantined = quarantined.map(|(net, node)| describe(net, &node.name, node.snid, false));
+    let removed = state.blocked_by_removal();
+    let removed = removed.map(|(net, node)| describe(net, &node.name, node.snid, true));
+    quarantined.chain(removed).collect()
+}
+
 fn describe(state: &State, node: &Node, record: &NodeNetwork, net: IpNet) -> v1::NodeAddress {
     let source = match record.claims.iter().find(|claim| claim.net == net) {
         _ if is_host(net) && node.demands.addresses.contains(&net.addr()) => "token",

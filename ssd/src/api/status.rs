@@ -92,6 +92,7 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             | NetworkRejection::TooManyForOldServers => Status::invalid_argument(message),
             NetworkRejection::NotAccepted(_)
             | NetworkRejection::NotFloating(_)
+            | NetworkRejection::NotBlocked(_)
             | NetworkRejection::NotOnNode { .. } => Status::not_found(message),
             NetworkRejection::Taken { .. } => Status::already_exists(message),
             NetworkRejection::NotEnabled

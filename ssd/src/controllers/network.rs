@@ -49,6 +49,8 @@ pub(super) enum ReportError {
 pub(super) struct OutsideRules {
     version: u64,
     pub(super) networks: Arc<PrefixMap<()>>,
+    /// Whether the policy was compiled before the safe defaults.
+    has_former_defaults: bool,
 }
 
 impl OutsideRules {
@@ -60,12 +62,22 @@ impl OutsideRules {
         }
         let files = context.store.policy_files(version).await?;
         let read = tokio::task::spawn_blocking(move || match files {
-            Some(files) => Ok(networks_of(&Image::validate(&files.image)?)),
-            None => Ok(PrefixMap::default()),
+            Some(files) => {
+                let image = Image::validate(&files.image)?;
+                Ok((
+                    networks_of(&image),
+                    !image.policy().meta().has_safe_defaults(),
+                ))
+            }
+            None => Ok((PrefixMap::default(), false)),
         });
-        let networks = read.await.map_err(|_| StoreError::Stopped)?;
-        let networks = Arc::new(networks.map_err(ReportError::Image)?);
-        *self = Self { version, networks };
+        let read = read.await.map_err(|_| StoreError::Stopped)?;
+        let (networks, has_former_defaults) = read.map_err(ReportError::Image)?;
+        *self = Self {
+            version,
+            networks: Arc::new(networks),
+            has_former_defaults,
+        };
         Ok(())
     }
 
@@ -97,10 +109,15 @@ pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal
     enable(&context).await;
     let mut revisions = context.store.revisions();
     let (mut rules, mut checked) = (OutsideRules::default(), None);
+    let mut keeps_link_local = false;
     loop {
         revisions.mark_unchanged();
         let mut pause = PAUSE;
-        match store_reports(&context, &mut rules, &mut checked).await {
+        if !keeps_link_local && may_store_link_local(&context, &mut rules).await {
+            keeps_link_local = true;
+            context.reports.store_again();
+        }
+        match store_reports(&context, &mut rules, &mut checked, keeps_link_local).await {
             Ok(Stored { reports, refused }) => {
                 if reports > RUSH {
                     pause += 20 * context.pause_between_passes();
@@ -120,8 +137,54 @@ pub async fn drive(context: Context, alarm: impl Fn(&State, SnId, IpNet, Refusal
             changed = revisions.changed() => if changed.is_err() { return },
             () = context.reports.arrival() => {}
             () = sleep(PAUSE), if context.reports.has_unstored() => {}
+            // The upgrade of another server changes no state.
+            () = sleep(RETRY), if !keeps_link_local => {}
         }
     }
+}
+
+/// Whether to store the nodes' link-local addresses. That raises the store's format, after which no server can be
+/// downgraded, so an upgraded cluster waits for a policy that needs them.
+async fn may_store_link_local(context: &Context, rules: &mut OutsideRules) -> bool {
+    let store = &context.store;
+    if store.format_in_use() >= format::BLOCKING {
+        return true;
+    }
+    // `store_reports` logs a policy that cannot be read.
+    store.usable_format() >= format::BLOCKING
+        && rules.refresh(context).await.is_ok()
+        && !rules.has_former_defaults
+}
+
+/// Stores the link-local addresses of a node that is about to be quarantined or removed, so that they are blocked too.
+///
+/// # Errors
+/// The command was not stored.
+pub async fn store_link_local(context: &Context, name: &str) -> Result<(), ProposeError> {
+    let report = {
+        let state = context.store.state();
+        state.node_named(name).and_then(|node| {
+            let record = state.node_network(node);
+            let reported = context.reports.link_local(node.snid)?;
+            (reported != record.link_local).then(|| NodeReport {
+                snid: node.snid,
+                link_local: Some(reported),
+                named: record.named.clone(),
+                ..NodeReport::default()
+            })
+        })
+    };
+    if let Some(report) = report.filter(|_| context.store.usable_format() >= format::BLOCKING) {
+        let command = NetworkCommand::Report {
+            reports: vec![report],
+            now_unix_ms: context.clock.unix_ms(),
+        };
+        context
+            .store
+            .propose(Command::Network(command), None)
+            .await?;
+    }
+    Ok(())
 }
 
 /// Returns when the network state exists. The state is created once all servers can apply its commands.
@@ -155,6 +218,7 @@ async fn store_reports(
     context: &Context,
     rules: &mut OutsideRules,
     checked: &mut Option<[u64; 2]>,
+    keeps_link_local: bool,
 ) -> Result<Stored, ReportError> {
     let (serials, mut reports): (Vec<u64>, Vec<_>) = context.reports.due(BATCH).into_iter().unzip();
     let serials: BTreeMap<SnId, u64> = reports.iter().map(|it| it.snid).zip(serials).collect();
@@ -175,6 +239,10 @@ async fn store_reports(
         let state = context.store.state();
         for report in &mut reports {
             waiting.remove(&report.snid);
+            let record = state.node_networks().get(&report.snid);
+            let stored = record.map_or(&[][..], |record| &record.link_local);
+            (report.link_local)
+                .take_if(|reported| !keeps_link_local || reported.as_slice() == stored);
             report.named = match &report.addresses {
                 Some(addresses) => rules.naming(addresses.iter().map(|it| it.net)),
                 None => {

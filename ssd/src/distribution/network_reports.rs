@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_api::v1;
-use dsi_engine::network::{MAX_NETWORKS, MAX_UNLISTED};
+use dsi_engine::network::{MAX_LINK_LOCAL, MAX_NETWORKS, MAX_UNLISTED, is_link_local};
+use dsi_engine::outside::Address;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -61,6 +62,7 @@ impl Shared {
 struct Live {
     session: u64,
     addresses: Option<Vec<Reported>>,
+    link_local: Option<Vec<IpAddr>>,
     tunnel: TunnelReport,
     /// The serial number of the last change of a node's `addresses` or `tunnel`, until that change is stored.
     unstored: Option<u64>,
@@ -96,6 +98,7 @@ impl NetworkReports {
         let live = Live {
             session,
             addresses: None,
+            link_local: None,
             tunnel: TunnelReport::Unchanged,
             unstored: None,
             transport: None,
@@ -142,6 +145,7 @@ impl NetworkReports {
             let report = NodeReport {
                 snid,
                 addresses: live.addresses.clone(),
+                link_local: live.link_local.clone(),
                 named: BTreeMap::new(),
                 tunnel: live.tunnel,
             };
@@ -155,6 +159,20 @@ impl NetworkReports {
         if let Some(live) = self.shared.lock().nodes.get_mut(&snid) {
             live.unstored.take_if(|unstored| *unstored == serial);
         }
+    }
+
+    /// Makes the last report of every manager wait to be stored again.
+    pub fn store_again(&self) {
+        let Shared { nodes, serial, .. } = &mut *self.shared.lock();
+        for live in nodes.values_mut() {
+            *serial += 1;
+            live.unstored = Some(*serial);
+        }
+    }
+
+    /// The link-local addresses in a connected manager's last report.
+    pub fn link_local(&self, snid: SnId) -> Option<Vec<IpAddr>> {
+        self.shared.lock().nodes.get(&snid)?.link_local.clone()
     }
 
     /// The last transport report of each manager, with its worst paths only.
@@ -224,9 +242,15 @@ impl Reporter {
         let mut usable = usable.filter(|it| is_usable(it.net) && seen.insert(it.net));
         let kept = Some(usable.by_ref().take(MAX_NETWORKS + MAX_UNLISTED).collect());
         let is_valid = usable.next().is_none() && !all.contains(&None);
+        // A node may serve a metadata address to its own guests, and must not take it from the other nodes.
+        let link_local = (report.link_local.iter())
+            .filter_map(|text| text.parse().ok())
+            .filter(|address| is_link_local(*address) && !Address::of(*address).is_metadata());
+        let link_local = Some(link_local.take(MAX_LINK_LOCAL).collect());
         self.update(|live| {
-            let is_new = live.addresses != kept;
+            let is_new = live.addresses != kept || live.link_local != link_local;
             live.addresses = kept;
+            live.link_local = link_local;
             is_new
         });
         is_valid

@@ -130,6 +130,7 @@ impl NodeMapHistory {
             self_snid: snid,
             phase: state.nodes().get(&snid)?.phase.name().to_owned(),
             on_demand: tag.on_demand,
+            blocked: known.blocked(state),
             ..v1::Peers::default()
         };
         let changes = known.since(&base.hash);

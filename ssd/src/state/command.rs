@@ -108,6 +108,11 @@ pub enum Command {
         /// The node's name.
         name: String,
     },
+    /// Removes a node from the cluster, and blocks its addresses.
+    RemoveAndBlockNode {
+        /// The node's name.
+        name: String,
+    },
     /// Quarantines a node, or restores it.
     SetQuarantine {
         /// The node's name.

@@ -65,6 +65,11 @@ impl State {
                 let removed = self.with_network_changes(self.remove_node(name)?);
                 Ok(self.with_withdrawal(name, removed))
             }
+            Command::RemoveAndBlockNode { name } => {
+                let (outcome, mut changes) = self.remove_node(name)?;
+                changes.extend(self.block_addresses_of(name));
+                Ok(self.with_withdrawal(name, self.with_network_changes((outcome, changes))))
+            }
             Command::SetQuarantine { name, quarantine } => {
                 let set = self.set_quarantine(name, quarantine.as_ref())?;
                 let set = self.with_network_changes(set);

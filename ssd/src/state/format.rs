@@ -38,6 +38,9 @@ pub const SIGN_IN: u32 = KUBERNETES;
 /// The store format of the servers that accept policy images with the safe defaults.
 pub const SAFE_DEFAULTS: u32 = 10;
 
+/// The store format that adds the blocked addresses of removed nodes, and the nodes' link-local addresses.
+pub const BLOCKING: u32 = SAFE_DEFAULTS;
+
 /// The newest store format that this release supports.
 pub const NEWEST: u32 = SAFE_DEFAULTS;
 
@@ -59,7 +62,9 @@ impl Command {
         match self {
             Self::Act { command, .. } => command.format(),
             Self::WithDeltas(command) => command.format().max(DELTAS),
-            Self::Network(_) | Self::SetAuditLevel { .. } => NETWORK,
+            Self::RemoveAndBlockNode { .. } => BLOCKING,
+            Self::Network(command) => command.format(),
+            Self::SetAuditLevel { .. } => NETWORK,
             Self::Administrators(
                 AdministratorsCommand::CreateToken { roles, .. }
                 | AdministratorsCommand::SetRoles { roles, .. },

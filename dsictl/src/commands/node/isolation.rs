@@ -13,7 +13,10 @@ use dsi_storage::files::AtomicFile;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::release::{self, Released};
+use super::{
+    blocked,
+    release::{self, Released},
+};
 use crate::{
     client::session::{self, Session},
     failure::Failure,
@@ -37,6 +40,7 @@ pub struct RemoveNode {
 pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result<(), Failure> {
     let request = v1::RemoveNodeRequest {
         name: arguments.name.clone(),
+        released: arguments.release.is_some(),
     };
     let session = Session::open(profile)?;
     // What can be checked for the release is checked before the removal, which is permanent.
@@ -51,6 +55,9 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
         let answer = client.remove_node(request).await;
         session::last("removing the node", answer, deadline, |m| m.done).await
     })?;
+    if removed.left_open {
+        output.warn(blocked::left_open(&arguments.name));
+    }
     let mut removed = Removed::from(removed);
     let released =
         signing.map(|(signer, file)| release::of_removed(&session, removed.snid, &signer, file));

@@ -15,6 +15,7 @@ use dsi_bundle::{
 use dsi_engine::{SnId, release::Release};
 use serde::Serialize;
 
+use super::blocked;
 use crate::{
     client::{nodes, session::Session},
     failure::Failure,
@@ -182,12 +183,11 @@ pub fn release(arguments: &NodeRelease, profile: &Path, output: &Output) -> Resu
     };
     let signer = signer_among(&session, signers.as_ref())?;
     let release = unsigned(&session, snid, version);
-    output.report(&finish(
-        release,
-        Some(&signer),
-        signers.as_ref(),
-        &arguments.out,
-    )?)
+    let released = finish(release, Some(&signer), signers.as_ref(), &arguments.out)?;
+    if !arguments.offline {
+        blocked::unblock_released(&session, snid.get(), output);
+    }
+    output.report(&released)
 }
 
 /// `dsictl node sign`

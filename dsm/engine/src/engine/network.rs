@@ -1,12 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Limits and names of the node map and the transport, which the server, the manager and the module share.
 
+use core::net::IpAddr;
+
 /// Addresses in a node's entry of the module's map. Its further addresses are passed as networks.
 pub const ENTRY_ADDRESSES: usize = 8;
 /// Addresses and routed networks of one node, in total.
 pub const MAX_NETWORKS: usize = 64;
 /// Addresses of one node that it reports and the server has not accepted.
 pub const MAX_UNLISTED: usize = 64;
+/// Link-local addresses of one node.
+pub const MAX_LINK_LOCAL: usize = 16;
+/// Addresses and networks of quarantined and removed nodes. They fit into one netlink attribute.
+pub const MAX_BLOCKED: usize = 3840;
 /// Private networks of one node, such as those of its containers.
 pub const MAX_PRIVATE: usize = 1024;
 /// Addresses of one node's pods that have a route each.
@@ -25,4 +31,12 @@ pub const MARK_PROBE: u32 = 0x1053;
 /// or routers interpret.
 pub const fn is_label_option(number: u32) -> bool {
     matches!(number, 153..=255)
+}
+
+/// Whether an address is valid on one link only, so that no route and no tunnel leads to it.
+pub const fn is_link_local(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.segments()[0] & 0xFFC0 == 0xFE80,
+    }
 }

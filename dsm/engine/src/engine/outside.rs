@@ -3,7 +3,7 @@
 //! that one table serves both families.
 
 use super::label::Flow;
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Bits of an address, and so of the longest prefix.
 pub const MAX_PREFIX: u8 = 128;
@@ -49,11 +49,52 @@ impl Address {
         Self(self.0 & top(bits), self.1 & top(bits.saturating_sub(64)))
     }
 
+    /// Whether it is one of [`METADATA_ADDRESSES`].
+    #[inline]
+    pub fn is_metadata(self) -> bool {
+        METADATA_ADDRESSES.contains(&self)
+    }
+
     /// Whether it stands for an IPv4 address.
     #[inline]
     pub const fn is_ipv4(self) -> bool {
         self.0 == 0 && self.1 >> 32 == 0xFFFF
     }
+}
+
+/// The addresses at which clouds give a machine its credentials and user data.
+pub const METADATA_ADDRESSES: [Address; 16] = [
+    // Nearly every cloud.
+    ipv4([169, 254, 169, 254]),
+    // Azure's WireServer, AWS and Google Cloud.
+    ipv4([168, 63, 129, 16]),
+    ipv6([0xFD00, 0xEC2, 0, 0, 0, 0, 0, 0x254]),
+    ipv6([0xFD20, 0xCE, 0, 0, 0, 0, 0, 0x254]),
+    // Alibaba Cloud.
+    ipv4([100, 100, 100, 200]),
+    ipv6([0xFD00, 0x100, 0, 0, 0, 0, 0x100, 0x200]),
+    // Oracle Cloud.
+    ipv4([192, 0, 0, 192]),
+    ipv6([0xFD00, 0xC1, 0, 0, 0, 0, 0xA9FE, 0xA9FE]),
+    // Scaleway.
+    ipv4([169, 254, 42, 42]),
+    ipv6([0xFD00, 0x42, 0, 0, 0, 0, 0, 0x42]),
+    // Tencent Cloud, Akamai and OpenStack.
+    ipv4([169, 254, 0, 23]),
+    ipv6([0xFD00, 0xA9FE, 0xA9FE, 0, 0, 0, 0, 1]),
+    ipv6([0xFE80, 0, 0, 0, 0, 0, 0xA9FE, 0xA9FE]),
+    // 169.254.169.254, 168.63.129.16 and 100.100.100.200 through NAT64.
+    ipv6([0x64, 0xFF9B, 0, 0, 0, 0, 0xA9FE, 0xA9FE]),
+    ipv6([0x64, 0xFF9B, 0, 0, 0, 0, 0xA83F, 0x8110]),
+    ipv6([0x64, 0xFF9B, 0, 0, 0, 0, 0x6464, 0x64C8]),
+];
+
+const fn ipv4([a, b, c, d]: [u8; 4]) -> Address {
+    Address::of(IpAddr::V4(Ipv4Addr::new(a, b, c, d)))
+}
+
+const fn ipv6([a, b, c, d, e, f, g, h]: [u16; 8]) -> Address {
+    Address::of(IpAddr::V6(Ipv6Addr::new(a, b, c, d, e, f, g, h)))
 }
 
 /// Lengths of prefixes, as a set.

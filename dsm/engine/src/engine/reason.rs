@@ -98,6 +98,8 @@ named_enum! {
         UnverifiedProgram = "unverified-program",
         /// The policy has container selectors, and the manager has not assigned this container a zone.
         UnclassifiedContainer = "unclassified-container",
+        /// The other end has an address of a quarantined or removed node.
+        BlockedNode = "blocked-node",
     }
 }
 

@@ -10,7 +10,7 @@ use crate::engine::protocols::Opener;
 use crate::engine::{Decision, Peer, Reason, ScId};
 use crate::hooks::packets::flows::{self, Packets};
 use crate::hooks::packets::sender::Sender;
-use crate::hooks::packets::{incoming, plaintext, unanswered, unmapped};
+use crate::hooks::packets::{blocked, incoming, plaintext, unanswered, unmapped};
 use crate::hooks::{allows_all, refuse, Verdict};
 use crate::state::associations::{self, Association, Key};
 use crate::state::paths::{Path, Way};
@@ -58,6 +58,9 @@ fn check_in_full(
     held: &Held<'_>,
 ) -> Verdict {
     let packet = &incoming.packet();
+    if let Some(verdict) = blocked::check_incoming(sock, packet, held) {
+        return verdict;
+    }
     let chunk = packet.first_chunk();
     let Some(arrival) = Arrival::of(sock, incoming, packet, held) else {
         // SCTP gives the packets for closed ports to a socket of the kernel.

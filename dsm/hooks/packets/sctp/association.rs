@@ -6,7 +6,7 @@ use crate::engine::flow::tcp::Role;
 use crate::engine::outside::Address;
 use crate::engine::protocols::Far;
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote, ScId};
-use crate::hooks::packets::rules;
+use crate::hooks::packets::{blocked, rules};
 use crate::hooks::refuse;
 use crate::state::associations::{Association, Key};
 use crate::state::{nodes, policy};
@@ -54,6 +54,7 @@ pub(crate) fn may_stay(sock: SockRef<'_>, flow: &Flow, tag: u32, held: &Held<'_>
         return refuse(policy, Reason::NoMemory).permit;
     };
     let association = match known {
+        _ if blocked::revokes(owner, flow.saddr, held) => return false,
         _ if owner.is_exempt() || policy.is_none() => return true,
         Some(Association { peer, .. })
             if peer != Peer::OUTSIDE && nodes::by_id(peer.snid, held).is_none() =>

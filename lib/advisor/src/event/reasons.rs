@@ -240,6 +240,13 @@ pub fn meaning(refusal: &Denial) -> Meaning {
                  equally specific selectors of two zones match it",
             ),
         ),
+        Reason::BlockedNode => (
+            "the other end has an address of a quarantined or removed node",
+            Some(
+                "`dsictl net show` for the node; restore it, or free a removed node's addresses with `dsictl node \
+                 unblock`",
+            ),
+        ),
         Reason::StagedDeny => (
             "it was allowed, and a staged deny would deny it",
             Some(

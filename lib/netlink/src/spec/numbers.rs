@@ -36,6 +36,7 @@ pub(crate) mod operation {
     pub(crate) const HOSTS_GET: u8 = 33;
     pub(crate) const DNS_RESET: u8 = 34;
     pub(crate) const PODS_SET: u8 = 35;
+    pub(crate) const BLOCKED_SET: u8 = 36;
 
     pub(crate) const NAMES: &[(&str, u8)] = &[
         ("status-get", 1),
@@ -73,6 +74,7 @@ pub(crate) mod operation {
         ("hosts-get", 33),
         ("dns-reset", 34),
         ("pods-set", 35),
+        ("blocked-set", 36),
     ];
 }
 

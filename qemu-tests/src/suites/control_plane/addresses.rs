@@ -13,6 +13,7 @@ use dsi_harness::node::{CommandOn, Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
 
+use super::names::replace_module;
 use crate::support::deployment::{Control, Families, insmod, start_smd};
 use crate::support::enrol::in_zone;
 use crate::support::policies::{self, Counters, until};
@@ -34,14 +35,20 @@ pub const SUITE: Suite = Suite {
         "reloaded-module-gets-networks-back-app-ok-other-denied" => reloaded,
         "taken-named-and-foreign-addresses-refused-added-ok" => refusals,
         "unaccepted-address-denied-without-a-deny-ok" => unaccepted,
+        "quarantined-node-denied-at-all-its-addresses-restored-ok" => quarantined,
         "renumbering-by-dhcp-app-ok-other-denied" => renumbered,
+        // This comes last, because munster is no node afterwards.
+        "removed-node-denied-unblocked-ok" => removed,
     ],
 };
 
 const APP: &str = "10";
 const DB: &str = "20";
 const OTHER: &str = "30";
+const MANAGEMENT: &str = "1";
 const SIGHUP: i32 = 1;
+const SIGCONT: i32 = 18;
+const SIGSTOP: i32 = 19;
 
 const RULES: &str = "<allow from='app' to='db' tcp='5432'/><allow from='default outside' to='default'/>\
     <allow from='default' to='outside'/><allow from='app' to='10.77.0.53 fd77::53' udp='53'/>";
@@ -526,6 +533,71 @@ fn unaccepted(cluster: &mut Cluster) -> TestResult {
     change(colby, "del", &servers)?;
     change(munster, "del", &clients)?;
     apply(cluster, "deny", RULES)
+}
+
+/// Lets any machine reach `db`, and `app` reach any machine.
+const OPEN: &str = "<allow from='outside app' to='db' tcp='5432'/><allow from='app' to='outside'/>\
+    <allow from='default outside' to='default'/><allow from='default' to='outside'/>";
+
+/// The link-local address of a node's `eth0`, as another node names it.
+fn link_local(node: &Node) -> Result<String, Failure> {
+    let listed = sh(node, "ip -brief -6 address show dev eth0 scope link")?.stdout;
+    let mut words = listed.split([' ', '/']);
+    let address = words.find(|word| word.starts_with("fe80:"));
+    let address =
+        address.ok_or_else(|| Failure::new(format!("no link-local address: {listed}")))?;
+    Ok(format!("{address}%eth0"))
+}
+
+fn quarantined(cluster: &mut Cluster) -> TestResult {
+    let (colby, munster) = nodes(cluster)?;
+    change(colby, "add", &["10.97.0.1"])?;
+    change(munster, "add", &["10.97.0.2"])?;
+    wait_state(cluster, "munster", &["10.97.0.2"], "unlisted")?;
+    apply(cluster, "deny", OPEN)?;
+    let (v4, v6) = (colby.ip.to_string(), address6(colby.index).to_string());
+    let on_link = link_local(colby)?;
+    // Management sends no label, and its own node stops nothing, as on a machine that has unloaded its module.
+    path(munster, colby, &v4).allows(MANAGEMENT)?;
+    let hold = format!("(echo held; exec sleep 600) | socat - TCP:{v4}:5432");
+    let held = munster.spawn("held", &["sh", "-c", &in_zone(MANAGEMENT, &hold)])?;
+    held.wait_line("held")?;
+    let connections = || sh(colby, "ss -Hnt state established sport = :5432");
+    connections()?.says(":5432")?;
+
+    dsictl(cluster, "node quarantine munster --timeout 170s")?;
+    connections()?.says_not(":5432")?;
+    held.stop()?;
+    for address in [&v4, &v6, &on_link, "10.97.0.1"] {
+        path(munster, colby, address).denies(MANAGEMENT, "blocked-node")?;
+    }
+    path(munster, colby, &v4).denies(APP, "blocked-node")?;
+    path(colby, munster, &munster.ip.to_string()).denies(APP, "blocked-node")?;
+    // Its manager still reaches the server.
+    manager(cluster, "munster")?.wait_line("is quarantined")?;
+
+    dsictl(cluster, "node restore munster --timeout 170s")?;
+    control(cluster)?.wait_connected(cluster, "munster")?;
+    path(munster, colby, &v4).allows(APP)?;
+    change(colby, "del", &["10.97.0.1"])?;
+    change(munster, "del", &["10.97.0.2"])?;
+    apply(cluster, "deny", RULES)
+}
+
+fn removed(cluster: &mut Cluster) -> TestResult {
+    let (colby, munster) = nodes(cluster)?;
+    apply(cluster, "deny", OPEN)?;
+    dsictl(cluster, "node remove munster --timeout 170s")?;
+    let address = colby.ip.to_string();
+    let to_db = path(munster, colby, &address);
+    to_db.denies(MANAGEMENT, "blocked-node")?;
+    // The manager is stopped, so only the former module can pass the addresses on.
+    manager(cluster, "colby")?.signal(SIGSTOP)?;
+    replace_module(colby)?;
+    to_db.denies(MANAGEMENT, "blocked-node")?;
+    manager(cluster, "colby")?.signal(SIGCONT)?;
+    dsictl(cluster, "node unblock munster --timeout 170s")?;
+    to_db.allows(MANAGEMENT)
 }
 
 fn renumbered(cluster: &mut Cluster) -> TestResult {

@@ -364,13 +364,13 @@ fn message(cluster: &Cluster, from: &str, to: &str, family: Family) -> TestResul
     client(cluster, from, to, family)?.run()?.ok().map(drop)
 }
 
-/// Checks that a node denies a message from munster, because it does not know that node.
-fn munster_is_unknown(cluster: &Cluster, to: &str, family: Family) -> TestResult {
+/// Checks that a node denies a message from munster, because that node is blocked.
+fn munster_is_blocked(cluster: &Cluster, to: &str, family: Family) -> TestResult {
     let node = cluster.node(to)?;
     let before = Counters::of(node)?;
     blocked(client(cluster, "munster", to, family)?, || {
-        until("it to be refused as an unknown node's", || {
-            Ok(Counters::of(node)?.rise(&before, "refused-unknown-node")? > 0)
+        until("it to be refused as a blocked node's", || {
+            Ok(Counters::of(node)?.rise(&before, "refused-blocked-node")? > 0)
         })
     })
 }
@@ -386,7 +386,7 @@ fn held_off(cluster: &mut Cluster) -> TestResult {
         )?
         .ok()?
         .says("SnID 2 is quarantined, and rejected by 2 of 2 connected nodes")?;
-    munster_is_unknown(cluster, "colby", V4)?;
+    munster_is_blocked(cluster, "colby", V4)?;
     message(cluster, "limerick", "colby", V4)?;
     control
         .dsictl(
@@ -423,7 +423,7 @@ fn expelled(cluster: &mut Cluster) -> TestResult {
     })?;
     for to in ["colby", "limerick"] {
         for family in [V4, V6] {
-            munster_is_unknown(cluster, to, family)?;
+            munster_is_blocked(cluster, to, family)?;
         }
         check_eq!(status(cluster.node(to)?)?["nodes"], 2, "nodes of {to}");
     }

@@ -405,8 +405,8 @@ fn cut_off(cluster: &mut Cluster) -> TestResult {
     })?;
     let before = Counters::of(limerick)?;
     blocked(ask(munster, limerick), || {
-        until("it to be refused as an unknown node's", || {
-            Ok(Counters::of(limerick)?.rise(&before, "refused-unknown-node")? > 0)
+        until("it to be refused as a blocked node's", || {
+            Ok(Counters::of(limerick)?.rise(&before, "refused-blocked-node")? > 0)
         })?;
         ask(colby, limerick).run()?.ok()
     })?;

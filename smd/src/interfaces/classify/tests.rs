@@ -136,7 +136,21 @@ fn service_addresses_are_private_except_the_node_s_own() {
 }
 
 #[test]
-fn link_local_address_is_private_on_a_private_device_and_never_reported() {
+fn link_local_addresses_that_other_nodes_can_reach_are_reported_apart() {
+    let mut host = Host::new();
+    host.device("eth1", "", &["fe80::1/64", "169.254.7.7/16"]);
+    host.device("eth1.5", "vlan", &["fe80::1/64"]);
+    host.device("cali1", "veth", &["fe80::2/64"]);
+    let bridge = host.bridge("fe80::3/64", &[""]);
+    host.device("veth1", "veth", &["fe80::4/64"]).controller = Some(bridge);
+    host.has(&[], &[]);
+    let mut inventory = Inventory::new(host.links, host.addresses, &host.known);
+    let (report, _) = inventory.classify(&[], &host.settings, false);
+    assert_eq!(report.link_local, ["169.254.7.7", "fe80::1", "fe80::3"]);
+}
+
+#[test]
+fn link_local_address_is_private_on_a_private_device_and_never_claimed() {
     let mut host = Host::new();
     let cache = ["169.254.20.10/32"];
     host.device("nodelocaldns", "dummy", &cache).is_up = false;

@@ -312,6 +312,7 @@ impl Manager {
             interfaces: vec![2; addresses.len()],
             addresses: addresses.collect(),
             routed: routed.into_iter().collect(),
+            link_local: Vec::new(),
         };
         let transport = v1::TransportReport {
             tunnel: Some(v1::Tunnel {

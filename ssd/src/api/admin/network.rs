@@ -16,7 +16,7 @@ use crate::distribution::format_check::listed;
 use crate::state::network::{
     self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
 };
-use crate::state::{Command, Node, Outcome, Rejection, SnId, State};
+use crate::state::{Command, Node, Outcome, Rejection, SnId, State, format};
 
 /// Managers and modules that read this policy image version also support transports and other label options.
 const FORMAT_WITH_TRANSPORTS: u32 = 7;
@@ -108,6 +108,7 @@ impl AdminService {
             settings: Some(network.settings.into()),
             accepted: network.accepted.iter().map(ToString::to_string).collect(),
             floating: network.floating.iter().map(floating).collect(),
+            blocked: addresses::blocked(&state),
         }))
     }
 
@@ -133,7 +134,8 @@ impl AdminService {
             .with_argument("accept", request.accept.join(", "))
             .with_argument("unaccept", request.unaccept.join(", "))
             .with_argument("float", request.add_floating.join(", "))
-            .with_argument("unfloat", request.remove_floating.join(", "));
+            .with_argument("unfloat", request.remove_floating.join(", "))
+            .with_argument("unblock", request.unblock.join(", "));
         let edit = NetworkEdit {
             settings: SettingsEdit {
                 transport,
@@ -145,6 +147,7 @@ impl AdminService {
             unaccept: parse(&request.unaccept)?,
             float: parse(&request.add_floating)?,
             unfloat: parse(&request.remove_floating)?,
+            unblock: parse(&request.unblock)?,
         };
         self.check_support(&edit.settings, request.force)?;
         self.change_network_state(act, NetworkCommand::Edit(edit))
@@ -172,12 +175,16 @@ impl AdminService {
             .with_argument("add", add.join(", "))
             .with_argument("remove", remove.join(", "));
         let snid = member(&self.context.store.state(), &name)?.snid;
-        let command = NetworkCommand::EditNode {
+        let is_quarantined = self.context.store.state().admitted_node(snid).is_none();
+        let mut command = NetworkCommand::EditNode {
             name,
             add: parse(&add)?,
             remove: parse(&remove)?,
             offline: !self.context.managers.is_connected(snid),
         };
+        if is_quarantined && self.context.store.usable_format() >= format::BLOCKING {
+            command = NetworkCommand::InQuarantine(Box::new(command));
+        }
         self.change_network_state(act, command).await
     }
 

@@ -12,7 +12,8 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::context::Context;
-use crate::state::{Command, Outcome, SnId};
+use crate::controllers::network::store_link_local;
+use crate::state::{Command, Outcome, SnId, format};
 
 impl AdminService {
     pub(super) fn handle_list_nodes(
@@ -94,17 +95,31 @@ impl AdminService {
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<ResponseStream<v1::RemoveNodeProgress>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
-        let v1::RemoveNodeRequest { name } = request.into_inner();
+        let v1::RemoveNodeRequest { name, released } = request.into_inner();
         let node = {
             let state = self.context.store.state();
             state
                 .node_named(&name)
                 .map(|node| self.context.managers.describe(&state, node))
         };
+        // A pool's addresses pass to other machines all the time.
+        let is_in_pool =
+            |node: &v1::Node| self.context.store.state().pools().of(node.snid).is_some();
+        let needs_block = !released && !node.as_ref().is_some_and(is_in_pool);
+        let left_open = needs_block && self.context.store.usable_format() < format::BLOCKING;
+        let command = if needs_block && !left_open {
+            let stored = store_link_local(&self.context, &name).await;
+            stored.map_err(|error| status_of(&error))?;
+            Command::RemoveAndBlockNode { name: name.clone() }
+        } else {
+            Command::RemoveNode { name: name.clone() }
+        };
         // Subscribe before the removal is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
-        let act = act.with_argument("name", &name);
-        let command = act.command(Command::RemoveNode { name: name.clone() });
+        let act = act
+            .with_argument("name", &name)
+            .with_argument("released", released);
+        let command = act.command(command);
         let outcome = self.context.store.propose(command, None).await;
         let outcome = outcome.map_err(|error| status_of(&error))?;
         let Outcome::Removed {
@@ -126,7 +141,7 @@ impl AdminService {
             ..node.unwrap_or_default()
         };
         Ok(self.follow("the removal", |context, answers| {
-            let how_far = move || removal_progress(&context, &node, node_map_version);
+            let how_far = move || removal_progress(&context, &node, node_map_version, left_open);
             report(how_far, |progress| progress.done, changes, answers)
         }))
     }
@@ -187,6 +202,7 @@ fn removal_progress(
     context: &Context,
     node: &v1::Node,
     node_map_version: u64,
+    left_open: bool,
 ) -> v1::RemoveNodeProgress {
     let [refusing, waiting, away] = having(context, node_map_version, |_| true);
     v1::RemoveNodeProgress {
@@ -195,6 +211,7 @@ fn removal_progress(
         refusing,
         waiting,
         away,
+        left_open,
     }
 }
 

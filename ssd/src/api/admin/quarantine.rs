@@ -7,6 +7,7 @@ use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
+use crate::controllers::network::store_link_local;
 use crate::state::quarantine::{MAX_REASON, Quarantine};
 use crate::state::{Command, Outcome};
 
@@ -44,6 +45,10 @@ impl AdminService {
                 "restoring `{name}` would make the label keys it had before its quarantine usable again; revoke them \
                  with `dsictl key rotate` (rotations still needed: {rotations})"
             )));
+        }
+        if held {
+            let stored = store_link_local(&self.context, &name).await;
+            stored.map_err(|error| status_of(&error))?;
         }
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();

@@ -64,6 +64,7 @@ pub(super) fn settings(state: &State) -> Option<v1::NetworkSettings> {
 pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
     let record = state.node_networks().get(&node.snid);
     let (routed, unlisted) = record.map_or((&[][..], &[][..]), |it| (&it.routed, &it.unlisted));
+    let link_local = record.into_iter().flat_map(|record| &record.link_local);
     // Older managers and modules reject a node map entry with more than `ENTRY_ADDRESSES` addresses.
     let (first, rest) = node
         .addresses
@@ -75,8 +76,20 @@ pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
         addresses: first.iter().map(ToString::to_string).collect(),
         networks: networks.map(|net| net.to_string()).collect(),
         unlisted: unlisted.iter().map(ToString::to_string).collect(),
+        link_local: link_local.map(ToString::to_string).collect(),
         ..v1::Node::default()
     }
+}
+
+/// The addresses and networks that managers block. Those of quarantined nodes come first, because a module takes only a
+/// limited number.
+pub(super) fn blocked(state: &State) -> Vec<String> {
+    let quarantined = state.blocked_by_quarantine().map(|(net, _)| net);
+    let removed = state.blocked_by_removal().map(|(net, _)| net);
+    quarantined
+        .chain(removed)
+        .map(|net| net.to_string())
+        .collect()
 }
 
 pub(super) fn tunnel(state: &State, node: &Node) -> Option<v1::Tunnel> {

@@ -9,7 +9,7 @@ use prost::Message as _;
 use prost::bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::entries::{SharedNodes, address_entry, admitted, encode, entry, settings};
+use super::entries::{SharedNodes, address_entry, admitted, blocked, encode, entry, settings};
 use crate::state::{KeyEpochs, Node, SnId, State};
 
 /// The number of former versions of the node map for which the changes are kept.
@@ -93,6 +93,7 @@ pub(super) struct Known {
 #[derive(Default)]
 struct Cache {
     all_entries: Option<Bytes>,
+    blocked: Option<Vec<String>>,
     snids: Option<Arc<BTreeSet<SnId>>>,
     since: BTreeMap<Hash, Arc<Changes>>,
 }
@@ -167,6 +168,14 @@ impl Known {
     pub(super) fn all_entries(&mut self, state: &State) -> Bytes {
         let all = || encode(state, state.admitted(), entry);
         self.cache.all_entries.get_or_insert_with(all).clone()
+    }
+
+    /// The blocked addresses and networks. Every update has all of them, so they are not part of the hash.
+    pub(super) fn blocked(&mut self, state: &State) -> Vec<String> {
+        self.cache
+            .blocked
+            .get_or_insert_with(|| blocked(state))
+            .clone()
     }
 
     /// The address entries of all nodes in the node map.

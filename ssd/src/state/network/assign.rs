@@ -196,6 +196,7 @@ impl Draft<'_> {
             member.record.refused = refused;
             take(member, grants.of(snid), rules.network);
         }
+        self.unblock_reused(&grants.owners);
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::draft::{Draft, Member};
 use super::{Network, NodeReport, Transport, is_host, is_usable, text};
 use crate::state::nodes::MAX_ADDRESSES_OF_OLD_SERVERS;
-use crate::state::{Change, Outcome, Rejection, State};
+use crate::state::{Change, Outcome, Rejection, State, format};
 
 /// A request to change the network state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,22 @@ pub enum NetworkCommand {
         /// Whether the node is offline, so that its last report can be edited.
         offline: bool,
     },
+    /// Carries out a command that changes the addresses of a quarantined node. Managers block those, so they get a new
+    /// node map.
+    InQuarantine(Box<Self>),
+}
+
+impl NetworkCommand {
+    /// The oldest store format that has this command.
+    pub(in crate::state) fn format(&self) -> u32 {
+        let has_link_local = |report: &NodeReport| report.link_local.is_some();
+        match self {
+            Self::Report { reports, .. } if reports.iter().any(has_link_local) => format::BLOCKING,
+            Self::Edit(edit) if !edit.unblock.is_empty() => format::BLOCKING,
+            Self::InQuarantine(_) => format::BLOCKING,
+            _ => format::NETWORK,
+        }
+    }
 }
 
 /// New network settings. A field that is none stays unchanged.
@@ -64,6 +80,9 @@ pub struct NetworkEdit {
     pub float: Vec<IpNet>,
     /// Addresses that may no longer move between nodes.
     pub unfloat: Vec<IpNet>,
+    /// Addresses and networks of removed nodes that are `outside` from now on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unblock: Vec<IpNet>,
 }
 
 /// Why a [`NetworkCommand`] is rejected.
@@ -112,6 +131,9 @@ pub enum NetworkRejection {
     /// The address is not in the list of floating addresses.
     #[error("{} is not a floating address; see `dsictl net show`", text(*.0))]
     NotFloating(IpNet),
+    /// The address or network is not blocked as a removed node's.
+    #[error("{} is not a blocked address of a removed node; see `dsictl net show`", text(*.0))]
+    NotBlocked(IpNet),
     /// The node neither has nor claims the address or network.
     #[error("node `{name}` does not have {}; see `dsictl node address ls {name}`", text(*.net))]
     NotOnNode {
@@ -170,6 +192,16 @@ impl State {
                 reports,
                 now_unix_ms,
             } => draft.record(reports, *now_unix_ms),
+            NetworkCommand::InQuarantine(command) => {
+                let (_, mut changes) = self.decide_network(command)?;
+                let node_map_version = self.node_map_version + 1;
+                changes.push(Change::NodeMapVersion(node_map_version));
+                let outcome = Outcome::NetworkChanged {
+                    node_map_version,
+                    refused: Vec::new(),
+                };
+                return Ok((outcome, changes));
+            }
             NetworkCommand::Edit(edit) => draft.network.edit(edit)?,
             NetworkCommand::EditNode {
                 name,
@@ -220,6 +252,14 @@ impl Network {
             }
             self.floating.insert(net.addr());
         }
+        if let Some(&net) = edit
+            .unblock
+            .iter()
+            .find(|net| !self.blocked.contains_key(net))
+        {
+            return Err(NetworkRejection::NotBlocked(net));
+        }
+        self.blocked.retain(|net, _| !edit.unblock.contains(net));
         Ok(())
     }
 }
@@ -246,8 +286,9 @@ impl Member<'_> {
     fn remove(&mut self, net: IpNet, offline: bool) -> Result<(), NetworkRejection> {
         let name = self.node.name.clone();
         let claim = self.record.claims.iter().find(|claim| claim.net == net);
-        let is_known = claim.is_some() || self.has(net);
-        let is_reported = claim.is_some_and(|claim| claim.reported) && !offline;
+        let is_link_local = is_host(net) && self.record.link_local.contains(&net.addr());
+        let is_known = claim.is_some() || self.has(net) || is_link_local;
+        let is_reported = (claim.is_some_and(|claim| claim.reported) || is_link_local) && !offline;
         match (self.record.pinned.remove(&net), is_reported) {
             // Once unpinned, the address or network follows the node's reports again.
             (true, true) => return Ok(()),
@@ -256,6 +297,9 @@ impl Member<'_> {
             (_, false) => {}
         }
         self.record.claims.retain(|claim| claim.net != net);
+        self.record
+            .link_local
+            .retain(|address| IpNet::from(*address) != net);
         self.record.routed.retain(|routed| *routed != net);
         self.addresses.retain(|it| IpNet::from(*it) != net);
         Ok(())

@@ -55,6 +55,7 @@ impl<'a> Member<'a> {
         };
         old.routed != self.record.routed
             || old.unlisted != self.record.unlisted
+            || old.link_local != self.record.link_local
             || listed(old, &self.node.addresses) != listed(&self.record, &self.addresses)
     }
 }
@@ -74,8 +75,9 @@ impl<'a> Draft<'a> {
     /// The changes that turn the state into this draft.
     pub(super) fn finish(self) -> (Outcome, Vec<Change>) {
         let state = self.state;
-        let settings = state.network().map(|network| network.settings);
-        let mut changes_map = settings != Some(self.network.settings);
+        let mut changes_map = state.network().is_none_or(|old| {
+            old.settings != self.network.settings || old.blocked != self.network.blocked
+        });
         let (mut changes, mut refused) = (Vec::new(), Vec::new());
         if state.network() != Some(&self.network) {
             changes.push(Change::Network(self.network));
@@ -138,23 +140,27 @@ impl State {
                     draft.members.remove(&snid);
                     dropped.push(Change::NodeNetwork { snid, record: None });
                 }
+                Change::Network(network) => draft.network = network.clone(),
                 _ => {}
             }
         }
         draft.assign();
         let (_, more) = draft.finish();
+        // The draft has taken such a change over.
+        changes.retain(|change| !matches!(change, Change::Network(_)));
         changes.extend(dropped.into_iter().chain(more));
         (outcome, changes)
     }
 
-    /// Whether a change affects the network state. A new node does so only if another node has a refused claim to its
-    /// address. This keeps a mass join cheap.
+    /// Whether a change affects the network state. A new node does so only if its address is blocked, or if
+    /// another node has a refused claim to it. This keeps a mass join cheap.
     fn affects_network(&self, change: &Change) -> bool {
         match change {
             Change::PutNode(node) if !self.nodes.contains_key(&node.snid) => {
                 let records = self.node_networks.values();
                 let mut refused = records.flat_map(|record| record.refused.keys());
                 refused.any(|net| node.addresses.iter().any(|address| net.contains(address)))
+                    || self.network().is_some_and(|network| network.blocks(node))
             }
             Change::PutNode(_) | Change::DropNode { .. } => true,
             _ => false,

@@ -4,12 +4,14 @@
 //! in releases without it.
 
 mod assign;
+mod blocked;
 mod command;
 mod draft;
 mod prefixes;
 mod report;
 mod settings;
 
+pub use blocked::FormerNode;
 pub use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
 pub use dsi_api::network::{Transport, is_host, text};
 pub use prefixes::{PrefixMap, is_usable, parse};
@@ -34,6 +36,9 @@ pub struct Network {
     pub accepted: BTreeSet<IpNet>,
     /// The addresses that move to the node that reported them last.
     pub floating: BTreeSet<IpAddr>,
+    /// The addresses and networks of removed nodes, until a member gets them or an administrator frees them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocked: BTreeMap<IpNet, FormerNode>,
 }
 
 impl Network {
@@ -43,6 +48,7 @@ impl Network {
             settings: Settings::new(transport),
             accepted: BTreeSet::new(),
             floating: BTreeSet::new(),
+            blocked: BTreeMap::new(),
         }
     }
 
@@ -114,6 +120,9 @@ pub struct NodeNetwork {
     pub refused: BTreeMap<IpNet, Refusal>,
     /// The node's refused addresses that the node map still lists, so that their traffic cannot bypass a deny rule.
     pub unlisted: Vec<IpAddr>,
+    /// The link-local addresses in the node's last report. No node is given one, because another link may have the same.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub link_local: Vec<IpAddr>,
     /// The node's end of the tunnel.
     pub tunnel: Option<Tunnel>,
     /// The tunnel key that the node had when it was last quarantined.

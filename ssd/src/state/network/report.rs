@@ -1,6 +1,7 @@
 //! Records what managers report, and derives the default accepted networks from it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,9 @@ pub struct NodeReport {
     pub snid: SnId,
     /// The node's usable addresses and routed networks, each once; none: unchanged.
     pub addresses: Option<Vec<Reported>>,
+    /// The node's link-local addresses; none: unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link_local: Option<Vec<IpAddr>>,
     /// For each claim, the narrowest overlapping network that the active policy names for `outside`, other than a default
     /// route. The state cannot read policies.
     pub named: BTreeMap<IpNet, IpNet>,
@@ -122,6 +126,9 @@ impl NodeReport {
         now_unix_ms: i64,
     ) -> Vec<IpNet> {
         record.named.clone_from(&self.named);
+        if let Some(link_local) = &self.link_local {
+            record.link_local.clone_from(link_local);
+        }
         match self.tunnel {
             TunnelReport::Up(tunnel) if !is_key_refused => record.tunnel = Some(tunnel),
             TunnelReport::Down => record.tunnel = None,

@@ -201,6 +201,58 @@ fn address_of_another_node_is_refused_once_and_taken_when_it_is_free() {
     assert!(!state.node_networks().contains_key(&2));
 }
 
+/// The blocked addresses and networks of quarantined nodes, then those of removed ones.
+fn blocked(state: &State) -> [String; 2] {
+    let quarantined = state.blocked_by_quarantine().map(|(net, _)| text(net));
+    let removed = state.blocked_by_removal().map(|(net, _)| text(net));
+    [Vec::from_iter(quarantined), Vec::from_iter(removed)].map(|texts| texts.join(" "))
+}
+
+#[test]
+fn quarantine_blocks_what_a_node_reports_except_named_and_foreign_addresses() {
+    let mut state = cluster();
+    let entries = "192.0.2.2/24 192.0.2.1/24 198.51.100.2/24 192.0.2.53/24=192.0.2.53";
+    report(&mut state, 2, entries);
+    run(&mut state, hold("b", true)).unwrap();
+    assert_eq!(blocked(&state), ["192.0.2.2 198.51.100.2", ""]);
+
+    let version = state.node_map_version();
+    let Command::Network(remove) = editing_node("b", "", "198.51.100.2", true) else {
+        unreachable!()
+    };
+    let remove = NetworkCommand::InQuarantine(Box::new(remove));
+    run(&mut state, Command::Network(remove)).unwrap();
+    assert_eq!(blocked(&state), ["192.0.2.2", ""]);
+    assert!(state.node_map_version() > version);
+
+    run(&mut state, hold("b", false)).unwrap();
+    assert_eq!(blocked(&state), ["", ""]);
+}
+
+#[test]
+fn removed_nodes_address_is_blocked_until_a_member_gets_it_or_it_is_freed() {
+    let mut state = cluster();
+    report(&mut state, 2, "192.0.2.2/24 192.0.2.3/24 192.0.2.4/24");
+    run(&mut state, Command::RemoveAndBlockNode { name: "b".into() }).unwrap();
+    assert_eq!(blocked(&state), ["", "192.0.2.2 192.0.2.3 192.0.2.4"]);
+
+    report(&mut state, 1, "192.0.2.1/24 192.0.2.3/24");
+    assert_eq!(blocked(&state), ["", "192.0.2.2 192.0.2.4"]);
+    run(&mut state, create("c", None, 3)).unwrap();
+    run(&mut state, join("c", 3, 3, "192.0.2.2", NOW)).unwrap();
+    assert_eq!(blocked(&state), ["", "192.0.2.4"]);
+
+    let version = state.node_map_version();
+    let unblock = || editing(|edit| edit.unblock = nets("192.0.2.4"));
+    run(&mut state, unblock()).unwrap();
+    assert_eq!(blocked(&state), ["", ""]);
+    assert!(state.node_map_version() > version);
+    assert_eq!(
+        rejection(&mut state, unblock()),
+        NetworkRejection::NotBlocked(net("192.0.2.4"))
+    );
+}
+
 #[test]
 fn node_keeps_its_last_address_and_two_nodes_can_swap() {
     let mut state = cluster();
