@@ -39,13 +39,8 @@ fn the_printed_policy_is_valid_and_gives_the_verdicts_of_its_input() {
     );
     assert!(!run.stdout.contains(" files="), "{run:?}");
     let policy = write(directory.path(), "db.xml", &run.stdout);
-    // Without a rule for egress, NetworkPolicy leaves the metadata service open too.
     let warnings = dsictl(&["policy", "validate", &policy]).ends(0).stderr;
-    let mut codes = warnings.split("warning[").skip(1);
-    assert!(
-        codes.all(|it| it.starts_with("metadata-service]")),
-        "{warnings}"
-    );
+    assert!(!warnings.contains("warning["), "{warnings}");
     for (client, port, code) in [
         ("shop.web", "5432", 0),
         ("shop.web", "5433", 1),

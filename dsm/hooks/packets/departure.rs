@@ -419,6 +419,13 @@ fn check_egress(
         pair.and_then(|pair| pair.side),
     );
     let decision = evaluate_egress(udp, (source, kind, flow), peer, pattern, held);
+    if decision.permit
+        && (udp.is_some() || packet.is_first())
+        && egress::check_translated(source, kind, [flow, &packet.flow()], HOOK, held).is_err()
+    {
+        counters::add(Counted::OutRefused);
+        return Departure::Refuse;
+    }
     let is_unknown = !decision.is_by_right()
         && policy::has_host_names()
         && udp.is_none()

@@ -78,10 +78,11 @@ fn evaluate_association(
     )
 }
 
-/// Whether the other end of a TCP connection is the metadata service of this node's cloud identity.
+/// Whether the other end of a TCP connection is the metadata service of this node's cloud identity,
+/// under a policy that does not guard that service by itself.
 #[inline(always)]
-pub(in crate::hooks) fn is_guarded(remote: &Remote) -> bool {
-    policy::guards_metadata() && remote.is_metadata_service()
+pub(in crate::hooks) fn is_guarded(policy: &Policy<'_>, remote: &Remote) -> bool {
+    policy::guards_metadata() && !policy.meta().has_safe_defaults() && remote.is_metadata_service()
 }
 
 /// Refuses a flow whose destination is missing from the node map, but is not an outside host's.
@@ -110,8 +111,10 @@ pub(super) fn evaluate(
     }
     let remote = Remote::receiver_of(flow);
     decide(policy::get(held).as_ref(), source.scid, |policy| {
-        // No host name opens the metadata service. A raw socket's segment is not a connection.
-        if flow.protocol == TCP && is_guarded(&remote) {
+        // No host name opens the metadata service. A raw socket's segment is not a connection, so
+        // the policy does not guard it by itself.
+        let is_raw = kind != FlowKind::Connection && policy.guards_metadata(source.scid, &remote);
+        if flow.protocol == TCP && (is_raw || is_guarded(policy, &remote)) {
             let decision = kind.evaluate(policy, source, &remote);
             return decision.and(|| policy.metadata_service(source, &remote));
         }
@@ -129,6 +132,32 @@ pub(super) fn evaluate(
         *pattern = found;
         decision
     })
+}
+
+/// Checks the destination to which this node has translated a zone's flow. Rules name the address
+/// that the program used, `asked`, but a translation opens no node and no metadata service.
+pub(super) fn check_translated(
+    source: Peer,
+    kind: FlowKind,
+    [asked, sent]: [&Flow; 2],
+    hook: &'static str,
+    held: &Held<'_>,
+) -> Verdict {
+    if (asked.daddr, asked.dport) == (sent.daddr, sent.dport) || source.scid.is_exempt() {
+        return Ok(());
+    }
+    let remote = Remote::receiver_of(sent);
+    let of_metadata = || {
+        let policy = policy::get(held)?;
+        let is_guarded = sent.protocol == TCP && policy.guards_metadata(source.scid, &remote);
+        is_guarded.then(|| policy.metadata_service(source, &remote))
+    };
+    match refuse_node_address(sent, held).or_else(of_metadata) {
+        Some(decision) if !decision.is_by_right() => {
+            record_and_enforce(decision, source, kind, sent, hook, held)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Whether traffic to an outside host is denied only because the host's address has not yet been

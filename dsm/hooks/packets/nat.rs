@@ -125,7 +125,7 @@ fn evaluate(
         return match transit.is_delivered() {
             true => Fate::Keep,
             false if is_checked && verifies(&before) => {
-                check_leaving_cluster(&found.label, &before, held)
+                check_leaving_cluster(&found.label, [&before, &after], held)
             }
             false => Fate::Remove,
         };
@@ -229,12 +229,16 @@ fn key_of<'a>(
 /// Checks a packet that a program sent to a node's address, but that NAT has redirected to an
 /// outside host. It is checked as traffic to `outside`, with the destination as it was before NAT.
 #[cold]
-fn check_leaving_cluster(label: &Label, flow: &Flow, held: &Held<'_>) -> Fate {
+fn check_leaving_cluster(label: &Label, [flow, sent]: [&Flow; 2], held: &Held<'_>) -> Fate {
     if label.scid.is_exempt() || allows_all(state::generation()) {
         return Fate::Remove;
     }
     let (source, kind) = (label.sender(), FlowKind::of(flow.protocol, false, None));
     let decision = egress::evaluate(source, kind, flow, &mut HostId::default(), held);
+    if decision.permit && egress::check_translated(source, kind, [flow, sent], HOOK, held).is_err()
+    {
+        return Fate::Drop;
+    }
     if decision.permit && matches!(flow.protocol, TCP | UDP) {
         // Add the flow to the statistics here. The LOCAL_OUT hook adds only flows to outside hosts,
         // and this packet was still addressed to a node when that hook ran.

@@ -10,7 +10,7 @@ use crate::counters::{self, Event};
 use crate::engine::network::is_link_local;
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::protocols::SCTP;
-use crate::engine::{Decision, Peer, Policy, Reason};
+use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote};
 use crate::hooks::{refuse, PERIOD};
 use crate::state::networks::{self, Kind};
 use crate::state::{nodes, policy, sockets};
@@ -126,6 +126,17 @@ fn hides_zone(source: IpAddr, destination: IpAddr, held: &Held<'_>) -> bool {
     }
 }
 
+/// Whether this node has redirected a container's or another node's connection to a metadata
+/// service. The sender was checked only for the address that it used, and its zone is unknown here.
+fn hides_metadata(policy: &Policy<'_>, asked: &Flow, packet: &Packet<'_>, held: &Held<'_>) -> bool {
+    policy.meta().has_safe_defaults()
+        && packet.protocol() == TCP
+        && Remote::receiver_of(&packet.flow()).is_metadata_service()
+        && !Remote::receiver_of(asked).is_metadata_service()
+        && nodes::is_unmapped(packet.daddr(), held)
+        && !nodes::is_unmapped(asked.saddr, held)
+}
+
 /// Checks the first packet of an unlabelled flow that this node forwards or translates. Denies it
 /// if its sender may be a zone whose node did not recognize the destination as a node, and so added
 /// no label. Such a packet would bypass the deny rules for that zone. The receiving socket's hook
@@ -145,6 +156,18 @@ pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: 
                 held,
             );
         }
+    }
+    if let Some(policy) =
+        policy::get(held).filter(|policy| hides_metadata(policy, &flow, packet, held))
+    {
+        let refusal = policy.refuse(Reason::NoLabel);
+        return enforce_in_transit(
+            refusal,
+            Peer::OUTSIDE,
+            nodes::own(),
+            (&packet.flow(), false),
+            held,
+        );
     }
     let has_denies = |policy: &Policy<'_>| match packet.protocol() {
         TCP | UDP => policy.meta().has_zone_denies(),

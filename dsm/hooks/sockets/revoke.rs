@@ -231,7 +231,8 @@ fn may_continue(
         own_port,
     };
     // Azure's load balancer connects from one of these addresses.
-    if source == Peer::OUTSIDE && state.role() != Role::Passive && egress::is_guarded(&remote) {
+    let is_guarded = policy.is_some_and(|policy| egress::is_guarded(policy, &remote));
+    if source == Peer::OUTSIDE && state.role() != Role::Passive && is_guarded {
         let client = nodes::local(owner);
         if !decide(policy, owner, |it| it.metadata_service(client, &remote)).permit {
             return false;

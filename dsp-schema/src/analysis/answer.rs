@@ -10,7 +10,8 @@ use super::paths::{ByPath, covers};
 use super::processes::{Job, conditions, describe_outcomes, jobs};
 use super::question::{Question, When, Within};
 use super::set::Set;
-use super::space::{ADDRESS, Point, SOURCE_NODE, Space};
+use super::space::{ADDRESS, Point, REMOTE_PORT, SOURCE_NODE, Space};
+use dsi_engine::host::DNS_PORT;
 use dsi_engine::{Decision, Reason, ScId, SnId};
 use std::collections::BTreeMap;
 
@@ -217,6 +218,18 @@ impl Compiled {
             && question
                 .scope()
                 .is_some_and(|(it, _)| it.is_relaxed(&self.policy()))
+            && !self.asks_for_metadata(question)
+    }
+
+    /// Whether a question is about a zone's connection to a metadata service, which needs a rule that names it.
+    pub fn asks_for_metadata(&self, question: &Question) -> bool {
+        let is_guarded = |(access, space): (AccessRequest, Space)| {
+            let (_, _, remote) = access.ends_at(&space.point()?);
+            let is_outbound =
+                access.deed == Operation::Connection && access.target == ScId::OUTSIDE;
+            Some(is_outbound && self.policy().guards_metadata(access.source, &remote))
+        };
+        question.scope().and_then(is_guarded) == Some(true)
     }
 
     /// Answers a question about a permission. Without a path, or with a directory's, socket paths with different
@@ -287,6 +300,9 @@ impl Compiled {
                 Step::TargetHosting => claim.turned(),
                 _ => claim.clone(),
             }));
+        }
+        if access.deed == Operation::Connection && asked.is_at_metadata_addresses() {
+            cuts.push(Claim::cut(REMOTE_PORT, Set::one(DNS_PORT.into())));
         }
         let cuts = cuts.iter().map(|claim| (0, claim));
         let held: Vec<Held<'_>> = claims.into_iter().chain(cuts).collect();

@@ -57,6 +57,23 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    /// A claim that decides nothing, and only splits the decision space at these values of a dimension.
+    pub(super) fn cut(dimension: usize, values: Set) -> Self {
+        let mut sides = [const { None }; DIMENSIONS];
+        sides[dimension] = Some(values);
+        Self {
+            family: Family::Network,
+            sources: Set::default(),
+            targets: Set::default(),
+            sides,
+            staged: false,
+            allow: 0,
+            deny: 0,
+            rule: 0,
+            detail: None,
+        }
+    }
+
     /// Whether the claim grants or denies any of these permission bits.
     pub(super) fn names(&self, bits: u16) -> bool {
         (self.allow | self.deny) & bits != 0

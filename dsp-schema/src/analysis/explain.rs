@@ -129,6 +129,10 @@ impl Compiled {
             (Step::Permission, Reason::DeniedByRule) => {
                 format!("denied by {rule}{}", self.way(question, finding))
             }
+            (Step::Permission, _) if self.asks_for_metadata(question) => {
+                "denied: this is a cloud's metadata service, and no rule names its address"
+                    .to_owned()
+            }
             (Step::Permission, _) => "denied: no rule grants it".to_owned(),
         }
     }

@@ -3,6 +3,7 @@
 //! endpoint outside, the node's phase, and the time.
 
 use super::set::Set;
+use dsi_engine::host::DNS_PORT;
 use dsi_engine::outside::{Address, IPV4_PREFIX};
 use dsi_engine::{Moment, Phase, SnId};
 
@@ -75,7 +76,25 @@ impl Space {
         }))
     }
 
+    /// Whether the box has no address but those of metadata services.
+    pub(super) fn is_at_metadata_addresses(&self) -> bool {
+        !self.addresses().is_empty() && self.ordinary_address().is_none()
+    }
+
+    /// The first address that is not a metadata service's.
+    fn ordinary_address(&self) -> Option<u128> {
+        let mut numbers = self
+            .addresses()
+            .ranges()
+            .iter()
+            .flat_map(|(first, last)| *first..=*last);
+        numbers.find(|number| !address_of(*number).is_metadata())
+    }
+
     /// Some point in the box; `None` if the box is empty.
+    ///
+    /// A wider network stands for its ordinary addresses, as it does in a rule. Metadata addresses alone stand for their
+    /// service, and not for DNS.
     pub(super) fn point(&self) -> Option<Point> {
         let first = |dimension: usize| self.0[dimension].first();
         // The numbers of real nodes, ports and phases fit these integer types. A number that did not would only select
@@ -85,11 +104,18 @@ impl Space {
         let phase = u32::try_from(first(PHASE)?)
             .ok()
             .and_then(Phase::from_number);
+        let (address, remote_port) = match self.ordinary_address() {
+            Some(address) => (address, first(REMOTE_PORT)?),
+            None => {
+                let service = self.remote_ports().minus(&Set::one(DNS_PORT.into()));
+                (first(ADDRESS)?, service.first().or(first(REMOTE_PORT))?)
+            }
+        };
         Some(Point {
             source_node: node(first(SOURCE_NODE)?),
             target_node: node(first(TARGET_NODE)?),
-            address: address_of(first(ADDRESS)?),
-            remote_port: port(first(REMOTE_PORT)?),
+            address: address_of(address),
+            remote_port: port(remote_port),
             own_port: port(first(OWN_PORT)?),
             moment: Moment {
                 phase: phase.unwrap_or(Phase::Execution),

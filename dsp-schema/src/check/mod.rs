@@ -7,7 +7,6 @@ mod containers;
 mod delegation;
 pub(crate) mod files;
 pub(crate) mod hosts;
-mod metadata;
 mod nodes;
 mod policy;
 pub(crate) mod protocols;

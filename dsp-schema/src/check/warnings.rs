@@ -58,7 +58,6 @@ pub(crate) fn rule_warnings(
     idle(policy, &mut found);
     super::protocols::warnings(policy, &sides, &mut found);
     super::hosts::warnings(policy, &mut found);
-    super::metadata::warnings(policy, &mut found);
     super::nodes::node_ports(policy, &mut found);
     workloads::repeated(policy, &mut found);
     containers::repeated(policy, &mut found);

@@ -152,26 +152,35 @@ fn rules_that_open_too_much_or_nothing_get_a_warning() {
 }
 
 #[test]
-fn a_rule_that_reaches_the_metadata_service_without_naming_it_gets_a_warning() {
-    let allow = |rest: &str| format!("<allow from='a' to={rest}/>");
-    let (web, warned) = (allow("'outside' tcp='80 443'"), "metadata-service@2");
-    let deny = "<deny from='a' to='169.254.0.0/16'/>";
-    for (rules, expected) in [
-        (allow("'outside'"), warned),
-        (allow("'169.254.0.0/16' tcp='80'"), warned),
-        (web.clone(), warned),
-        (web.clone() + &deny.replace("'a'", "'b'"), warned),
-        (
-            web.clone() + &deny.replace("/>", " until='2099-01-01T00:00:00Z'/>"),
-            warned,
-        ),
-        (web.clone() + deny, ""),
-        (allow("'169.254.169.254' tcp='80'") + &web, ""),
-        (allow("'outside' tcp='443' udp='80'"), ""),
-        (allow("'10.0.0.0/8 ::/0'"), ""),
-        (web.replace("'a'", "'default'"), ""),
-    ] {
-        assert_eq!(warnings(document("", &rules)), expected, "{rules}");
+fn only_a_rule_for_its_address_opens_a_metadata_service() {
+    let wide = "<allow from='a default' to='outside'/><allow from='a' to='169.254.0.0/16 168.63.129.16/28 fd00::/8'/>";
+    let named = "<allow from='a' to='169.254.169.254' tcp='80'/>";
+    for (settings, rules) in [("", wide), (" default='allow'", "")] {
+        let source = document(settings, rules);
+        for (question, verdict) in [
+            ("a connect outside:169.254.169.254 port 80", "denied"),
+            ("a connect outside:168.63.129.16 port 32526", "denied"),
+            ("a connect outside:100.100.100.200 port 80", "denied"),
+            ("a connect outside:fd00:ec2::254 port 80", "denied"),
+            ("a connect outside:64:ff9b::a9fe:a9fe port 80", "denied"),
+            ("a connect outside:169.254.169.254", "depends"),
+            ("a connect outside:169.254.169.254 port 53", "allowed"),
+            ("a send outside:169.254.169.254 port 53", "allowed"),
+            ("a connect outside:169.254.169.253 port 80", "allowed"),
+            ("a connect outside:168.63.129.16/28 port 80", "allowed"),
+            ("a connect outside port 80", "allowed"),
+            ("default connect outside:169.254.169.254 port 80", "allowed"),
+        ] {
+            assert_eq!(can(&source, question), verdict, "{settings}: {question}");
+        }
+        let source = document(settings, &format!("{rules}{named}"));
+        for (question, verdict) in [
+            ("a connect outside:169.254.169.254 port 80", "allowed"),
+            ("a connect outside:169.254.169.254 port 81", "denied"),
+            ("a connect outside:fd00:ec2::254 port 80", "denied"),
+        ] {
+            assert_eq!(can(&source, question), verdict, "{settings}: {question}");
+        }
     }
 }
 

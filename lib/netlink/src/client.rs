@@ -142,7 +142,8 @@ impl Netlink {
         self.order(request)
     }
 
-    /// From now on, a zone reaches a cloud's metadata service only by a rule for its single address.
+    /// From now on, a zone reaches a cloud's metadata service only by a rule for its single address, even under a policy
+    /// with the former defaults.
     ///
     /// # Errors
     /// See [`NetlinkError`].

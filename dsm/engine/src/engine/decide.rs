@@ -8,7 +8,7 @@ use super::condition::CONDITIONAL;
 use super::identity::WORKLOAD_SOCKET;
 use super::ids::{ScId, SnId};
 use super::instance::{Instance, Name};
-use super::outside::{Address, Remote, MAX_PREFIX};
+use super::outside::{Address, Remote, FORMER_METADATA_ADDRESSES, MAX_PREFIX, METADATA_ADDRESSES};
 use super::permission::{
     NetworkPermission, ProcessPermission, SocketPermission, SystemPermission, Tuple, CHROOT,
     CLOSED, ENCRYPT, PERMISSIVE, REQUEST,
@@ -413,16 +413,31 @@ impl Policy<'_> {
         }
         let bit = NetworkPermission::Connect.bit();
         let finding = self.find_between(initiator, listener, bit, remote);
-        self.settle_traffic(finding, false, [initiator.scid, listener.scid])
+        let decision = self.settle_traffic(finding, false, [initiator.scid, listener.scid]);
+        if listener == Peer::OUTSIDE && self.guards_metadata(initiator.scid, remote) {
+            return decision.and(|| self.metadata_service(initiator, remote));
+        }
+        decision
     }
 
-    /// May a zone connect to this address on a node that has joined by its cloud identity? Whoever reaches the [metadata
-    /// service](Remote::is_metadata_service) can pose as the node, so only a rule for that single address grants it. The
-    /// connection must also pass [`Self::network_connect`].
+    /// Whether this policy lets a zone connect to `remote` only by a rule that names it, because it is a [metadata
+    /// service](Remote::is_metadata_service).
+    #[inline]
+    pub fn guards_metadata(&self, zone: ScId, remote: &Remote) -> bool {
+        self.meta().has_safe_defaults() && zone.0 > ScId::DEFAULT.0 && remote.is_metadata_service()
+    }
+
+    /// May a zone connect to this address, if it is a [metadata service](Remote::is_metadata_service)? Its clients can pose as
+    /// the node, so only a rule for that single address grants it, even to a permissive zone.
+    ///
+    /// Under the safe defaults, [`Self::network_connect`] includes this question. Under the former ones, only a node that has
+    /// joined by its cloud identity asks it.
     #[cold]
     pub fn metadata_service(&self, client: Peer, remote: &Remote) -> Decision {
-        if !remote.is_metadata_service() || client.scid.is_exempt() || client.scid == ScId::DEFAULT
-        {
+        let mut former = METADATA_ADDRESSES.iter().take(FORMER_METADATA_ADDRESSES);
+        let is_known =
+            self.meta().has_safe_defaults() || former.any(|known| *known == remote.address);
+        if !is_known || !remote.is_metadata_service() || client.scid.0 <= ScId::DEFAULT.0 {
             return Decision::PERMIT;
         }
         let (policy, mut finding) = (self.between(client.snid, SnId::NONE), Finding::default());

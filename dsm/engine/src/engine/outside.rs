@@ -2,6 +2,7 @@
 //! Addresses and ports of peers outside the cluster. IPv4 addresses are stored as `::ffff:a.b.c.d` (RFC 4291, 2.5.5.2), so
 //! that one table serves both families.
 
+use super::host::DNS_PORT;
 use super::label::Flow;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -89,6 +90,9 @@ pub const METADATA_ADDRESSES: [Address; 16] = [
     ipv6([0x64, 0xFF9B, 0, 0, 0, 0, 0x6464, 0x64C8]),
 ];
 
+/// How many of those, from the first, a cloud's member guards under a policy with the former defaults.
+pub(super) const FORMER_METADATA_ADDRESSES: usize = 4;
+
 const fn ipv4([a, b, c, d]: [u8; 4]) -> Address {
     Address::of(IpAddr::V4(Ipv4Addr::new(a, b, c, d)))
 }
@@ -132,15 +136,8 @@ pub struct Remote {
 impl Remote {
     /// Whether this is a cloud's metadata service, if it is reached by TCP. The same addresses also serve DNS.
     #[inline]
-    pub const fn is_metadata_service(&self) -> bool {
-        self.port != 53
-            && matches!(
-                self.address,
-                // 169.254.169.254, and Azure's 168.63.129.16.
-                Address(0, 0xFFFF_A9FE_A9FE | 0xFFFF_A83F_8110)
-                    // AWS's fd00:ec2::254, and Google Cloud's fd20:ce::254.
-                    | Address(0xFD00_0EC2_0000_0000 | 0xFD20_00CE_0000_0000, 0x254)
-            )
+    pub fn is_metadata_service(&self) -> bool {
+        self.port != DNS_PORT && self.address.is_metadata()
     }
 
     /// The same flow between two zones, as seen from its other end.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use dsi_engine::{
     NetworkPermission, ProcessPermission, Reason, ScId, SnId, SocketPermission, SystemPermission,
-    identity::WORKLOAD_SOCKET,
+    host::DNS_PORT, identity::WORKLOAD_SOCKET, outside::Address,
 };
 use dsp_schema::{
     analysis::{Answer, Compiled, End, Operation, Question, SocketPath, Verdict, When, Within},
@@ -275,6 +275,18 @@ pub fn danger(question: &Question) -> Option<&'static str> {
             use SystemPermission::{Boot, Bpf, Label, LoadModule, RawIo, SysAdmin};
             matches!(permission, Boot | Bpf | Label | LoadModule | RawIo | SysAdmin).then_some(
                 "with this permission root can leave the zone, and many programs that ask for it work without it",
+            )
+        }
+        Question::Permission {
+            deed: Operation::Connection,
+            source,
+            target,
+            ..
+        } if source.scid != ScId::DEFAULT => {
+            let (address, _) = target.network?;
+            let is_dns = target.ports == Some((DNS_PORT, DNS_PORT));
+            (Address::of(address).is_metadata() && !is_dns).then_some(
+                "this is a cloud's metadata service, which gives the zone the machine's credentials and user data",
             )
         }
         _ => None,

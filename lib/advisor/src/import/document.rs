@@ -1,11 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Writes the imported policy as XML. Attributes need no escaping, because the syntax of all names and labels is checked.
 
-use std::{
-    collections::BTreeSet,
-    fmt::Write,
-    net::{IpAddr, Ipv4Addr},
-};
+use std::fmt::Write;
 
 use dsi_engine::container::{Container, Pod, Selector};
 use dsp_schema::NAMESPACE;
@@ -21,9 +17,6 @@ use crate::text::xml_comment;
 
 /// The name of the group of all zones. It cannot clash, because a zone's name has a dot or is much longer.
 const ALL: &str = "all_pods";
-
-/// The address of a cloud's metadata service, which listens on TCP port 80.
-const METADATA: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254));
 
 /// How the comments around the imported section begin. Stored policies have them, so they must not change.
 pub(super) const SECTION_START: &str = "Start of the imported section";
@@ -113,40 +106,7 @@ pub(super) fn write(zones: &[Zone], rules: &Rules, remarks: &mut Remarks) -> Str
         "<rules><system_permission><source_ScID>{proxy}</source_ScID><grant>net_admin sys_admin</grant></system_permission>{}</rules>",
         crate::container::raw_sockets(proxy)
     ));
-    let exposed = metadata_clients(rules);
-    if !exposed.is_empty() {
-        // The group also covers the zones of a later import.
-        let from = match lists.uses_group {
-            true => ALL.to_owned(),
-            false => Vec::from_iter(exposed.iter().map(|it| &*zones[*it].name)).join(" "),
-        };
-        body += "\n  <!-- In a cloud, add the following rule, but not for drivers that use the node's credentials. -->\n";
-        body += &xml_comment(&format!("<deny from=\"{from}\" to=\"{METADATA}\"/>"));
-        remarks.notes.push(format!(
-            "the input lets {} reach a cloud's metadata service, which holds the node's secrets; to stop that, uncomment the <deny> at the policy's end",
-            some_of(exposed.iter().map(|it| &zones[*it].name))
-        ));
-    }
     xml + &body + "</DSP>\n"
-}
-
-/// The zones that may reach the metadata service although no rule names it. They stay allowed, because the input allows
-/// them and a cloud's own pods depend on it.
-fn metadata_clients(rules: &Rules) -> BTreeSet<usize> {
-    let clients = |rules: &[Access], covers: &dyn Fn(&Peer) -> bool| -> BTreeSet<usize> {
-        let rules = rules
-            .iter()
-            .filter(|it| it.names.is_empty() && it.ports.has_tcp(80) && it.to.iter().any(covers));
-        rules
-            .flat_map(|it| &it.from)
-            .filter_map(Peer::zone)
-            .collect()
-    };
-    let contains = |peer: &Peer| {
-        *peer == Peer::Outside || matches!(peer, Peer::Network(it) if it.contains(&METADATA))
-    };
-    let named = clients(&rules.allows, &|it| *it == Peer::Network(METADATA.into()));
-    &(&clients(&rules.allows, &contains) - &named) - &clients(&rules.denies, &contains)
 }
 
 /// The zone of the pods in `kube-system` that have this label `k8s-app`.

@@ -98,10 +98,6 @@ impl Ports {
         self.complement().union(other).complement()
     }
 
-    pub fn has_tcp(&self, port: u16) -> bool {
-        (self.0[TCP].iter()).any(|(first, last)| (*first..=*last).contains(&port))
-    }
-
     /// The set of ports cut down to its first `most` ranges.
     pub fn truncated(&self, most: usize) -> Self {
         let [mut tcp, mut udp, mut sctp, _] = self.0.clone();

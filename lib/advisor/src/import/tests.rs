@@ -25,7 +25,7 @@ fn run_with(text: &str, settings: &Settings) -> Result<Imported, ImportError> {
 
 /// Compiles an imported document. Its only warnings may be about what the input leaves open or closed too.
 fn compile(imported: &Imported) -> Compiled {
-    let (text, expected) = (&imported.document, ["metadata-service", "no-resolver"]);
+    let (text, expected) = (&imported.document, ["no-resolver"]);
     let found = warnings(text);
     assert!(
         found.iter().all(|it| expected.contains(it)),
@@ -208,33 +208,6 @@ fn permissions_of_kube_proxy_only_need_to_be_uncommented() {
         imported.document = imported.document.replace(&comment, &rule);
         dsp_schema::Policy::parse("out.xml", imported.document.as_bytes()).unwrap();
     }
-}
-
-#[test]
-fn the_metadata_service_stays_open_until_its_deny_is_uncommented() {
-    let is_open = |text: &str| warnings(text).contains(&"metadata-service");
-    let has_note = |it: &Imported| {
-        it.remarks
-            .notes
-            .iter()
-            .any(|it| it.contains("metadata service"))
-    };
-    // Only the second document has the group of all zones.
-    for spec in ["{policyTypes: [Ingress, Egress]}", "{ingress: [{}]}"] {
-        let imported = translate(&policy("shop/a", spec));
-        assert!(is_open(&imported.document) && has_note(&imported));
-        let closed = imported
-            .document
-            .replace("<!-- <deny", "<deny")
-            .replace("254\"/> -->", "254\"/>");
-        assert!(warnings(&closed).is_empty(), "{closed}");
-    }
-    let denied = translate(
-        "{apiVersion: projectcalico.org/v3, kind: GlobalNetworkPolicy, metadata: {name: a},
-          spec: {egress: [{action: Deny, destination: {nets: [169.254.0.0/16]}}, {action: Allow}]}}",
-    );
-    assert!(!is_open(&denied.document) && !has_note(&denied));
-    assert!(!denied.document.contains("<!-- <deny"));
 }
 
 #[test]

@@ -183,7 +183,8 @@ impl<'p> Learner<'p> {
         // An outside sender chooses the ports, so by faking a reply it could choose which outbound access the zone gets.
         let is_reply_from_outside = asked.taken.is_some() && is_from_outside;
         let is_sctp = refusal.is_association();
-        let host = refusal.host().filter(|_| !is_sctp);
+        let host =
+            (refusal.host()).filter(|_| !is_sctp && !self.policy.asks_for_metadata(&question));
         if !is_reply_from_outside
             && host.is_none()
             && let Some(all) = self.wanted_of(is_sctp).get_mut(&question)

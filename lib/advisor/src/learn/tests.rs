@@ -571,6 +571,31 @@ proptest! {
 }
 
 #[test]
+fn rule_for_a_metadata_service_names_its_address_whatever_the_options() {
+    let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
+  <allow from="shop" to="outside" tcp="80"/></DSP>"#;
+    let document = dsp_schema::Policy::parse("policy", source.as_bytes()).unwrap();
+    let policy = Compiled::of(document).unwrap();
+    let wider = Widening {
+        ipv4: Some(24),
+        ..Widening::default()
+    };
+    let mut learner = Learner::new(&policy, "shop.xml", false, wider);
+    learner.take(&Denial {
+        path: "wire.test".into(),
+        ..fetch("168.63.129.16", 80)
+    });
+    let rules = learner.make(source.as_bytes()).unwrap().proposal.rules;
+    let [rule] = rules.as_slice() else {
+        panic!("{rules:?}")
+    };
+    assert!(
+        rule.starts_with(r#"<allow from="shop" to="168.63.129.16" tcp="80""#),
+        "{rule}"
+    );
+}
+
+#[test]
 fn addresses_that_were_looked_up_become_rules_with_names() {
     let source = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="shop" ScID="10"/>
   <allow from="shop" to="outside" names="*.known.test" tcp="443"/></DSP>"#;

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use dsi_engine::outside::Address;
 use dsp_schema::analysis::{Compiled, End, Question};
 
 /// How much wider than the events the rules may be.
@@ -36,7 +37,11 @@ impl Widening {
         if self.any_port {
             end.ports = None;
         }
-        if let Some((address, bits)) = end.network {
+        // No wider network opens a metadata service.
+        let network = end
+            .network
+            .filter(|(address, _)| !Address::of(*address).is_metadata());
+        if let Some((address, bits)) = network {
             end.network = Some(match address {
                 IpAddr::V4(v4) => {
                     let bits = self.ipv4.map_or(bits, |wider| wider.min(bits));

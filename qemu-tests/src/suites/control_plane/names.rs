@@ -37,7 +37,7 @@ pub const SUITE: Suite = Suite {
         "connect-returns-while-the-manager-hangs-unknown-denied-known-ok" => never_sleeps,
         "connections-held-across-a-replacement-unknown-denied-known-ok" => held_syns,
         "lookups-on-one-connection-across-a-restart-ok" => one_connection,
-        "metadata-service-of-a-cloud-member-denied-named-ok" => metadata_service,
+        "metadata-service-denied-named-ok" => metadata_service,
         // These come last, because the many names that they leave slow every change of the policy.
         "connection-without-its-rule-aborted-without-its-address-ok" => outlives,
         "ten-thousand-connections-right-after-their-lookups-ok" => |c| burst(c, 10_000),
@@ -355,27 +355,36 @@ fn narrowed(cluster: &mut Cluster) -> TestResult {
     kept.stop().map(drop)
 }
 
-/// The host tests show that a cloud join leaves the file. The guard stays, and the later tests do not use these addresses.
+/// Gateway stands in for the metadata service.
 fn metadata_service(cluster: &mut Cluster) -> TestResult {
     let open = "<allow from='app other default' to='outside' tcp='80 81'/><allow from='other' to='169.254.0.0/16' tcp='80'/>\
                 <allow from='app' to='169.254.169.254' tcp='81'/>";
+    let named = format!("{open}<allow from='app' to='169.254.169.254 fd00:ec2::254' tcp='80'/>");
     let both = "tcp/169.254.169.254/80 ok\ntcp6/fd00:ec2::254/80 ok";
-    let colby = enforce(cluster, &policy("", open))?;
-    expect(colby, OTHER, both)?;
+    let translated = "tcp/198.18.5.9/80 ok";
+    let colby = enforce(cluster, &policy("", &named))?;
     let held = colby.spawn("held", &client(APP, &["hold/169.254.169.254/80"]))?;
     held.wait_line("echo 0")?;
-    colby.write("/var/lib/dsi/node/is-a-cloud-member", "")?;
-    restart_manager(cluster)?;
+    expect(colby, APP, both)?;
+    enforce(cluster, &policy("", open))?;
     is_cut_off(&held)?;
-    let colby = cluster.node("colby")?;
-    replace_module(colby)?;
     let denied = format!("{}\ntcp/198.18.5.2/80 ok", both.replace("ok", "denied"));
     expect(colby, OTHER, &denied)?;
     expect(colby, APP, &format!("{denied}\ntcp/169.254.169.254/81 ok"))?;
     expect(colby, "2", both)?;
+
+    let redirect = "nft 'add table ip cloud; add chain ip cloud out { type nat hook output priority -100; }; \
+                    add rule ip cloud out ip daddr 198.18.5.9 dnat to 169.254.169.254'";
+    colby.sh(redirect)?.ok()?;
+    expect(colby, APP, "tcp/198.18.5.9/80 denied\ntcp/198.18.5.9/81 ok")?;
+    expect(colby, "2", translated)?;
+    colby.sh("nft delete table ip cloud")?.ok()?;
     let explain = "dmesg | grep 'dsm: denied.*169.254.169.254' | tail -n 1 | dsictl explain -";
     let explained = colby.sh(explain)?.ok()?.stdout;
-    check!(explained.contains("cloud identity"), "{explained}");
+    check!(
+        explained.contains("no rule names its address"),
+        "{explained}"
+    );
     Ok(())
 }
 
