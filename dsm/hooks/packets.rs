@@ -27,4 +27,4 @@ pub(super) mod sender;
 pub(crate) mod tag;
 pub(crate) mod transit;
 pub(crate) mod unanswered;
-mod unmapped;
+pub(super) mod unmapped;

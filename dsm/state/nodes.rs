@@ -168,6 +168,13 @@ pub(crate) fn is_blocked(address: IpAddr, held: &Held<'_>) -> bool {
     networks::owner(Kind::Blocked, address, held).is_some() && is_unmapped(address, held)
 }
 
+/// Whether another node has an address that the map does not list for it: a link-local one, or one
+/// that the server has not accepted. Any context.
+pub(crate) fn is_peers_unlisted(address: IpAddr, held: &Held<'_>) -> bool {
+    networks::owner(Kind::Unlisted, address, held).is_some_and(|snid| snid != own())
+        && is_unmapped(address, held)
+}
+
 /// An entry that maps an address or a node ID to a node. It is allocated in advance, so that
 /// inserting it into its lookup table cannot fail.
 enum Entry {

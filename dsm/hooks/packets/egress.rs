@@ -5,7 +5,7 @@
 
 use super::flows::{self, Packets};
 use super::hosts::Host;
-use super::rules;
+use super::{rules, unmapped};
 use crate::engine::flow::tcp::Role;
 use crate::engine::flow::udp::Side;
 use crate::engine::host::HostId;
@@ -87,8 +87,12 @@ pub(in crate::hooks) fn is_guarded(policy: &Policy<'_>, remote: &Remote) -> bool
 
 /// Refuses a flow whose destination is missing from the node map, but is not an outside host's.
 fn refuse_node_address(flow: &Flow, held: &Held<'_>) -> Option<Decision> {
-    nodes::is_blocked(flow.daddr, held)
-        .then(|| refuse(policy::get(held).as_ref(), Reason::BlockedNode))
+    let policy = policy::get(held);
+    if nodes::is_blocked(flow.daddr, held) {
+        return Some(refuse(policy.as_ref(), Reason::BlockedNode));
+    }
+    let policy = policy.filter(|policy| unmapped::needs_listed_addresses(policy, flow))?;
+    nodes::is_peers_unlisted(flow.daddr, held).then(|| policy.refuse(Reason::UnknownNode))
 }
 
 /// Evaluates the policy for a zone's flow to an outside host. `pattern` holds the host-name

@@ -166,7 +166,10 @@ pub(crate) fn check_incoming(
     // Do not count a packet that `apply_local_exemptions` allowed, such as one from the manager. It
     // never leaves this node, so it does not belong in the flow statistics.
     if !is_exempted {
-        let ticket = record_flow(&arrival, &sender, (decision, &ruled), udp_flow);
+        let recorded = sender
+            .unmapped
+            .map_or(decision, |_| unmapped::with_reason(decision));
+        let ticket = record_flow(&arrival, &sender, (recorded, &ruled), udp_flow);
         cache_ticket(&ruling, ticket, decision, admission);
     }
     if decision.is_by_right() {
@@ -201,11 +204,26 @@ fn identify_sender(
         && incoming.is_plaintext()
     {
         sender.fault = Some(Reason::Plaintext);
-    } else if sender.peer == Peer::OUTSIDE
-        && sender.unmapped.is_none()
-        && policy.meta().has_zone_denies()
-        && !arrival.is_reply()
-    {
+        return sender;
+    }
+    if sender.peer != Peer::OUTSIDE {
+        return sender;
+    }
+    if unmapped::is_unlisted_packet(
+        policy,
+        sender.unmapped,
+        arrival.packet,
+        incoming,
+        arrival.held,
+    ) {
+        // A client's request was checked when it left, so the rules decide on the answer. If they
+        // deny it, the event must still name the cause.
+        if arrival.is_answer() || arrival.socket_role == SocketRole::Stream(Role::Active) {
+            sender.unmapped.get_or_insert(Peer::OUTSIDE);
+        } else {
+            sender.fault = Some(Reason::UnknownNode);
+        }
+    } else if sender.unmapped.is_none() && policy.meta().has_zone_denies() && !arrival.is_reply() {
         match unmapped::find_sending_zone(arrival.packet, arrival.held, incoming) {
             Ok(zone) => sender.unmapped = zone,
             Err(reason) => sender.fault = Some(reason),

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Handles packets between nodes whose source or destination is missing from the table of node
-//! addresses. Such packets count as coming from `outside`, but must not bypass a rule that denies
-//! their real sending zone. Any context; RCU is held.
+//! addresses. Under the safe defaults, those from another node are denied. All others count as
+//! coming from `outside`, but must not bypass a rule that denies their real sending zone. Any
+//! context; RCU is held.
 
 use super::egress::enforce_in_transit;
 use crate::audit;
 use crate::counters::{self, Event};
-use crate::engine::network::is_link_local;
+use crate::engine::network::{self, is_link_local};
 use crate::engine::packet::{TCP, UDP};
 use crate::engine::protocols::SCTP;
 use crate::engine::{Decision, Flow, Peer, Policy, Reason, Remote};
-use crate::hooks::{refuse, PERIOD};
+use crate::hooks::PERIOD;
 use crate::state::networks::{self, Kind};
 use crate::state::{nodes, policy, sockets};
 use crate::sys::packet::{Incoming, Packet};
@@ -68,6 +69,55 @@ pub(super) fn with_reason(decision: Decision) -> Decision {
     }
 }
 
+/// Whether the policy denies a flow between two nodes unless the map lists both of its addresses.
+pub(super) fn needs_listed_addresses(policy: &Policy<'_>, flow: &Flow) -> bool {
+    policy.meta().has_safe_defaults() && network::needs_listed_addresses(flow)
+}
+
+/// Whether the policy denies an unlabelled flow, because it comes from another node and the map
+/// lacks one of its addresses.
+pub(in crate::hooks) fn is_unlisted_flow(
+    policy: &Policy<'_>,
+    flow: &Flow,
+    held: &Held<'_>,
+) -> bool {
+    needs_listed_addresses(policy, flow)
+        && match nodes::get(flow.saddr, held) {
+            Some(node) => node.snid() != nodes::own() && !nodes::is_listed(flow.daddr, held),
+            None => nodes::is_peers_unlisted(flow.saddr, held),
+        }
+}
+
+/// The same for a packet that has reached a socket. `claim` is the sender that its label names, if
+/// that label cannot be verified.
+pub(super) fn is_unlisted_packet(
+    policy: &Policy<'_>,
+    claim: Option<Peer>,
+    packet: &Packet<'_>,
+    incoming: &Incoming<'_>,
+    held: &Held<'_>,
+) -> bool {
+    if packet.to_group() {
+        return false;
+    }
+    let flow = packet.flow();
+    match claim {
+        // Only a node writes labels, and only to an address that it knows as a node's.
+        Some(claim) => claim.snid != nodes::own() && needs_listed_addresses(policy, &flow),
+        None => {
+            is_unlisted_flow(policy, &flow, held) && !is_checked_in_transit(&flow, incoming, held)
+        }
+    }
+}
+
+/// Whether a packet goes to a container's private address on a node with NAT. The sender may have
+/// used a different address, which [`check_forwarded`] has already checked.
+fn is_checked_in_transit(flow: &Flow, incoming: &Incoming<'_>, held: &Held<'_>) -> bool {
+    transit::has_nat()
+        && !incoming.is_in_host_namespace()
+        && networks::owner(Kind::Private, flow.daddr, held).is_some()
+}
+
 /// Finds the zone that sent an unlabelled packet. A zone's packet has no label if its destination
 /// is missing from the table of node addresses. Returns the zone if the sending socket is on this
 /// node, an error if an unidentifiable zone may have sent the packet, and otherwise `None`.
@@ -98,14 +148,8 @@ pub(super) fn may_be_of_zone(
     incoming: &Incoming<'_>,
 ) -> bool {
     let (source, destination) = (packet.saddr(), packet.daddr());
-    // On a node with NAT, do not deny a packet to a container's private address. The sender may
-    // have used a different address, which `check_forwarded` has already checked.
-    let is_checked = || {
-        transit::has_nat()
-            && !incoming.is_in_host_namespace()
-            && networks::owner(Kind::Private, destination, held).is_some()
-    };
-    let is_hidden = hides_zone(source, destination, held) && !is_checked();
+    let is_hidden = hides_zone(source, destination, held)
+        && !is_checked_in_transit(&packet.flow(), incoming, held);
     if is_hidden {
         log_unmapped(destination, source);
     }
@@ -133,64 +177,47 @@ fn hides_metadata(policy: &Policy<'_>, asked: &Flow, packet: &Packet<'_>, held: 
         && packet.protocol() == TCP
         && Remote::receiver_of(&packet.flow()).is_metadata_service()
         && !Remote::receiver_of(asked).is_metadata_service()
-        && nodes::is_unmapped(packet.daddr(), held)
         && !nodes::is_unmapped(asked.saddr, held)
 }
 
-/// Checks the first packet of an unlabelled flow that this node forwards or translates. Denies it
-/// if its sender may be a zone whose node did not recognize the destination as a node, and so added
-/// no label. Such a packet would bypass the deny rules for that zone. The receiving socket's hook
-/// cannot check this, because it does not see the destination before NAT.
+/// Checks the first packet of an unlabelled flow that this node forwards or translates. The
+/// receiving socket's hook cannot make these checks, because it does not see the addresses before
+/// NAT.
 #[inline(never)]
 pub(super) fn check_forwarded(packet: &Packet<'_>, transit: &Transit<'_>, held: &Held<'_>) -> Fate {
-    let flow = transit.before();
-    // After source NAT, the receiving node cannot see that the sender is blocked.
-    if nodes::is_blocked(flow.saddr, held) && flow.saddr != packet.saddr() {
-        if let Some(receiver) = nodes::get(packet.daddr(), held) {
-            let refusal = refuse(policy::get(held).as_ref(), Reason::BlockedNode);
-            return enforce_in_transit(
-                refusal,
-                Peer::OUTSIDE,
-                receiver.snid(),
-                (&flow, false),
-                held,
-            );
-        }
-    }
-    if let Some(policy) =
-        policy::get(held).filter(|policy| hides_metadata(policy, &flow, packet, held))
-    {
-        let refusal = policy.refuse(Reason::NoLabel);
-        return enforce_in_transit(
-            refusal,
-            Peer::OUTSIDE,
-            nodes::own(),
-            (&packet.flow(), false),
-            held,
-        );
-    }
-    let has_denies = |policy: &Policy<'_>| match packet.protocol() {
-        TCP | UDP => policy.meta().has_zone_denies(),
-        protocol => protocol == SCTP && policy.meta().has_sctp_zone_denies(),
-    };
-    let Some(policy) = policy::get(held).filter(has_denies) else {
+    let Some(policy) = policy::get(held) else {
         return Fate::Keep;
+    };
+    let asked = transit.before();
+    let deny = |reason, receiver, flow: &Flow| {
+        let refusal = policy.refuse(reason);
+        enforce_in_transit(refusal, Peer::OUTSIDE, receiver, (flow, false), held)
     };
     let own = nodes::own();
-    let is_translated = (flow.daddr, flow.dport) != (packet.daddr(), packet.dport());
-    let is_ours = match nodes::get(packet.daddr(), held) {
-        Some(node) => is_translated || node.snid() == own && !transit.is_delivered(),
-        None => false,
+    let Some(receiver) = nodes::get(packet.daddr(), held).map(|node| node.snid()) else {
+        if hides_metadata(&policy, &asked, packet, held) {
+            return deny(Reason::NoLabel, own, &packet.flow());
+        }
+        return Fate::Keep;
     };
-    if !is_ours || !hides_zone(flow.saddr, flow.daddr, held) {
+    if asked.saddr != packet.saddr() && nodes::is_blocked(asked.saddr, held) {
+        return deny(Reason::BlockedNode, receiver, &asked);
+    }
+    // A zone's packet has no label if its node did not recognize the destination as a node.
+    let has_denies = match packet.protocol() {
+        TCP | UDP => policy.meta().has_zone_denies(),
+        SCTP => policy.meta().has_sctp_zone_denies(),
+        _ => return Fate::Keep,
+    };
+    let is_translated = (asked.daddr, asked.dport) != (packet.daddr(), packet.dport());
+    let is_ours = is_translated || receiver == own && !transit.is_delivered();
+    let is_hidden = || {
+        is_unlisted_flow(&policy, &asked, held)
+            || has_denies && hides_zone(asked.saddr, asked.daddr, held)
+    };
+    if !is_ours || !is_hidden() {
         return Fate::Keep;
     }
-    log_unmapped(flow.daddr, flow.saddr);
-    enforce_in_transit(
-        policy.refuse(Reason::UnknownNode),
-        Peer::OUTSIDE,
-        own,
-        (&flow, false),
-        held,
-    )
+    log_unmapped(asked.daddr, asked.saddr);
+    deny(Reason::UnknownNode, own, &asked)
 }

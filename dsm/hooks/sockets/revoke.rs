@@ -11,11 +11,12 @@ use crate::engine::flow::tcp::{Role, State};
 use crate::engine::host::{HostId, DNS_PORT};
 use crate::engine::outside::Address;
 use crate::engine::packet::TCP;
-use crate::engine::{Peer, Policy, Reason, Remote, ScId, SocketPermission};
+use crate::engine::{Flow, Peer, Policy, Reason, Remote, ScId, SocketPermission};
 use crate::hooks::packets::hosts::Host;
-use crate::hooks::packets::{blocked, egress, rules, sender};
+use crate::hooks::packets::{blocked, egress, rules, sender, unmapped};
 use crate::hooks::processes::workload;
 use crate::hooks::{decide, refuse};
+use crate::state::networks::{self, Kind};
 use crate::state::sockets::{self, Tcp};
 use crate::state::{self, associations, clock, hosts, nodes, policy, udp};
 use crate::sys::net::HeldSock;
@@ -205,7 +206,22 @@ fn may_continue(
     {
         return false;
     }
+    let inbound = Flow {
+        protocol: TCP,
+        saddr: at.remote,
+        daddr: at.local,
+        sport: at.remote_port,
+        dport: at.port,
+    };
+    // A container's private address may hide a listed one.
+    let is_unlisted = |policy| {
+        unmapped::is_unlisted_flow(policy, &inbound, held)
+            && networks::owner(Kind::Private, at.local, held).is_none()
+    };
     let source = match (tcp.connection.peer(), nodes::get(at.remote, held)) {
+        (None, _) if policy.is_some_and(is_unlisted) => {
+            return refuse(policy, Reason::UnknownNode).permit
+        }
         (Some(peer), _) if sender::check_peer_address(state, at.remote, peer, held).is_none() => {
             peer
         }

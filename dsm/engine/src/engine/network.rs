@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Limits and names of the node map and the transport, which the server, the manager and the module share.
 
+use super::label::Flow;
+use super::packet::{ICMP, TCP, UDP};
+use super::protocols::SCTP;
 use core::net::IpAddr;
 
 /// Addresses in a node's entry of the module's map. Its further addresses are passed as networks.
@@ -38,5 +41,19 @@ pub const fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.segments()[0] & 0xFFC0 == 0xFE80,
+    }
+}
+
+/// Whether the safe defaults deny a flow between two nodes unless the node map lists both of its addresses.
+///
+/// That holds for the protocols that get labels. Neighbour discovery, VRRP and the like get none at any address, and DHCP runs
+/// before a node has one.
+pub const fn needs_listed_addresses(flow: &Flow) -> bool {
+    match flow.protocol {
+        UDP => !matches!(
+            (flow.sport, flow.dport),
+            (67 | 68, 67 | 68) | (546 | 547, 546 | 547)
+        ),
+        protocol => matches!(protocol, TCP | SCTP | ICMP),
     }
 }

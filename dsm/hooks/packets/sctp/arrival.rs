@@ -158,6 +158,18 @@ impl<'a> Arrival<'a> {
             {
                 Some(Reason::UnknownNode)
             }
+            (None, Some(policy))
+                if sender.peer == Peer::OUTSIDE
+                    && unmapped::is_unlisted_packet(
+                        policy,
+                        sender.unmapped,
+                        packet,
+                        incoming,
+                        held,
+                    ) =>
+            {
+                Some(Reason::UnknownNode)
+            }
             (fault, _) => fault,
         };
         let key = Key::of(packet.ports(), packet.verification_tag());

@@ -159,10 +159,10 @@ pub fn meaning(refusal: &Denial) -> Meaning {
             ),
         ),
         Reason::UnknownNode => (
-            "one of the addresses belongs to no node, so that end counts as outside whatever the label claims",
+            "the node map lacks one of the addresses, so the zone at that end cannot be verified",
             Some(
-                "`dsictl status` for a refused address or a removed node; NAT between the nodes needs the \
-                 tunnel, and a container's network must be private or routed",
+                "`dsictl status` for a refused address; nodes cannot use each other's link-local addresses, NAT \
+                 between them needs the tunnel, and a container's network must be private or routed",
             ),
         ),
         Reason::UnknownEpoch => (

@@ -34,7 +34,8 @@ pub const SUITE: Suite = Suite {
         "routed-prefix-app-ok-other-denied" => routed,
         "reloaded-module-gets-networks-back-app-ok-other-denied" => reloaded,
         "taken-named-and-foreign-addresses-refused-added-ok" => refusals,
-        "unaccepted-address-denied-without-a-deny-ok" => unaccepted,
+        "unaccepted-address-denied-accepted-ok" => unaccepted,
+        "link-local-address-of-a-node-denied-of-another-machine-ok" => on_link,
         "quarantined-node-denied-at-all-its-addresses-restored-ok" => quarantined,
         "renumbering-by-dhcp-app-ok-other-denied" => renumbered,
         // This comes last, because munster is no node afterwards.
@@ -513,16 +514,11 @@ fn unaccepted(cluster: &mut Cluster) -> TestResult {
     let both_unlisted = [0, 1].map(|n| between(clients[n], servers[n]));
     apply(cluster, "allow", "")?;
     for path in [to_unlisted, from_unlisted, both_unlisted].concat() {
-        path.allows(OTHER)?;
-    }
-    apply(cluster, "allow", "<deny from='other' to='db'/>")?;
-    for path in [to_unlisted, both_unlisted].concat() {
         path.denies(OTHER, "unknown-node")?;
     }
-    // A packet to a known address has a label, so the rule decides.
-    for path in from_unlisted {
-        path.denies(OTHER, "denied-by-rule")?;
-    }
+    // The receiver does not rely on the sender's check.
+    both_unlisted[0].denies(MANAGEMENT, "unknown-node")?;
+    apply(cluster, "allow", "<deny from='other' to='db'/>")?;
     dsictl(cluster, "net accept 10.99.0.0/24 fd99::/64")?;
     for path in both_unlisted {
         path.allows(APP)?;
@@ -547,6 +543,36 @@ fn link_local(node: &Node) -> Result<String, Failure> {
     let address =
         address.ok_or_else(|| Failure::new(format!("no link-local address: {listed}")))?;
     Ok(format!("{address}%eth0"))
+}
+
+fn on_link(cluster: &mut Cluster) -> TestResult {
+    let (colby, munster) = nodes(cluster)?;
+    apply(cluster, "deny", OPEN)?;
+    let address = link_local(colby)?;
+    sh(munster, "ip neigh flush all")?;
+    for zone in [APP, MANAGEMENT] {
+        path(munster, colby, &address).denies(zone, "unknown-node")?;
+    }
+    // No manager reports the addresses of this namespace.
+    let machine = "ip netns add lan; ip link add link eth0 name lan netns lan type macvlan
+                   ip -n lan link set lan up; ip -n lan address add fe80::50/64 dev lan nodad";
+    sh(munster, machine)?;
+    let from_lan = address.replace("eth0", "lan");
+    let from_outside = Path {
+        prefix: &["ip", "netns", "exec", "lan"],
+        ..path(munster, colby, &from_lan)
+    };
+    from_outside.allows(MANAGEMENT)?;
+    sh(munster, "ip netns delete lan")?;
+
+    // DHCPv6 follows the rules for `outside`.
+    let server = colby.spawn("dhcp", &["socat", "UDP6-RECVFROM:547,fork", "PIPE"])?;
+    let ask = format!("echo solicit | socat -t5 - 'UDP6:[{address}]:547,sourceport=546'");
+    until("an answer from the DHCP port", || {
+        Ok(munster.sh(&ask)?.stdout == "solicit\n")
+    })?;
+    server.stop()?;
+    apply(cluster, "deny", RULES)
 }
 
 fn quarantined(cluster: &mut Cluster) -> TestResult {

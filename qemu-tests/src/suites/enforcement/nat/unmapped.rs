@@ -1,4 +1,4 @@
-//! An address that is not in the node map is `outside`, but bypasses no deny between zones under `default="allow"`.
+//! An address that is not in the node map opens no other node, and bypasses no deny on its own, under `default="allow"`.
 
 use serde_json::json;
 
@@ -31,17 +31,10 @@ pub(super) fn source(cluster: &mut Cluster) -> TestResult {
         COLBY,
         PORT,
     );
-    route.allows(cluster, APP)?;
-    let head = format!("denied sscid={OTHER} ssnid=1 tscid={DB} tsnid=2");
-    route
-        .denies(
-            cluster,
-            OTHER,
-            cluster.node("colby")?,
-            &head,
-            "denied-by-rule",
-        )
-        .map(drop)
+    let colby = cluster.node("colby")?;
+    let head = format!("denied sscid={APP} ssnid=1 tscid={DB} tsnid=2");
+    route.denies(cluster, APP, colby, &head, "unknown-node")?;
+    super::route(MUNSTER, COLBY, PORT).allows(cluster, APP)
 }
 
 /// The sender takes the address for outside and sends no label, so the receiver cannot tell the zones apart.
@@ -67,7 +60,12 @@ pub(super) fn destination(cluster: &mut Cluster) -> TestResult {
         .ok()?;
     }
     let route = route(MUNSTER, ["10.60.0.2", "fd60::2"], PORT);
-    set("unlisted", ["10.60.0.1", "fd60::1"], route.to)?;
+    // munster does not know colby's address, or it would deny the traffic itself.
+    set(
+        "unlisted",
+        ["10.60.0.1", "fd60::1"],
+        ["10.60.0.3", "fd60::3"],
+    )?;
     let head = format!("denied sscid=outside ssnid=0 tscid={DB} tsnid=2");
     route.denies(cluster, OTHER, colby, &head, "unknown-node")?;
     set(
