@@ -6,7 +6,7 @@ use crate::support::xmllint;
 use dsi_engine::Image;
 use dsi_engine::host::covers;
 use dsp_schema::analysis::{Compiled, host_difference};
-use dsp_schema::{Document, IncrementalParser};
+use dsp_schema::{Defaults, Document, IncrementalParser, Policy};
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 
@@ -182,6 +182,16 @@ fn only_a_rule_for_its_address_opens_a_metadata_service() {
             assert_eq!(can(&source, question), verdict, "{settings}: {question}");
         }
     }
+}
+
+#[test]
+fn a_policy_with_the_former_defaults_keeps_the_metadata_service_open() {
+    let source = document("", "<allow from='a' to='outside'/>");
+    let former = Policy::parse_with(NAME, source.as_ref(), Defaults::Former).unwrap();
+    let policy = Compiled::of(former).unwrap();
+    let question = "a connect outside:169.254.169.254 port 80";
+    let (questions, ..) = policy.questions_within("", question).unwrap();
+    assert!(policy.answer(&questions[0]).goes_ahead());
 }
 
 #[test]
