@@ -3,8 +3,9 @@
 
 use crate::support::documents::{INPUT, NAME, can, document, errors, read, warnings, with_parts};
 use crate::support::xmllint;
-use dsi_engine::Image;
 use dsi_engine::host::covers;
+use dsi_engine::outside::Address;
+use dsi_engine::{Image, Peer, Remote, ScId, SnId};
 use dsp_schema::analysis::{Compiled, host_difference};
 use dsp_schema::{Defaults, Document, IncrementalParser, Policy};
 use fastrand::Rng;
@@ -192,6 +193,23 @@ fn a_policy_with_the_former_defaults_keeps_the_metadata_service_open() {
     let question = "a connect outside:169.254.169.254 port 80";
     let (questions, ..) = policy.questions_within("", question).unwrap();
     assert!(policy.answer(&questions[0]).goes_ahead());
+
+    // A cloud's member asks this too, about the addresses that it has always guarded.
+    let image = Image::validate(policy.image()).unwrap();
+    let is_open_on_a_member = |address: [u8; 4]| {
+        let client = Peer {
+            scid: ScId(10),
+            snid: SnId::from_u16(1),
+        };
+        let remote = Remote {
+            address: Address::of(address.into()),
+            port: 80,
+            own_port: 0,
+        };
+        image.policy().metadata_service(client, &remote).permit
+    };
+    assert!(!is_open_on_a_member([169, 254, 169, 254]));
+    assert!(is_open_on_a_member([100, 100, 100, 200]));
 }
 
 #[test]

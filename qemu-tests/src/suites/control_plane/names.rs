@@ -376,7 +376,9 @@ fn metadata_service(cluster: &mut Cluster) -> TestResult {
     let redirect = "nft 'add table ip cloud; add chain ip cloud out { type nat hook output priority -100; }; \
                     add rule ip cloud out ip daddr 198.18.5.9 dnat to 169.254.169.254'";
     colby.sh(redirect)?.ok()?;
-    expect(colby, APP, "tcp/198.18.5.9/80 denied\ntcp/198.18.5.9/81 ok")?;
+    // After NAT, the module can only refuse the SYN.
+    let refused = "tcp/198.18.5.9/80 ConnectionRefusedError(111, 'Connection refused')";
+    expect(colby, APP, &format!("{refused}\ntcp/198.18.5.9/81 ok"))?;
     expect(colby, "2", translated)?;
     colby.sh("nft delete table ip cloud")?.ok()?;
     let explain = "dmesg | grep 'dsm: denied.*169.254.169.254' | tail -n 1 | dsictl explain -";
