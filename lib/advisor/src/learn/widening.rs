@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 
-use dsi_engine::outside::Address;
 use dsp_schema::analysis::{Compiled, End, Question};
 
 /// How much wider than the events the rules may be.
@@ -24,8 +23,13 @@ impl Widening {
     pub(super) fn of(self, question: &Question, policy: &Compiled) -> Question {
         let mut wider = policy.narrowest(question);
         if let Question::Permission { source, target, .. } = &mut wider {
+            let asked = target.network;
             self.widen(source);
             self.widen(target);
+            // No wider network opens a metadata service.
+            if policy.asks_for_metadata(question) {
+                target.network = asked;
+            }
         }
         wider
     }
@@ -37,11 +41,7 @@ impl Widening {
         if self.any_port {
             end.ports = None;
         }
-        // No wider network opens a metadata service.
-        let network = end
-            .network
-            .filter(|(address, _)| !Address::of(*address).is_metadata());
-        if let Some((address, bits)) = network {
+        if let Some((address, bits)) = end.network {
             end.network = Some(match address {
                 IpAddr::V4(v4) => {
                     let bits = self.ipv4.map_or(bits, |wider| wider.min(bits));
