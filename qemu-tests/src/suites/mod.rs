@@ -77,6 +77,7 @@ pub const SLOW: &[&str] = &[
     "addresses/floating-address-follows-keepalived-app-ok-other-denied",
     "addresses/reloaded-module-gets-networks-back-app-ok-other-denied",
     "addresses/renumbering-by-dhcp-app-ok-other-denied",
+    "addresses/second-subnet-is-not-learned-denied-accepted-and-encrypted-ok",
     "attack/flood-through-a-tunnel-denied-copies-ok",
     "attack/flood-through-nat-denied-copies-ok",
     "attack/ipv6-flood-of-a-members-root-denied",

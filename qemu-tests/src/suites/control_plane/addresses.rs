@@ -35,6 +35,7 @@ pub const SUITE: Suite = Suite {
         "reloaded-module-gets-networks-back-app-ok-other-denied" => reloaded,
         "taken-named-and-foreign-addresses-refused-added-ok" => refusals,
         "unaccepted-address-denied-accepted-ok" => unaccepted,
+        "second-subnet-is-not-learned-denied-accepted-and-encrypted-ok" => second_subnet,
         "link-local-address-of-a-node-denied-of-another-machine-ok" => on_link,
         "quarantined-node-denied-at-all-its-addresses-restored-ok" => quarantined,
         "renumbering-by-dhcp-app-ok-other-denied" => renumbered,
@@ -77,8 +78,13 @@ fn dsictl(cluster: &Cluster, arguments: &str) -> Result<Output, Failure> {
 }
 
 fn apply(cluster: &Cluster, default: &str, rules: &str) -> TestResult {
+    let settings = format!("mode='enforcing' default='{default}' encryption='optional'");
+    apply_with(cluster, &settings, rules)
+}
+
+fn apply_with(cluster: &Cluster, settings: &str, rules: &str) -> TestResult {
     let policy = format!(
-        "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing' default='{default}' unload='permit' encryption='optional' files='open'><zone name='app' ScID='{APP}'/>\
+        "<DSP xmlns='urn:dsi:dsp:1' {settings} unload='permit' files='open'><zone name='app' ScID='{APP}'/>\
          <zone name='db' ScID='{DB}'/><zone name='other' ScID='{OTHER}'/>{rules}</DSP>"
     );
     cluster.node("colby")?.write("/root/policy.xml", policy)?;
@@ -529,6 +535,38 @@ fn unaccepted(cluster: &mut Cluster) -> TestResult {
     change(colby, "del", &servers)?;
     change(munster, "del", &clients)?;
     apply(cluster, "deny", RULES)
+}
+
+fn second_subnet(cluster: &mut Cluster) -> TestResult {
+    let (colby, munster) = nodes(cluster)?;
+    change(colby, "add", &["10.96.0.1"])?;
+    change(munster, "add", &["10.96.0.2"])?;
+    wait_state(cluster, "colby", &["10.96.0.1"], "unlisted")?;
+    wait_state(cluster, "munster", &["10.96.0.2"], "unlisted")?;
+    let to_db = path(munster, colby, "10.96.0.1");
+
+    // `policy learn` proposes no rule for this reason.
+    apply_with(cluster, "mode='permissive' encryption='optional'", "")?;
+    let marks = [colby, munster].map(|node| (node, node.kernel_mark()));
+    to_db.allows(APP)?;
+    for (node, mark) in marks {
+        node.wait_kernel_line(mark, "reason=unknown-node")?;
+        let mut lines = node.kernel_lines_since(mark);
+        lines.retain(|line| line.contains("class=network") && line.contains("10.96.0."));
+        let is_unknown = |line: &String| line.contains("reason=unknown-node");
+        check!(lines.iter().all(is_unknown), "{lines:#?}");
+    }
+
+    apply_with(cluster, "mode='enforcing'", OPEN)?;
+    to_db.denies(APP, "unknown-node")?;
+    dsictl(cluster, "net accept 10.96.0.0/24")?;
+    to_db.allows(APP)?;
+    sh(munster, "ip route get 10.96.0.1")?.says("dsi0")?;
+
+    apply(cluster, "deny", RULES)?;
+    change(colby, "del", &["10.96.0.1"])?;
+    change(munster, "del", &["10.96.0.2"])?;
+    dsictl(cluster, "net unaccept 10.96.0.0/24").map(drop)
 }
 
 /// Lets any machine reach `db`, and `app` reach any machine.
