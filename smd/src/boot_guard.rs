@@ -1,4 +1,5 @@
-//! The boot guard: keeps the zones' services from starting while the kernel has no policy.
+//! The boot guard: keeps the zones' services from starting while the kernel has no policy. If it has no module
+//! either, the guard also closes the ports that the stored policy closes.
 //!
 //! `smd` creates [`MARKER`] once the kernel has a policy. If it is missing after smd's start, `dsi-guard.service` runs `smd guard`,
 //! which gives the zones' units a runtime drop-in that asserts the marker. A normal boot changes no unit, and since the assertion
@@ -16,6 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::distribution::Family;
 use crate::file_label::label_of;
+use crate::perimeter::fallback;
 use crate::store::directory::{Directory, PersistError};
 use crate::store::selectors::Selector;
 use crate::systemctl;
@@ -33,6 +35,7 @@ const OWN_UNITS: [&str; 6] = [
     "dsi-join-late.service",
     "dsi-depart.service",
 ];
+const MODULE: &str = "/sys/module/dsm";
 const RUNTIME_UNITS: &str = "/run/systemd/system";
 /// The name of the boot guard's systemd drop-ins. The package's `postrm` removes files of this name.
 const DROP_IN: &str = "50-dsi-guard.conf";
@@ -59,6 +62,14 @@ pub enum GuardError {
         /// The error output of `systemctl`, or why it could not be run.
         why: String,
     },
+    /// The nftables table cannot be loaded.
+    #[error(
+        "the kernel module dsm is not loaded, and all ports are OPEN, because they cannot be closed: {0}"
+    )]
+    Ports(io::Error),
+    /// The boot guard has closed the ports, and no unit needs to be blocked.
+    #[error("{0}")]
+    Closed(String),
     /// The boot guard has done its work, and has blocked some units from starting.
     #[error("{advice} Not started: {}", .units.join(" "))]
     Held {
@@ -195,11 +206,29 @@ fn selected(selectors: &BTreeSet<Selector>, services: &[Service]) -> BTreeSet<St
     units
 }
 
-/// Keeps the zones' units from starting until [`MARKER`] exists.
+/// Keeps the zones' units from starting until [`MARKER`] exists. Without the module, it keeps the ports closed until then.
 ///
 /// # Errors
-/// [`GuardError::Held`] if there are such units, so that the guard's own unit fails and shows the advice.
-pub fn hold(directory: &Directory) -> Result<(), GuardError> {
+/// [`GuardError::Held`] or [`GuardError::Closed`] if it has done either, so that the guard's own unit fails and shows the advice.
+pub async fn guard(directory: &Directory) -> Result<(), GuardError> {
+    if Path::new(MODULE).exists() {
+        return hold(directory);
+    }
+    let closed = fallback::close(directory).await.map_err(GuardError::Ports);
+    let held = hold(directory);
+    match closed {
+        Ok(true) => held.and(Err(GuardError::Closed(advice(false)))),
+        Ok(false) => held,
+        Err(error) => {
+            if let Err(held) = held {
+                tracing::error!("{held}");
+            }
+            Err(error)
+        }
+    }
+}
+
+fn hold(directory: &Directory) -> Result<(), GuardError> {
     let mut selectors = stored(directory)?;
     let status = Netlink::open().and_then(|mut module| module.status());
     if status.is_ok_and(|status| status.mode == Mode::Closed) {
@@ -218,7 +247,7 @@ pub fn hold(directory: &Directory) -> Result<(), GuardError> {
     if units.is_empty() {
         return Ok(());
     }
-    let advice = advice(Path::new("/sys/module/dsm").exists());
+    let advice = advice(Path::new(MODULE).exists());
     let failures: BTreeMap<_, _> = units
         .iter()
         .map(|unit| Path::new(RUNTIME_UNITS).join(format!("{unit}.d")))
@@ -275,7 +304,8 @@ fn advice(has_module: bool) -> String {
             let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok();
             let release = release.as_deref().map_or("RELEASE", str::trim);
             format!(
-                "the kernel module dsm is not loaded. Install the packages {}; or boot a kernel that has the module.",
+                "the kernel module dsm is not loaded, so only the ports that the policy opens from outside to default are open. \
+                 Install the packages {}; or boot a kernel that has the module.",
                 Family::local().module_packages(release)
             )
         }

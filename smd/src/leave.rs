@@ -175,7 +175,7 @@ pub async fn leave(directory: &Directory, release: Option<&Path>) -> Result<Repo
     module::unload()?;
     let removed = mesh::remove_tunnel(&Path::new(files::RUNTIME).join("tunnel")).await;
     removed.map_err(LeaveError::step("remove the tunnel"))?;
-    let removed = perimeter::remove(&Path::new(files::RUNTIME).join("perimeter")).await;
+    let removed = perimeter::remove(Path::new(files::RUNTIME)).await;
     removed.map_err(LeaveError::step("remove the perimeter"))?;
     let is_deleted = files::delete_node(directory.path())?;
     files::delete_runtime(Path::new(files::RUNTIME))?;

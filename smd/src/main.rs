@@ -106,7 +106,7 @@ enum Command {
     },
     /// Block the zones' services from starting until the kernel has a policy; dsi-guard.service runs this at boot
     ///
-    /// Exits with 1 if it blocked any unit.
+    /// Without the module, it also closes the ports that the stored policy closes. Exits with 1 if it did either.
     Guard {
         /// The node's directory
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
@@ -279,7 +279,7 @@ fn main() -> ExitCode {
         Command::Boot(arguments) => run_boot(arguments),
         Command::Seal { dir } => run_seal(dir),
         Command::Manual(manual) => manual.write::<Arguments>("smd").map_err(Failure::from),
-        Command::Guard { dir } => boot_guard::hold(&Directory::new(dir)).map_err(Failure::from),
+        Command::Guard { dir } => block_on(boot_guard::guard(&Directory::new(dir))),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,8 @@
 //! The perimeter: under `perimeter="closed"`, keeps the nftables table that closes this node to non-members
-//! (docs/operate/perimeter.md). A node whose policy has never asked for it does not run `nft`.
+//! (docs/operate/perimeter.md). A node whose policy has never asked for it does not run `nft`, unless it boots without
+//! the module (`fallback`).
 
+pub(crate) mod fallback;
 mod openings;
 mod removal;
 mod ruleset;
@@ -8,22 +10,24 @@ mod ruleset;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsi_engine::{Moment, Phase, SnId};
+use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::removal::remove;
 use self::ruleset::{Ruleset, TABLE};
+use crate::config::Config;
 use crate::nft::Table;
 use crate::pods::Pods;
 use crate::service_link::ServiceLink;
 
 /// The fail-safe port until a server has sent its list.
-pub(crate) const SSH_PORT: u16 = 22;
+const SSH_PORT: u16 = 22;
 
 /// Changes of the policy or the node map within this time go into one nftables transaction.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -59,6 +63,8 @@ impl Perimeter {
     /// Keeps the nftables table in line with the policy and the node map. The table stays when this future is dropped.
     pub(crate) async fn run(mut self) {
         let mut table = Table::new("nft", TABLE, self.marker.clone());
+        let runtime = self.marker.as_deref().and_then(Path::parent);
+        let mut fallback = runtime.map(fallback::Keeper::new);
         let mut reported = String::new();
         let mut wanted = self.wanted();
         let mut batches = None;
@@ -72,10 +78,15 @@ impl Perimeter {
                 Wanted::Open => table.remove().await,
                 Wanted::Closed { script, .. } => table.ensure_with(script, all).await,
             };
-            let error = result.err().map_or_else(String::new, |error| match wanted {
+            let mut error = result.err().map_or_else(String::new, |error| match wanted {
                 Wanted::Open => format!("cannot remove the perimeter: {error}"),
                 _ => format!("cannot close the perimeter: {error}"),
             });
+            if let Some(fallback) = &mut fallback
+                && let Err(failure) = fallback.update().await
+            {
+                error = format!("cannot update the boot guard's nftables table: {failure}");
+            }
             if error != reported && !error.is_empty() {
                 tracing::error!("{error}");
             }
@@ -126,18 +137,40 @@ impl Perimeter {
         let image = policy.image();
         let node = SnId::node(self.snid).unwrap_or(SnId::NONE);
         let ruleset = Ruleset {
+            table: TABLE,
             enforcing: policy.meta().enforcing(),
             snid: self.snid,
             map,
             private: &private,
             tcp_ports: &tcp_ports,
             openings: &openings::of(&image, node, moment),
+            denied: &openings::Openings::new(),
         };
         Wanted::Closed {
             script: ruleset.to_string(),
             expires: image.policy().next_end(moment.time),
         }
     }
+}
+
+/// The management and fail-safe ports. Any node may run a server, now or later, so all open the servers' ports.
+pub(crate) fn open_ports(
+    fail_safe: Option<&[u32]>,
+    config: &Config,
+    servers: &[ServerAddress],
+) -> BTreeSet<u16> {
+    let mut ports = match fail_safe {
+        Some(ports) => ports
+            .iter()
+            .filter_map(|port| u16::try_from(*port).ok())
+            .collect(),
+        None => BTreeSet::from([SSH_PORT]),
+    };
+    ports.extend([dsi_api::DEFAULT_PORT, config.revocation_port]);
+    ports.extend(servers.iter().map(ServerAddress::port));
+    ports.extend(config.relay_listen.map(|address| address.port()));
+    ports.remove(&0);
+    ports
 }
 
 fn now() -> u64 {

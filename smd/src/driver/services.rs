@@ -1,9 +1,6 @@
 //! The optional services (gossip, relay and metrics): starts them, updates their state, and replaces them on a reload.
 
-use std::collections::BTreeSet;
-
 use dsi_engine::Phase;
-use dsi_transport::address::ServerAddress;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +11,7 @@ use crate::cluster::relay::{Relay, RelayState};
 use crate::config::{Config, IdentitySettings};
 use crate::machine::{Event, Machine};
 use crate::mesh::Mesh;
-use crate::perimeter::{Perimeter, SSH_PORT};
+use crate::perimeter::{self, Perimeter};
 use crate::service_link::NodeState;
 use crate::supervisor::{Service, ServiceHandle};
 use crate::workload::{Conditions, Workload};
@@ -100,22 +97,6 @@ impl<F: FnOnce()> Driver<F> {
         Service::announce("mesh", &self.metrics).keep(move || mesh.clone().run())
     }
 
-    /// The management and fail-safe ports. Any node may run a server, now or later, so all open the servers' ports.
-    fn open_ports(&self) -> BTreeSet<u16> {
-        let mut ports = match self.machine.fail_safe_ports() {
-            Some(ports) => ports
-                .iter()
-                .filter_map(|port| u16::try_from(*port).ok())
-                .collect(),
-            None => BTreeSet::from([SSH_PORT]),
-        };
-        ports.extend([dsi_api::DEFAULT_PORT, self.config.revocation_port]);
-        ports.extend(self.servers.borrow().iter().map(ServerAddress::port));
-        ports.extend(self.config.relay_listen.map(|address| address.port()));
-        ports.remove(&0);
-        ports
-    }
-
     pub(super) fn start_metrics(&mut self) {
         self.showing = ServiceHandle::default();
         let Some(address) = self.config.metrics else {
@@ -163,7 +144,11 @@ impl<F: FnOnce()> Driver<F> {
 
     pub(super) fn update_services(&self) {
         let machine = &self.machine;
-        let open_ports = self.open_ports();
+        let open_ports = perimeter::open_ports(
+            machine.fail_safe_ports(),
+            &self.config,
+            &self.servers.borrow(),
+        );
         if *self.open_ports.borrow() != open_ports {
             self.open_ports.send_replace(open_ports);
         }

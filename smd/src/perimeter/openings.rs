@@ -1,6 +1,7 @@
 //! Lists what a policy image's rules admit from outside.
 //!
-//! Only grants count. A packet filter does not know the zone of a socket, so denies and zones are left to the module.
+//! A packet filter does not know the zone of a socket. So the perimeter counts the grants of all zones, and leaves the rest to
+//! the module. Without the module, every socket is in `default`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -41,11 +42,50 @@ pub(super) type Openings = BTreeMap<Traffic, Vec<IpNet>>;
 
 /// The traffic from outside that the policy admits to a node at a given moment.
 pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
+    collect(image, node, moment, |rule| rule.allow)
+}
+
+/// The traffic from outside that the policy admits to `default`, and the traffic that it denies to it.
+pub(super) fn of_default(image: &Image<'_>, node: SnId, moment: Moment) -> [Openings; 2] {
+    let granted = |rule: &Rule| if rule.is_of_default { rule.allow } else { 0 };
+    let denied = |rule: &Rule| {
+        let is_enforced = rule.is_of_default && !rule.is_staged;
+        if is_enforced { rule.deny } else { 0 }
+    };
+    [
+        collect(image, node, moment, granted),
+        collect(image, node, moment, denied),
+    ]
+}
+
+/// What a rule says between a zone and `outside`.
+struct Rule {
+    is_of_default: bool,
+    is_staged: bool,
+    allow: u16,
+    deny: u16,
+}
+
+/// The traffic from outside that some permissions of each rule cover.
+fn collect(
+    image: &Image<'_>,
+    node: SnId,
+    moment: Moment,
+    select: impl Fn(&Rule) -> u16,
+) -> Openings {
     let policy = image.policy().on(node);
-    let applies = |on: SnId, rule: u32| {
-        (on.is_none() || on == node)
-            && policy.applies_here(rule)
-            && policy.condition(rule).is_none_or(|it| it.holds(&moment))
+    let permissions = |on: SnId, rule: u32, ends: [ScId; 2], [allow, deny]: [u16; 2]| {
+        let condition = policy.condition(rule).unwrap_or_default();
+        if !(on.is_none() || on == node) || !policy.applies_here(rule) || !condition.holds(&moment)
+        {
+            return 0;
+        }
+        select(&Rule {
+            is_of_default: ends.contains(&ScId::DEFAULT),
+            is_staged: condition.staged,
+            allow,
+            deny,
+        })
     };
     let mut openings = Openings::new();
     for e in image.entries::<NetworkEntry>() {
@@ -55,15 +95,15 @@ pub(super) fn of(image: &Image<'_>, node: SnId, moment: Moment) -> Openings {
             (_, ScId::OUTSIDE) => e.source_node,
             _ => continue,
         };
-        for traffic in admitted(e.source, e.allow, ANY_PORT).filter(|_| applies(on, e.rule)) {
+        let bits = permissions(on, e.rule, [e.source, e.target], [e.allow, e.deny]);
+        for traffic in admitted(e.source, bits, ANY_PORT) {
             let all = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
             openings.entry(traffic).or_default().extend(all);
         }
     }
     for e in image.entries::<OutsideEntry>() {
-        for traffic in
-            admitted(e.source, e.allow, (e.first, e.last)).filter(|_| applies(e.node, e.rule))
-        {
+        let bits = permissions(e.node, e.rule, [e.source, e.target], [e.allow, e.deny]);
+        for traffic in admitted(e.source, bits, (e.first, e.last)) {
             openings.entry(traffic).or_default().extend(network(&e));
         }
     }

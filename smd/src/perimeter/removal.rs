@@ -3,11 +3,16 @@
 use std::io;
 use std::path::Path;
 
+use super::fallback;
 use super::ruleset::TABLE;
 use crate::nft::Table;
 
-/// Removes the nftables table and its marker, if the marker exists. No manager may be running.
-pub(crate) async fn remove(marker: &Path) -> io::Result<()> {
-    let mut table = Table::new("nft", TABLE, Some(marker.to_owned()));
-    table.remove().await.map_err(io::Error::other)
+/// Removes the perimeter's and the boot guard's nftables tables, each if its file in the `runtime` directory exists. No
+/// manager may be running.
+pub(crate) async fn remove(runtime: &Path) -> io::Result<()> {
+    for (name, marker) in [(TABLE, "perimeter"), (fallback::TABLE, fallback::FILE)] {
+        let mut table = Table::new("nft", name, Some(runtime.join(marker)));
+        table.remove().await.map_err(io::Error::other)?;
+    }
+    Ok(())
 }

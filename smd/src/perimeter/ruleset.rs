@@ -27,6 +27,8 @@ meta nfproto ipv6 udp dport 546 accept";
 
 /// The data from which the nftables table is generated. `Display` writes the table's definition.
 pub(super) struct Ruleset<'a> {
+    /// The family and name of the table.
+    pub(super) table: &'a str,
     /// Whether packets are dropped; otherwise they are only counted and logged.
     pub(super) enforcing: bool,
     /// This node's SnID.
@@ -37,6 +39,8 @@ pub(super) struct Ruleset<'a> {
     /// The management and fail-safe ports.
     pub(super) tcp_ports: &'a BTreeSet<u16>,
     pub(super) openings: &'a Openings,
+    /// The traffic that is dropped although an opening covers it.
+    pub(super) denied: &'a Openings,
 }
 
 impl Display for Ruleset<'_> {
@@ -48,7 +52,7 @@ impl Display for Ruleset<'_> {
         let routed = self.map.and_then(|map| map.networks.get(&self.snid));
         let behind = self.private.iter().chain(routed.into_iter().flatten());
 
-        writeln!(f, "table {TABLE} {{")?;
+        writeln!(f, "table {} {{", self.table)?;
         writeln!(f, "counter refused {{\n}}")?;
         sets(f, "members", members)?;
         sets(f, "private", self.private.iter().copied())?;
@@ -116,14 +120,19 @@ impl Ruleset<'_> {
              ip6 saddr @private6 fib saddr . iif oif exists accept\n\
              {BASICS}"
         )?;
-        for (traffic, sources) in self.openings {
+        let denied = self
+            .denied
+            .iter()
+            .map(|entry| (entry, "counter name refused drop"));
+        let admitted = self.openings.iter().map(|entry| (entry, "accept"));
+        for ((traffic, sources), verdict) in denied.chain(admitted) {
             for (family, sources) in ["ip", "ip6"]
                 .into_iter()
                 .zip(by_family(sources.iter().copied()))
             {
                 if !sources.is_empty() {
                     let matched = matches(*traffic, family);
-                    writeln!(f, "{family} saddr {} {matched} accept", list(&sources))?;
+                    writeln!(f, "{family} saddr {} {matched} {verdict}", list(&sources))?;
                 }
             }
         }

@@ -8,8 +8,8 @@ use dsi_api::v1;
 use dsi_engine::{Image, Moment, Phase, SnId};
 use dsp_schema::{CompileInput, NAMESPACE};
 
-use super::openings;
 use super::ruleset::{Ruleset, TABLE};
+use super::{fallback, openings};
 use crate::nft::Table;
 use crate::peers::NodeMap;
 
@@ -27,6 +27,8 @@ fn table(rules: &str, moment: Moment, map: Option<&NodeMap>, enforcing: bool) ->
     let image = dsp.compile(&input).unwrap();
     let node = SnId::node(1).unwrap();
     let ruleset = Ruleset {
+        table: TABLE,
+        denied: &openings::Openings::new(),
         enforcing,
         snid: 1,
         map,
@@ -241,4 +243,42 @@ async fn nft_runs_only_if_there_may_be_a_table_and_its_failure_is_reported() {
     // A restarted manager finds the marker file, which says that the nftables table may exist.
     let error = start().remove().await.unwrap_err().to_string();
     assert_eq!(error, "nft failed: Error: not supported");
+}
+
+/// The rules for addresses in the table of a node that has booted without the module.
+fn without_module(settings: &str, rules: &str) -> Option<Vec<String>> {
+    let xml =
+        format!("<DSP xmlns='{NAMESPACE}' {settings}><zone name='web' ScID='10'/>{rules}</DSP>");
+    let policy = dsp_schema::Policy::parse("policy.xml", xml.as_bytes()).unwrap();
+    let input = CompileInput {
+        cluster_uuid: [0; 16],
+        version: 1,
+    };
+    let bytes = policy.compile(&input).unwrap();
+    let image = Image::validate(&bytes).unwrap();
+    let table = fallback::definition(Some(&image), 1, Moment::FIRST, &BTreeSet::from([22]))?;
+    let rules = table.lines().filter(|line| line.starts_with("ip saddr {"));
+    Some(rules.map(str::to_owned).collect())
+}
+
+#[test]
+fn without_the_module_only_the_rules_of_default_count_and_its_denies_come_first() {
+    let deny = "<deny from='192.0.2.7' to='default' tcp='443'/>";
+    let denied = "ip saddr { 192.0.2.7/32 } tcp dport 443 counter name refused drop";
+    let rules = format!(
+        "<allow from='outside' to='default' tcp='443'/><allow from='outside' to='web'/>{deny}"
+    );
+    assert_eq!(
+        without_module("mode='enforcing'", &rules).unwrap(),
+        [denied, "ip saddr { 0.0.0.0/0 } tcp dport 443 accept"]
+    );
+    assert_eq!(without_module("mode='permissive'", &rules), None);
+    let allowing = "mode='enforcing' default='allow'";
+    assert_eq!(without_module(allowing, ""), None);
+    assert_eq!(
+        without_module(allowing, deny).unwrap(),
+        [denied, "ip saddr { 0.0.0.0/0 } meta l4proto 0-255 accept"]
+    );
+    let damaged = fallback::definition(None, 1, Moment::FIRST, &BTreeSet::from([22])).unwrap();
+    assert!(damaged.contains("tcp dport { 22 } accept") && !damaged.contains("ip saddr {"));
 }

@@ -30,6 +30,7 @@ pub const SUITE: Suite = Suite {
         "denied-before-the-module-sees-it-rule-ok" => before_the_module,
         "enrolled-node-ok-quarantined-node-denied" => enrolment,
         "table-is-removed-when-the-policy-opens-the-node-ok" => reopened,
+        "without-the-module-port-without-a-rule-denied-with-a-rule-ok" => without_module,
     ],
 };
 
@@ -413,4 +414,42 @@ fn sctp(cluster: &mut Cluster) -> TestResult {
     answers(munster, &to(colby, RULED))?;
     answers(colby, &to(munster, UNRULED))?;
     is_dropped(colby, munster, &to(colby, UNRULED))
+}
+
+/// Runs the boot guard as its unit does after a boot without the module. munster is a member by now.
+fn without_module(cluster: &mut Cluster) -> TestResult {
+    apply(cluster, "mode='enforcing' unload='permit'")?;
+    with_control(cluster, |cluster, control| {
+        for (name, smd) in &mut control.smd {
+            smd.stop()?;
+            cluster.node(name)?.run(&["rmmod", "dsm"])?.ok()?;
+        }
+        let (colby, munster) = nodes(cluster)?;
+        colby.sh("rm -f /run/dsi/policy-in-force")?.ok()?;
+        control.smd[0].1 = start_smd(colby)?;
+        let to = |port| format!("TCP:{}:{port}", colby.ip);
+        answers(munster, &to(UNRULED))?;
+        colby
+            .run(&["smd", "guard"])?
+            .exits_with(1)?
+            .says("dsm is not loaded, so only")?;
+        answers(munster, &to(RULED))?;
+        let counter = ["nft", "list", "counter", "inet", "dsi-guard", "refused"];
+        colby.run(&["nft", "flush", "ruleset"])?.ok()?;
+        colby.poll(&counter, "packets")?;
+        let before = colby.run(&counter)?.ok()?.stdout;
+        blocked(client(munster, &to(UNRULED), 170), || {
+            until("the packet to be counted", || {
+                Ok(colby.run(&counter)?.ok()?.stdout != before)
+            })
+        })?;
+        insmod(colby, &[])?;
+        until("the table to go", || {
+            Ok(!colby
+                .run(&["nft", "list", "tables"])?
+                .ok()?
+                .stdout
+                .contains("dsi-guard"))
+        })
+    })
 }
