@@ -152,14 +152,10 @@ entries! {
         unsafe { on_command(file, "uring_cmd") }
     }
 
-    fn dsm_on_main_process(in_proc: *const bindings::file, source: *const bindings::file) -> c_int {
-        // SAFETY: the shim has a reference, or passes the hook's argument.
-        let source = unsafe { Dentry::of_file(source) };
-        // SAFETY: unless it is null, it is the hook's argument.
-        ptrmap::read(|held| match (!in_proc.is_null()).then(|| unsafe { system::process_of(in_proc, held) }) {
-            Some(None) => 0,
-            task => errno(deputies::main_process(task.flatten(), source, held), EACCES),
-        })
+    fn dsm_on_pid_file(file: *const bindings::dentry) -> c_int {
+        // SAFETY: the dentry of a hook's argument, which holds a reference on it.
+        let file = unsafe { Dentry::from_raw(file) };
+        ptrmap::read(|held| errno(deputies::pid_file(file, held), EACCES))
     }
 
     fn dsm_hook_file_ioctl(

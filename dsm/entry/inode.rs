@@ -245,6 +245,11 @@ entries! {
         }
     }
 
+    fn dsm_hook_inode_readlink(link: *mut bindings::dentry) -> c_int {
+        // SAFETY: the system call has a reference on the link.
+        errno(links::read(unsafe { Pinned::new(Dentry::from_raw(link)) }), EACCES)
+    }
+
     fn dsm_on_created(file: *const bindings::dentry, id: u64, user: u32, mode: u32) {
         // The shim passes no mode for character device 0, so any minor number will do.
         let inode = Inode { id, user, mode, minor: 1, ..Inode::default() };

@@ -4,6 +4,7 @@
 
 use super::define::entries;
 use super::errno::errno;
+use crate::engine::{userdb, ScId};
 use crate::hooks::files::deputies;
 use crate::hooks::sockets::unix;
 use crate::sys::net::{self, SockRef};
@@ -41,6 +42,20 @@ entries! {
     fn dsm_demotes(server: *const bindings::sock, peer: *const bindings::cred) -> bool {
         // SAFETY: a hook's socket; the shim has a reference on the credentials.
         unsafe { deputies::demotes(SockRef::from_raw(server), (!peer.is_null()).then(|| CredRef::from_raw(peer))) }
+    }
+
+    fn dsm_userdb_client(end: *const bindings::sock) -> u32 {
+        // SAFETY: a hook's socket.
+        unix::userdb_client(unsafe { SockRef::from_raw(end) }).map_or(0, |zone| zone.0)
+    }
+
+    fn dsm_is_user_lookup(bytes: *const u8, len: usize) -> bool {
+        // SAFETY: the linear data of a queued buffer, which does not change. The shim holds the queue's lock.
+        userdb::is_lookup(unsafe { core::slice::from_raw_parts(bytes, len) })
+    }
+
+    fn dsm_on_manager_call(zone: u32) -> c_int {
+        errno(unix::call_manager(ScId(zone)), EACCES)
     }
 
     fn dsm_hook_file_receive(file: *mut bindings::file) -> c_int {

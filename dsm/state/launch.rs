@@ -26,9 +26,12 @@ pub(crate) enum Launch {
     Service,
 }
 
-/// Marks a child of PID 1 that has not yet executed its systemd unit's command. Any other value in
-/// [`TASKS`] is the result of [`task::sandbox`] at the time when the command was executed.
+/// Marks a child of PID 1 that has not yet executed its systemd unit's command.
 const LAUNCHER: u64 = u64::MAX;
+/// Marks such a child after a zone's symbolic link has led it to a handle (`O_PATH`) outside that
+/// zone's paths. Any other value in [`TASKS`] is the result of [`task::sandbox`] at the time when
+/// the command was executed.
+const WITH_PLANTED_HANDLE: u64 = u64::MAX - 1;
 
 static TASKS: PtrMap<AtomicU64, { 1 << 10 }> = PtrMap::new(Size::Others);
 
@@ -49,14 +52,33 @@ fn mark() -> Option<u64> {
 #[inline]
 pub(crate) fn current() -> Option<Launch> {
     match mark()? {
-        LAUNCHER => Some(Launch::Launcher),
+        LAUNCHER | WITH_PLANTED_HANDLE => Some(Launch::Launcher),
         sandbox => (sandbox == task::sandbox()).then_some(Launch::Service),
     }
 }
 
 /// Whether the running process is PID 1, or a child that still runs systemd's own code.
 pub(crate) fn is_service_manager() -> bool {
-    task::is_init() || mark() == Some(LAUNCHER)
+    task::is_init() || matches!(mark(), Some(LAUNCHER | WITH_PLANTED_HANDLE))
+}
+
+/// Records that a zone's symbolic link is leading the running process to a handle. Returns false,
+/// and records nothing, unless the process is preparing a unit's command.
+pub(crate) fn note_planted_handle() -> bool {
+    let Some(task) = task::current().filter(|_| current() == Some(Launch::Launcher)) else {
+        return false;
+    };
+    ptrmap::read(|held| {
+        let mark = TASKS.get(task.key(), held);
+        mark.inspect(|mark| mark.store(WITH_PLANTED_HANDLE, Ordering::Relaxed))
+            .is_some()
+    })
+}
+
+/// Whether [`note_planted_handle`] has marked the running process.
+#[inline]
+pub(crate) fn has_planted_handle() -> bool {
+    mark() == Some(WITH_PLANTED_HANDLE)
 }
 
 /// Records a new task as running systemd's own code if PID 1 creates it. Any other new task

@@ -326,3 +326,9 @@ pub(crate) fn only_looks_or_executes() -> bool {
     // SAFETY: may be asked in any context.
     unsafe { bindings::dsm_only_looks_or_executes() }
 }
+
+/// Whether the running system call opens a file for a handle (`O_PATH`), with no other flag than `O_CLOEXEC`.
+pub(crate) fn opens_handle() -> bool {
+    // SAFETY: reads only the running task's saved registers.
+    unsafe { bindings::dsm_opens_handle() }
+}

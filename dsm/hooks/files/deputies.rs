@@ -2,19 +2,19 @@
 
 //! Keeps a confined zone from misusing privileged processes. Servers that trust uid 0, such as
 //! systemd, see the zone's root user as `nobody`. PID 1 does not accept a PID file that the zone
-//! can write if it names another zone's process. The mechanisms are in `sys/shim/deputies.c`.
+//! can write if it names a process outside the unit. The mechanisms are in `sys/shim/deputies.c`.
 //! Process context; nothing here sleeps.
 
 use super::check::{is_checked, Check};
-use crate::engine::files::{Access, FileMode, NewFile};
+use super::planted;
+use crate::engine::files::{Access, NewFile};
 use crate::engine::{unix, ScId};
-use crate::hooks::processes::workload;
 use crate::hooks::Verdict;
 use crate::state::{files, owners, tasks};
-use crate::sys::files::{Dentry, Room};
+use crate::sys::files::Dentry;
 use crate::sys::net::SockRef;
 use crate::sys::sync::ptrmap::{self, Held};
-use crate::sys::task::{CredRef, TaskRef};
+use crate::sys::task::CredRef;
 
 /// Whether an AF_UNIX server must be told that its client is the user `nobody`, because the client
 /// is in a confined zone and the server would trust uid 0. The client's zone is the one that owns
@@ -47,59 +47,20 @@ fn reads_shadow(check: &Check<'_>) -> bool {
     .permit
 }
 
-/// Decides whether PID 1 may trust the PID file `source`, which names `task` as a service's main
-/// process. If a confined zone can write the file, the task must not belong to another zone. `task`
-/// is `None` if the file is a pipe, with which a zone could block PID 1 or supply any PID.
-#[inline(never)] // Keeps the position buffer out of the caller's stack frame.
-pub(crate) fn main_process(
-    task: Option<TaskRef<'_>>,
-    source: Dentry<'_>,
-    held: &Held<'_>,
-) -> Verdict {
-    let mut room = Room::new();
-    let Some((view, at)) =
-        files::view(held).and_then(|view| Some((view, view.locate(source, &mut room, held)?)))
-    else {
+/// Decides whether PID 1 may trust a PID file that names a process outside the file's unit, or is a
+/// pipe, with which a zone could block PID 1. It may not if a confined zone can write the file.
+#[cold]
+pub(crate) fn pid_file(file: Dentry<'_>, held: &Held<'_>) -> Verdict {
+    let Some(check) = planted::running("inode_getattr", held) else {
         return Ok(());
     };
-    let (tree, target) = (
-        &view.rules.tree,
-        Check::of(
-            task.map_or(ScId::KERNEL, |task| tasks::scid(task, held)),
-            view,
-            "",
-            held,
-        ),
-    );
-    let writers = tree.writers(&at);
-    let is_plausible = match writers.only() {
-        _ if writers.is_empty() => true,
-        // The PID file names an unconfined process. Reject it only if the policy lists this exact
-        // file as writable by a single zone, and does not assign the process's unit to that zone. A
-        // process of such a unit can be unconfined because it started before the policy was loaded.
-        zone if target.mode() == FileMode::Open && !target.zone.is_exempt() => {
-            zone.is_none_or(|zone| {
-                !at.is_on_a_path() || task.is_some_and(|task| workload::belongs_in(task, zone))
-            })
-        }
-        _ => {
-            is_checked(target.zone)
-                && tree
-                    .decide(&target.request(Access::Write), &at, &NewFile)
-                    .decision
-                    .permit
-        }
-    };
-    if is_plausible {
+    let Some(exposure) = planted::exposure(&check, file) else {
         return Ok(());
-    }
-    let mut result = tree.refuse(tree.mode_of(writers));
-    result.owner = target.zone;
-    Check::of(
-        writers.only().unwrap_or(ScId::DEFAULT),
-        view,
-        "file_open",
-        held,
-    )
-    .enforce_decision(result, source, "main_pid")
+    };
+    let Some(writer) = exposure.writer() else {
+        return Ok(());
+    };
+    let mut denial = exposure.denial(&check, writer);
+    denial.owner = ScId::KERNEL;
+    Check::of(writer, check.view, check.hook, held).enforce_decision(denial, file, "main_pid")
 }

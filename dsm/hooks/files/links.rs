@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 
 //! Decides whether a process may follow a symbolic link that a confined zone has created
-//! ("planted"). Corresponds to `security_inode_follow_link()`. Also detects when a path in the
-//! policy starts to resolve differently.
+//! ("planted"). Corresponds to `security_inode_follow_link()` and `security_inode_readlink()`. Also
+//! detects when a path in the policy starts to resolve differently.
 //!
-//! Programs such as logrotate work as root in a service's directories. If the service put a link to
-//! another place there, they would read or write that place on its behalf. An unconfined process
-//! therefore may not follow such a link. A confined process may, because its own rules still apply
-//! to the target.
+//! Programs such as logrotate and systemd work as root in a service's directories. If the service
+//! put a link to another place there, they would read or write that place on its behalf. An
+//! unconfined process therefore may not follow such a link. A confined process may, because its own
+//! rules still apply to the target.
 
 use super::check::Check;
 use super::planted::{self, Exposure};
 use crate::engine::files::{leads_within, levels_up, with_move, FileMode, PathBuf, Position};
-use crate::engine::ScId;
+use crate::engine::{machine, ScId};
 use crate::hooks::{Refused, Verdict};
 use crate::state::files::{self, lookup};
-use crate::state::{followed, launch};
+use crate::state::followed::{self, Lookup};
+use crate::state::launch;
 use crate::sys::files::{self as sys, acting, Acting, Dentry, Heap, Pinned, Room};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Held};
@@ -25,10 +26,22 @@ use kernel::prelude::*;
 /// Whether following this symbolic link needs the full check in [`follow`]. Does not sleep.
 #[inline(always)]
 pub(crate) fn needs_check(link: Dentry<'_>) -> bool {
-    !link.is_internal()
-        && ptrmap::read(|held| {
-            unseen_version(link, held).is_some() || suspect_exposure(link, held).is_some()
-        })
+    if link.is_internal() {
+        return reopens_planted_handle(link);
+    }
+    ptrmap::read(|held| {
+        unseen_version(link, held).is_some() || suspect_exposure(link, held).is_some()
+    })
+}
+
+/// Whether systemd is about to open a descriptor again through `/proc`, or to connect to it, after
+/// a planted link has led it to a handle.
+#[inline(always)]
+fn reopens_planted_handle(link: Dentry<'_>) -> bool {
+    launch::has_planted_handle()
+        && link.magic() == machine::PROC
+        && !sys::only_looks_or_executes()
+        && ptrmap::read(|held| link.is_process_entry(c"fd", held))
 }
 
 /// If a path in the policy passes through this symbolic link, and the module may not know the
@@ -77,47 +90,99 @@ fn follower<'a>(held: &'a Held<'a>) -> Option<Check<'a>> {
 #[inline(always)]
 fn suspect_exposure(link: Dentry<'_>, held: &Held<'_>) -> Option<Exposure> {
     // Do not restrict following a confined zone's symbolic link if the call will only `stat` or
-    // execute the target, as with `python` in a virtual environment. Do not restrict systemd
-    // either, because it guards against untrusted links itself.
-    planted::exposure(&follower(held)?, link)
-        .filter(|_| !sys::only_looks_or_executes() && !launch::is_service_manager())
+    // execute the target, as with `python` in a virtual environment.
+    planted::exposure(&follower(held)?, link).filter(|_| !sys::only_looks_or_executes())
 }
 
 /// Decides whether the process may follow a symbolic link. Sleeps.
 #[cold]
 pub(crate) fn follow(link: Pinned<'_>) -> Verdict {
-    let (inside, dentry, mut buffer) =
-        (ptrmap::read(|_| Sleeper::enter()), link.dentry(), [0; 512]);
+    let dentry = link.dentry();
+    if dentry.is_internal() {
+        return ptrmap::read(|held| {
+            follower(held).map_or(Ok(()), |check| {
+                check.enforce_decision(check.tree().refuse(FileMode::Confined), dentry, "follow")
+            })
+        });
+    }
+    let inside = ptrmap::read(|_| Sleeper::enter());
+    let mut buffer = [0; 512];
     let target = link.read_link(&mut buffer, &inside);
     if let Some(version) = ptrmap::read(|held| unseen_version(dentry, held)) {
         files::learn(version, target.unwrap_or_default(), &inside);
     }
+    match ptrmap::read(|held| suspect_exposure(dentry, held)) {
+        Some(exposure) => check_target((link, target), exposure, Lookup::of_call(), &inside),
+        None => Ok(()),
+    }
+}
+
+/// Decides whether the process may read a symbolic link. systemd resolves many paths itself, such
+/// as those of PID files and bind mounts, so its reading a link counts as following it. Sleeps.
+#[inline(always)]
+pub(crate) fn read(link: Pinned<'_>) -> Verdict {
+    if link.dentry().is_internal() || !launch::is_service_manager() {
+        return Ok(());
+    }
+    resolve_in_systemd(link)
+}
+
+#[cold]
+#[inline(never)] // Keeps the target's buffer out of the caller's stack frame.
+fn resolve_in_systemd(link: Pinned<'_>) -> Verdict {
+    // An overlay reads its layer's link with other credentials, also when its own is only followed.
+    let exposure = ptrmap::read(|held| {
+        let check = follower(held).filter(|_| matches!(acting(held), Acting::Itself))?;
+        planted::exposure(&check, link.dentry())
+    });
+    let Some(exposure) = exposure else {
+        return Ok(());
+    };
+    let inside = ptrmap::read(|_| Sleeper::enter());
+    let mut buffer = [0; 512];
+    let target = link.read_link(&mut buffer, &inside);
+    check_target((link, target), exposure, Lookup::IN_SYSTEMD, &inside)
+}
+
+/// Refuses a planted link, unless its target is harmless. Sleeps.
+fn check_target(
+    (link, target): (Pinned<'_>, Option<&[u8]>),
+    exposure: Exposure,
+    lookup: Lookup,
+    inside: &Sleeper,
+) -> Verdict {
     // Do not restrict a process in a container or chroot, because a symbolic link can lead it only
     // to files under its own root directory.
-    let Some(exposure) =
-        ptrmap::read(|held| suspect_exposure(dentry, held)).filter(|_| !task::is_chrooted())
-    else {
+    if task::is_chrooted() {
         return Ok(());
-    };
+    }
+    let dentry = link.dentry();
     // A confined zone could reach files outside its paths by pointing its symbolic link at one of
-    // root's links. So if this system call has already followed a zone's link whose target contains
+    // root's links. So if this look-up has already followed a zone's link whose target contains
     // this link's name, treat this link as the zone's too.
     let borrower = || {
-        followed::has(dentry.name(&mut [0; 255]))
+        followed::has(lookup, dentry.name(&mut [0; 255]))
             .then(|| exposure.writers.only().unwrap_or(ScId::KERNEL))
     };
-    let Some(planter) = exposure.planter(link, &inside).or_else(borrower) else {
+    let Some(planter) = exposure.planter(link, inside).or_else(borrower) else {
         return Ok(());
     };
-    ptrmap::read(|held| match follower(held) {
-        Some(check)
-            if !target.is_some_and(|target| is_harmless(&check, (dentry, target), exposure)) =>
-        {
-            exposure.refuse(&check, planter, dentry, "follow")
+    ptrmap::read(|held| {
+        let Some(check) = follower(held) else {
+            return Ok(());
+        };
+        if target.is_some_and(|target| is_harmless(&check, (dentry, target), exposure)) {
+            return Ok(());
         }
-        _ => Ok(()),
+        let denial = exposure.denial(&check, planter);
+        // systemd opens a unit's program for a handle before it executes it, which is allowed. It
+        // opens an `OpenFile=` alike, so the denial waits until it uses a handle in another way.
+        if !denial.decision.permit && sys::opens_handle() && launch::note_planted_handle() {
+            return Ok(());
+        }
+        check.enforce_decision(denial, dentry, "follow")
     })?;
-    followed::add(target.unwrap_or_default()).map_err(|_| Refused)
+    followed::add(lookup, target.unwrap_or_default()).map_err(|_| Refused)
 }
 
 /// Whether the target of a symbolic link that a confined zone created stays within that zone's

@@ -11,7 +11,7 @@
 
 use super::check::Check;
 use super::object::MAX_DEPTH;
-use crate::engine::files::{Area, Creator, FileMode, Writers};
+use crate::engine::files::{Area, Creator, FileDecision, FileMode, Writers};
 use crate::engine::{machine, ScId};
 use crate::hooks::Verdict;
 use crate::state::{files, objects, tasks};
@@ -98,16 +98,19 @@ impl Exposure {
         }
     }
 
-    /// Denies the use of a symbolic link, set-id program or device node that a confined zone has
-    /// created. If the zones that could have created the file have `files="audit"`, the use is
-    /// logged but allowed.
-    pub(super) fn refuse(
-        self,
-        check: &Check<'_>,
-        planter: ScId,
-        file: Dentry<'_>,
-        permission: &'static str,
-    ) -> Verdict {
+    /// Returns the confined zone that can write the file, `ScId::DEFAULT` if several can, or `None`
+    /// if none is known to.
+    pub(super) fn writer(self) -> Option<ScId> {
+        if self.writers.is_empty() {
+            self.creator
+        } else {
+            Some(self.writers.only().unwrap_or(ScId::DEFAULT))
+        }
+    }
+
+    /// The decision on the use of a file that a confined zone has created. If the zones that could
+    /// have created the file have `files="audit"`, the use is logged but allowed.
+    pub(super) fn denial(self, check: &Check<'_>, planter: ScId) -> FileDecision {
         let tree = check.tree();
         let mode = if self.writers.is_empty() && planter.is_zone() {
             tree.mode(planter)
@@ -116,7 +119,19 @@ impl Exposure {
         };
         let mut result = tree.refuse(mode);
         result.owner = planter;
-        check.enforce_decision(result, file, permission)
+        result
+    }
+
+    /// Denies the use of a symbolic link, set-id program or device node that a confined zone has
+    /// created.
+    pub(super) fn refuse(
+        self,
+        check: &Check<'_>,
+        planter: ScId,
+        file: Dentry<'_>,
+        permission: &'static str,
+    ) -> Verdict {
+        check.enforce_decision(self.denial(check, planter), file, permission)
     }
 }
 

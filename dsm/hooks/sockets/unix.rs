@@ -9,7 +9,7 @@
 //! the traffic of DSI's own programs.
 
 use super::identity;
-use crate::engine::{Decision, ProcessPermission, ScId};
+use crate::engine::{userdb, Decision, ProcessPermission, ScId};
 use crate::hooks::processes::{process, workload};
 use crate::hooks::{allows_all, enforce, record_rule_use, AuditContext, Object, Refused, Verdict};
 use crate::state::{self, files, nodes, policy, sockets, tasks};
@@ -234,6 +234,40 @@ fn is_reply(server: SockRef<'_>, client: ScId) -> bool {
         && policy::with(|policy, _| {
             policy.is_some_and(|policy| policy.unix_replies(client, own, subject, name.as_bytes()))
         })
+}
+
+/// Returns the client's zone, if `end` is the server's end of a connection for look-ups of users,
+/// and the client is in a zone other than `default`. An owner that was not recorded counts as
+/// `outside`.
+pub(crate) fn userdb_client(end: SockRef<'_>) -> Option<ScId> {
+    if !userdb::is_socket(end.unix_name().as_bytes()) {
+        return None;
+    }
+    let client = end.unix_peer()?;
+    let zone = sockets::owner_now(client.sock()).unwrap_or(ScId::OUTSIDE);
+    (zone != ScId::DEFAULT && !zone.is_exempt()).then_some(zone)
+}
+
+/// Decides whether PID 1 may read a request other than a look-up from a zone's connection for
+/// look-ups of users. It may if the zone could send the request to PID 1's own socket.
+#[cold]
+pub(crate) fn call_manager(zone: ScId) -> Verdict {
+    let ends = (zone, ScId::DEFAULT);
+    let permission = ProcessPermission::UnixConnect;
+    let path = userdb::MANAGER_SOCKET;
+    let decision = policy::with(|policy, _| {
+        let policy = policy?;
+        let decision = policy.unix(zone, nodes::own(), ScId::DEFAULT, permission, path);
+        Some(record_rule_use(policy, decision))
+    });
+    let context = AuditContext {
+        object: Object::Path(path),
+        ..process::audit_context(ends, permission, "socket_recvmsg")
+    };
+    enforce(
+        decision.unwrap_or_else(|| process::decide(ends, permission)),
+        &context,
+    )
 }
 
 /// Decides whether the process may send a message to another process's netlink socket.

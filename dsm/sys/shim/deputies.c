@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
  * Keeps PID 1 and the name services from acting for a confined zone's root. They decide by the uid that the kernel reports
- * for their client, so reporting another one makes their own checks apply, to every request that they will ever know.
+ * for their client, so reporting another one makes their own checks apply, to every request that they will ever know. Also
+ * shows Rust the requests on PID 1's socket for look-ups of users, and the PID files that PID 1 is about to trust.
  */
 #include <linux/cred.h>
 #include <linux/fdtable.h>
@@ -13,6 +14,7 @@
 #include <net/sock.h>
 
 #include "shim.h"
+#include "syscalls.h"
 
 /* Newer kernels keep this in a private header. These are its first fields, as the suite confinement checks. */
 #ifndef UNIXCB
@@ -77,41 +79,106 @@ int dsm_hook_socket_getsockopt(struct socket *sock, int level, int optname)
 	return dsm_on_getsockopt(sock, level, optname);
 }
 
-/* The last ordinary file that PID 1 has opened for reading. It has no reference, and is only compared. */
-static const struct file *last_read;
-
-static int take_last_read(const void *found, struct file *file, unsigned int fd)
+/*
+ * PID 1 is about to read from an AF_UNIX socket. On a zone's connection for look-ups of users, it gets only what has been
+ * checked: the first buffer of the queue, whole. The sender can still change the pages of a buffer that is not linear.
+ */
+static noinline int init_receives(struct sock *sk, struct msghdr *msg)
 {
-	if (file != READ_ONCE(last_read))
+	const u32 zone = sk->sk_type == SOCK_STREAM ? dsm_userdb_client(sk) : 0;
+	const struct sk_buff *skb;
+	unsigned int len = 0;
+	bool is_lookup = false;
+	bool is_closed;
+
+	if (!zone)
 		return 0;
-	*(struct file **)found = get_file(file);
-	return 1;
+	unix_state_lock(sk);
+	is_closed = sk->sk_shutdown & RCV_SHUTDOWN;
+	unix_state_unlock(sk);
+	scoped_guard(spinlock, &sk->sk_receive_queue.lock) {
+		skb = skb_peek(&sk->sk_receive_queue);
+		if (skb && !skb_is_nonlinear(skb) && skb->len <= iov_iter_count(&msg->msg_iter)) {
+			len = skb->len;
+			is_lookup = dsm_is_user_lookup(skb->data, len);
+		}
+	}
+	/* A request could arrive between this hook and the read. systemd never blocks on a socket. */
+	if (!skb)
+		return is_closed ? 0 : -EAGAIN;
+	/* After any other error, systemd would leave the client waiting. */
+	if (!is_lookup)
+		return dsm_on_manager_call(zone) ? -ECONNRESET : 0;
+	iov_iter_truncate(&msg->msg_iter, len);
+	return 0;
 }
 
 /*
- * PID 1 opens a file. systemd takes any process that root's PID file names as its service's, and later kills it. It first
- * checks in /proc that the process is alive, while it still has the PID file open.
+ * systemd 252 and later load a PID file in the same steps. They walk its path with an fstat() of each directory, read the
+ * file, and look at the process in /proc. Only if that is outside the unit do they call fstat() on the file, to see whether
+ * root owns it. The module recognises that last call, and can refuse it.
+ *
+ * These are the last ordinary file that PID 1 has opened for reading, and the one after which it has looked into /proc. They
+ * have no references, and are only compared.
  */
+static const struct dentry *last_read, *last_read_before_proc;
+
+static bool is_about_processes(const struct super_block *sb)
+{
+	return sb->s_flags & SB_NOUSER || sb->s_magic == PROC_SUPER_MAGIC || sb->s_magic == CGROUP_SUPER_MAGIC ||
+	       sb->s_magic == CGROUP2_SUPER_MAGIC;
+}
+
+/* PID 1 opens a file. An overlay opens its layer's file too, with other credentials. */
 static noinline int init_opens(const struct file *file)
 {
-	struct file *source = NULL;
-	int verdict = 0;
+	const struct dentry *dentry = file->f_path.dentry;
+	const struct inode *inode = file_inode(file);
 
-	if (file_inode(file)->i_sb->s_magic != PROC_SUPER_MAGIC) {
-		if (file->f_mode & FMODE_WRITE)
-			return 0;
-		if (S_ISREG(file_inode(file)->i_mode))
-			WRITE_ONCE(last_read, file);
-		return S_ISFIFO(file_inode(file)->i_mode) && !(file->f_flags & O_NONBLOCK) ? dsm_on_main_process(NULL, file) : 0;
+	if (inode->i_sb->s_magic == PROC_SUPER_MAGIC && READ_ONCE(last_read)) {
+		WRITE_ONCE(last_read_before_proc, READ_ONCE(last_read));
+		WRITE_ONCE(last_read, NULL);
 	}
-	if (!READ_ONCE(last_read) || !current->files)
+	if (is_about_processes(inode->i_sb) || file->f_mode & FMODE_WRITE || current_cred() != current_real_cred())
 		return 0;
-	iterate_fd(current->files, 0, take_last_read, &source);
-	WRITE_ONCE(last_read, NULL);
-	if (!source)
+	if (S_ISREG(inode->i_mode))
+		WRITE_ONCE(last_read, dentry);
+	if (dentry == READ_ONCE(last_read_before_proc))
+		WRITE_ONCE(last_read_before_proc, NULL);
+	return S_ISFIFO(inode->i_mode) && !(file->f_flags & O_NONBLOCK) ? dsm_on_pid_file(dentry) : 0;
+}
+
+/* Before version 257, systemd closes the descriptor that it has read from, and keeps one with O_PATH. */
+static int holds_after_reading(const void *dentry, struct file *file, unsigned int fd)
+{
+	return file->f_path.dentry == dentry && (file->f_mode & FMODE_PATH || READ_ONCE(file->f_pos));
+}
+
+static noinline int init_stats(const struct dentry *dentry)
+{
+	if (is_about_processes(dentry->d_sb))
 		return 0;
-	if (S_ISREG(file_inode(source)->i_mode) && READ_ONCE(source->f_pos))
-		verdict = dsm_on_main_process(file, source);
-	fput(source);
-	return verdict;
+	if (d_is_dir(dentry)) {
+		WRITE_ONCE(last_read, NULL);
+		WRITE_ONCE(last_read_before_proc, NULL);
+	}
+	if (dentry != READ_ONCE(last_read_before_proc) || !iterate_fd(current->files, 0, holds_after_reading, dentry))
+		return 0;
+	return dsm_on_pid_file(dentry);
+}
+
+int dsm_hook_inode_getattr(const struct path *path)
+{
+	return unlikely(is_global_init(current)) ? init_stats(path->dentry) : 0;
+}
+
+/* Whether the running system call opens a path as systemd opens a unit's program or an OpenFile=: for a handle alone. */
+bool dsm_opens_handle(void)
+{
+	unsigned long arguments[6];
+
+	if (in_compat_syscall() || dsm_system_call() != __NR_openat)
+		return false;
+	syscall_get_arguments(current, task_pt_regs(current), arguments);
+	return ((int)arguments[2] & ~O_LARGEFILE) == (O_PATH | O_CLOEXEC);
 }

@@ -438,11 +438,15 @@ u32 dsm_ipc_user(const struct kern_ipc_perm *object)
 	return __kuid_val(object->uid);
 }
 
-/* Copies the target of a symbolic link, and returns its length. The caller has a reference on the dentry. Sleeps. */
+/*
+ * Copies the target of a symbolic link, and returns its length. The caller has a reference on the dentry. vfs_get_link() would
+ * call the hook inode_readlink, which calls this. Sleeps.
+ */
 ssize_t dsm_read_link(const struct dentry *dentry, u8 *target, size_t size)
 {
 	DEFINE_DELAYED_CALL(done);
-	const char *text = vfs_get_link((struct dentry *)dentry, &done);
+	struct inode *inode = d_inode(dentry);
+	const char *text = d_is_symlink(dentry) ? inode->i_op->get_link((struct dentry *)dentry, inode, &done) : NULL;
 	ssize_t len = IS_ERR_OR_NULL(text) ? -EINVAL : strscpy((char *)target, text, size);
 
 	do_delayed_call(&done);

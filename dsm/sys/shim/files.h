@@ -101,6 +101,9 @@ const struct dentry *dsm_code_of_exec(const struct linux_binprm *bprm);
 int dsm_script_get(const struct linux_binprm *bprm, struct dsm_path *found);	/* sleeps */
 bool dsm_is_read_only(const struct dentry *dentry);
 
+/* deputies.c */
+bool dsm_opens_handle(void);
+
 /* system.c */
 bool dsm_is_process_entry(const struct dentry *dentry, const char *entry);
 
@@ -128,7 +131,7 @@ u32 dsm_zone_for_files(const struct task_struct *task);
 bool dsm_known_open(u32 zone, struct dsm_position *at, bool writes, const struct dentry *file);
 int dsm_on_open(const struct file *file, bool is_known);
 int dsm_on_command(const struct file *file);
-int dsm_on_main_process(const struct file *in_proc, const struct file *source);
+int dsm_on_pid_file(const struct dentry *file);
 int dsm_on_file_setattr(const struct dentry *dentry);
 void dsm_on_created(const struct dentry *dentry, u64 id, u32 user, u32 mode);
 void dsm_on_marked(u64 id);

@@ -72,6 +72,8 @@ struct vm_area_struct;
 	H(inode_unlink)						\
 	H(inode_rmdir)						\
 	H(inode_follow_link)					\
+	H(inode_readlink)					\
+	H(inode_getattr)					\
 	H(inode_set_acl)					\
 	H(inode_remove_acl)					\
 	DSM_FILE_SETATTR_HOOK(H)				\
@@ -159,6 +161,8 @@ int dsm_hook_inode_link(struct dentry *old_dentry, struct inode *dir, struct den
 int dsm_hook_inode_unlink(struct inode *dir, struct dentry *dentry);
 int dsm_hook_inode_rmdir(struct inode *dir, struct dentry *dentry);
 int dsm_hook_inode_follow_link(struct dentry *dentry, struct inode *inode, bool rcu);
+int dsm_hook_inode_readlink(struct dentry *dentry);
+int dsm_hook_inode_getattr(const struct path *path);
 int dsm_hook_inode_set_acl(struct mnt_idmap *idmap, struct dentry *dentry, const char *name, struct posix_acl *acl);
 int dsm_hook_inode_remove_acl(struct mnt_idmap *idmap, struct dentry *dentry, const char *name);
 int dsm_hook_inode_file_setattr(struct dentry *dentry, struct file_kattr *attributes);

@@ -193,6 +193,8 @@ int dsm_hook_socket_recvmsg(struct socket *sock, struct msghdr *msg, int size, i
 {
 	if (unlikely(flags & MSG_ERRQUEUE))
 		return reads_errors(sock, msg);
+	if (sock->sk && !dsm_is_inet(sock->sk) && sock->sk->sk_family == AF_UNIX && unlikely(is_global_init(current)))
+		return init_receives(sock->sk, msg);
 	return receives(sock) ? 0 : dsm_on_recvmsg(sock, false);
 }
 

@@ -310,11 +310,11 @@ impl Payload {
                 &repository.join("qemu-tests/guest/services"),
             )?;
         }
+        payload.add(
+            "/usr/lib/systemd/system/dsi-agent.service",
+            repository.join("qemu-tests/guest/dsi-agent.service"),
+        );
         if needs.contains(&Need::Packages) {
-            payload.add(
-                "/usr/lib/systemd/system/dsi-agent.service",
-                repository.join("qemu-tests/guest/dsi-agent.service"),
-            );
             let args = match std::env::var_os("DSI_RELEASE_PACKAGES") {
                 Some(_) => &[release][..],
                 None => &["--test", release],

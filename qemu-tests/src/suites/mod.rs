@@ -55,6 +55,7 @@ pub const ALL: &[Suite] = &[
     outside::SUITE,
     label::SUITE,
     unix::SUITE,
+    deputies::SUITE,
     verified::SUITE,
     verified::WITHOUT_IMA,
     contained::SUITE,
@@ -141,6 +142,8 @@ pub const SLOW: &[&str] = &[
     "trust/root-changed-under-traffic-loses-no-request-and-no-stream-ok",
     "trust/node-that-has-started-something-else-stays-in-quarantine-denied",
     "trust/quarantine-reaches-all-nodes-ok",
+    "deputies/file-of-a-unit-through-a-link-out-of-the-zone-denied-within-it-ok",
+    "deputies/pid-file-for-a-process-outside-the-unit-denied-own-ok",
 ];
 
 /// Suites whose tests build on each other, so that a failure skips the rest. Other suites continue on fresh nodes.

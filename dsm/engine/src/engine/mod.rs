@@ -40,6 +40,7 @@ pub mod signers;
 pub mod tag;
 pub mod told;
 pub mod unix;
+pub mod userdb;
 pub mod workload;
 pub mod xattr;
 

@@ -16,4 +16,5 @@ mod seal;
 mod services;
 mod signers;
 mod tag;
+mod userdb;
 mod version6;

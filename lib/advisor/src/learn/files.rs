@@ -268,7 +268,7 @@ fn advice(permission: &str) -> &'static str {
         "program" => {
             "the zone lists its programs; if the service needs this one, add a <program path> for it"
         }
-        "main_pid" => "the PID file names another zone's process; remove it if it is left over",
+        "main_pid" => "the PID file names a process outside its unit; remove it if it is left over",
         "move" => "a directory above a closed path cannot be renamed; do it from the default zone",
         "follow" => {
             "the symbolic link leads out of the paths of the zone that can change it; use the real path, or list the link's target for that zone"

@@ -98,9 +98,12 @@ pub fn userdb(cluster: &mut Cluster) -> TestResult {
     let node = confine(cluster, ["", r#"read="/etc/shadow""#], "")?;
     run(
         node,
-        "useradd --password '$6$thehash' carl; systemctl start systemd-userdbd.socket
+        "useradd --password '$6$thehash' carl; systemctl stop systemd-userdbd.socket systemd-userdbd
          systemd-run --unit dynamic --service-type exec -p DynamicUser=yes sleep infinity",
     )?;
+    // Without systemd-userdbd, the C library asks PID 1.
+    in_unit(node, "web", "", "getent passwd dynamic")?.says("Dynamic User")?;
+    run(node, "systemctl start systemd-userdbd.socket")?;
     let ask = r#"varlinkctl call /run/systemd/userdb/io.systemd.Multiplexer io.systemd.UserDatabase.GetUserRecord \
                    '{"userName": "carl", "service": "io.systemd.Multiplexer"}'"#;
     poll(node, ask, "thehash")?;
