@@ -32,7 +32,7 @@ pub use compat::functions::{IncrementalParser, compile, compile_for_boot, parse,
 pub use compat::model::{self, Dsp, Rule, RuleBody};
 pub use compile::{CompileError, CompileInput};
 pub use diagnostics::{DiagnosticKind, Diagnostics, Position, Source};
-pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, XSD};
+pub use language::{MAX_GROUPED, MAX_NAME, MAX_SOURCE_LEN, NAMESPACE, UNSELECTED, XSD};
 pub use parse::IncrementalPolicy;
 pub use policy::{Defaults, Names, Nodes, Policy, Zones};
 

@@ -40,7 +40,7 @@ mod unselected;
 pub use self::description::{Description, Found, Pod, Runtime};
 pub use self::error::Unclassified;
 pub use self::identify::Membership;
-pub(crate) use self::unselected::Unselected;
+pub(crate) use self::unselected::{Unselected, is_selected_by_cgroup};
 
 const CGROUPS: &str = "/sys/fs/cgroup";
 

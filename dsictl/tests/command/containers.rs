@@ -195,3 +195,17 @@ fn denial_names_both_containers_and_explain_proposes_a_selector() {
     assert_eq!(explained["whom"]["process"]["container"]["name"], "front");
     assert_eq!(explained["hints"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn can_and_ps_name_the_zone_of_unselected_containers() {
+    let (world, [colby, ..]) = cluster();
+    let ask = |zone| world.dsictl(&["policy", "can", zone, "connect", "default", "--port", "22"]);
+    ask("default").ends(0);
+    let denied = ask("dsi/unselected").ends(1).stdout;
+    let rule = r#"<allow from="dsi/unselected" to="default" tcp="22"/>"#;
+    assert!(denied.contains(rule), "{denied}");
+    let renamed = process(u32::MAX - 1, "renamed", "redis:7", "");
+    colby.processes.send_replace(vec![renamed]);
+    let listed = world.dsictl(&["ps", "--node", "colby"]).stdout;
+    assert!(listed.contains("dsi/unselected"), "{listed}");
+}

@@ -244,7 +244,7 @@ fn an_unselected_container_is_only_a_warning() {
     let found = world.dsictl(&["--json", "status"]).json();
     assert_eq!(
         found["zone_findings"][32]["message"],
-        "5 more containers were started in default"
+        "5 more containers are selected by no workload"
     );
 }
 

@@ -27,11 +27,17 @@ pub(super) fn containment(inside: &Sleeper) -> Containment {
     }
 }
 
-/// Asks the manager for the zone of the running task's container. Returns `default` if no selector
-/// matches, and `None` if the zone cannot be determined. Sleeps.
+/// Asks the manager for the zone of the running task's container. Returns `default` if the task
+/// is in no container, or if no selector matches and the policy has no zone for that case. Returns
+/// `None` if the zone cannot be determined. Sleeps.
 #[inline(never)] // Keeps the path buffer out of the caller's stack frame.
 pub(super) fn classify(task: TaskRef<'_>, inside: &Sleeper) -> Option<ScId> {
     container::ask_manager(task.cgroup(&mut [0; MAX_PATH]), inside)
+}
+
+/// Whether this is the policy's zone for containers that no workload selects. Any context.
+pub(super) fn is_unselected(zone: ScId) -> bool {
+    policy::with(|policy, _| policy?.meta().unselected_zone()) == Some(zone)
 }
 
 /// Whether the policy assigns any containers to this zone. Any context.

@@ -76,14 +76,17 @@ pub(crate) fn execute(program: &Program<'_>) -> Verdict {
         containers::containment(&inside)
     };
     let in_container = place != Containment::Host;
-    let mut found = None;
+    let mut by_container = None;
     if parent == ScId::DEFAULT && place == Containment::Runtime {
-        found = container_zone(task, &inside)?.map(|zone| (zone, Match::Process));
+        by_container = container_zone(task, &inside)?.map(|zone| (zone, Match::Process));
     }
+    // A workload for the container's unit or cgroup comes before the zone for unselected containers.
+    let mut found = by_container.filter(|(zone, _)| !containers::is_unselected(*zone));
     let may_be_selected = parent == ScId::DEFAULT && is_undecided && !stays_launcher;
     if found.is_none() && may_be_selected && workload::are_selected() && !task::is_init() {
         found = workload::select(program, in_container);
     }
+    let found = found.or(by_container);
     let selected = found.map(|(_, by)| by);
     if let Some((zone, _)) = found {
         (transition.decision, transition.scid, target) = (Decision::PERMIT, zone, zone);

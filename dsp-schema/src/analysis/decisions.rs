@@ -207,12 +207,17 @@ impl<'p> Comparison<'p> {
         let claims: Vec<Held<'_>> = (policies.into_iter().enumerate())
             .flat_map(|(n, claims)| claims.of_family(family).map(move |claim| (n, claim)))
             .collect();
-        // `default`, `outside` and each zone that a transition leads to are compared separately. The engine treats the
-        // first two specially, and a transition to a zone changes nothing for that zone's own processes.
+        // The built-in zones and each zone that a transition leads to are compared separately. The engine treats the
+        // former specially, and a transition to a zone changes nothing for that zone's own processes.
         let special = [ScId::DEFAULT, ScId::OUTSIDE];
         let new_zones = claims.iter().filter_map(|(_, c)| Some(c.transition()?.1));
         let apart: Vec<Set> = special
             .into_iter()
+            .chain(
+                [self.before, self.after]
+                    .into_iter()
+                    .filter_map(|policy| policy.model.unselected_zone()),
+            )
             .chain(new_zones.collect::<BTreeSet<_>>())
             .map(|scid| Set::one(scid.0.into()))
             .collect();

@@ -143,6 +143,7 @@ fn unused(policy: &Policy, found: &mut Collector) {
             _ => {}
         }
     }
+    runs.extend(policy.unselected_zone().map(|zone| (zone.0, zone.0)));
     let named = Zones::of(runs);
     for context in &policy.contexts {
         if context.zones().intersection(&named).is_empty() {

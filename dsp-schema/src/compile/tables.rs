@@ -266,6 +266,7 @@ impl<'d> Tables<'d> {
             programs: programs(&policy.rules),
             containers: containers(policy),
             safe_defaults: policy.defaults == Defaults::Safe,
+            unselected: policy.unselected_zone(),
             encrypt_all: policy.encrypt_all,
             perimeter: policy.perimeter,
             version: input.version,

@@ -6,7 +6,7 @@ use super::elements::Value;
 use super::reader::Reader;
 use super::values::{Numeral, is_name, numeral};
 use crate::diagnostics::{DiagnosticKind, Id, Report, shown};
-use crate::language::MAX_GROUPED;
+use crate::language::{MAX_GROUPED, UNSELECTED};
 use crate::policy::{Nodes, Zones};
 use dsi_engine::ScId;
 use roxmltree::Node;
@@ -69,7 +69,7 @@ impl Reader<'_> {
             return Some(Member::Run(first, last));
         }
         match numeral(&value.text) {
-            Numeral::Not if is_name(&value.text) => Some(Member::Named),
+            Numeral::Not if is_name(&value.text) || value.text == UNSELECTED => Some(Member::Named),
             Numeral::Not => {
                 let found = shown(&value.text);
                 self.none(DiagnosticKind::BadId { id, found }, value.span.clone())

@@ -19,7 +19,7 @@ use std::ops::Range;
 /// An `<include>` as it was written.
 pub(super) struct Include {
     pub(super) href: Value,
-    contexts: Value,
+    pub(super) contexts: Value,
     reach: Option<Value>,
     /// The main document's name for all zones that the include delegates.
     name: Option<Value>,

@@ -23,6 +23,7 @@ mod root;
 mod rules;
 mod sets;
 mod short_form;
+mod unselected;
 mod values;
 
 pub(crate) use elements::Value;

@@ -90,6 +90,10 @@ impl Reader<'_> {
             rules_of.push((*file, rules, children));
         }
         self.turn_to(0, 0);
+        let children = rules_of.iter().flat_map(|(.., children)| children).copied();
+        read[0]
+            .contexts
+            .extend(self.unselected_zone(root, children, &includes));
         let counts: Vec<usize> = read.iter().map(|read| read.groups.len()).collect();
         let written: Vec<Written> = read
             .iter_mut()

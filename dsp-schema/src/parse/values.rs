@@ -5,7 +5,7 @@
 use super::elements::Value;
 use super::reader::Reader;
 use crate::diagnostics::{DiagnosticKind, Id, MAX_ERRORS, Report, bad_word, nearest, shown};
-use crate::language::MAX_NAME;
+use crate::language::{MAX_NAME, UNSELECTED};
 use crate::policy::Permissions;
 use crate::policy::{Nodes, Zones};
 use crate::text::{is_blank, is_separator};
@@ -216,6 +216,9 @@ impl Reader<'_> {
     }
 
     pub(super) fn unknown_name<T>(&mut self, id: Id, value: &Value) -> Option<T> {
+        if id == Id::ScId && value.text == UNSELECTED {
+            return self.without_unselected_zone(value);
+        }
         if !is_name(&value.text) {
             return self.none(
                 DiagnosticKind::BadId {

@@ -8,6 +8,7 @@ use super::files::ListedPath;
 use super::members::{Nodes, Zones};
 use super::rule::{Body, Rule};
 use super::sets::Sets;
+use crate::language::UNSELECTED;
 use dsi_engine::files::FileMode;
 use dsi_engine::image::FileRole;
 use dsi_engine::{Mode, ScId};
@@ -109,14 +110,23 @@ impl Policy {
         self.quarantine
     }
 
-    /// The zones that the policy declares, by `<context>` or by `<zone>`.
+    /// The built-in zone for containers that no workload selects, if the policy has it.
+    pub fn unselected_zone(&self) -> Option<ScId> {
+        let mut contexts = self.contexts.iter();
+        Some(contexts.find(|context| context.name == UNSELECTED)?.scid)
+    }
+
+    /// The zones that the policy declares, by `<context>` or by `<zone>`, and the [built-in one](Self::unselected_zone).
     pub fn contexts(&self) -> &[Context] {
         &self.contexts
     }
 
-    /// The zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
+    /// The declared zones that have a name of their own, by ScID. Zones that are declared as a range of ScIDs have no names.
     pub fn named_zones(&self) -> Vec<(u32, String)> {
-        let single = self.contexts.iter().filter(|it| it.scid == it.last);
+        let single = self
+            .contexts
+            .iter()
+            .filter(|it| it.scid == it.last && it.name != UNSELECTED);
         let mut zones: Vec<_> = single.map(|it| (it.scid.0, it.name.clone())).collect();
         zones.sort_unstable();
         zones

@@ -24,6 +24,7 @@ impl UnconfinedCause {
             Self::Refused => "refused",
             Self::OtherName => "other-name",
             Self::AfterExec => "after-exec",
+            Self::Unselected => "unselected",
         }
     }
 }

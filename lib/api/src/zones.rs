@@ -85,7 +85,12 @@ impl UnselectedContainer {
                 self.cgroup
             ),
         };
-        format!("no workload selects {who}, so it was started in default")
+        let zone = if self.confined {
+            "dsi/unselected"
+        } else {
+            "default"
+        };
+        format!("no workload selects {who}, so it was started in {zone}")
     }
 
     /// How to fix it.

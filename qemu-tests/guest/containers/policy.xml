@@ -34,8 +34,8 @@
 
   <!-- Every zone may use the witness's port 5998, and none its port 5999. The race is for port 5997. -->
   <zone name="witness" ScID="90"><workload unit="witness.service"/></zone>
-  <allow id="open" from="default north south by-name by-image by-tag by-digest by-user by-label by-namespace" to="witness" tcp="5998"/>
-  <allow id="race" from="default north" to="witness" tcp="5997"/>
+  <allow id="open" from="default dsi/unselected north south by-name by-image by-tag by-digest by-user by-label by-namespace" to="witness" tcp="5998"/>
+  <allow id="race" from="default dsi/unselected north" to="witness" tcp="5997"/>
 
   <allow id="system" from="default" to="default outside"/>
   <allow id="ssh" from="outside" to="default" tcp="22"/>

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use dsi_engine::ScId;
+use dsi_engine::instance::Instance;
 use dsi_netlink::{ContainerQuestion, ContainerQuestions, Netlink, NetlinkError};
 use rustix::io::Errno;
 
@@ -13,7 +14,7 @@ use super::description::{Description, Runtime};
 use super::error::Cause;
 use super::identify::Identifier;
 use super::proxy::{self, Proxy};
-use super::unselected::Unselected;
+use super::unselected::{Unselected, is_selected_by_cgroup};
 use crate::metrics::containers::{ContainerMetrics, ResultLabel};
 use crate::pods::Pods;
 use crate::service_link::ServiceLink;
@@ -174,9 +175,15 @@ impl Classifier {
             Ok(None) => Ok(None),
             Err(error) => Err(error.clone()),
         };
+        let is_container = || matches!(found, Ok(Some(_))) || self.identifier.is_unsupported(*pid);
+        let is_unselected = matches!(placed, Ok(None)) && is_container();
+        let built_in = image.meta().unselected_zone().filter(|_| is_unselected);
         let (zone, result) = match &placed {
             Ok(Some((zone, _))) => (Some(zone.0), "zone"),
-            Ok(None) => (Some(ScId::DEFAULT.0), "default"),
+            Ok(None) => match built_in {
+                Some(zone) => (Some(zone.0), "unselected"),
+                None => (Some(ScId::DEFAULT.0), "default"),
+            },
             Err(error) if error.cause == Cause::Busy => return,
             Err(_) => (None, "refused"),
         };
@@ -186,7 +193,29 @@ impl Classifier {
         {
             return;
         }
-        if let (Ok(Some((zone, _))), Ok(Some(found))) = (&placed, &found)
+        let mut entered = placed
+            .as_ref()
+            .ok()
+            .and_then(|placed| Some(placed.as_ref()?.0));
+        // Before the answer, because the container may end at once.
+        if is_unselected
+            && let Ok(found) = &found
+            && let Ok(status) = self.identifier.host().status(*pid)
+        {
+            let user = status.field("Uid:").next().and_then(|it| it.parse().ok());
+            let who = Instance {
+                cgroup: cgroup.as_bytes(),
+                user: user.unwrap_or(0),
+            };
+            // The module prefers such a workload to the built-in zone.
+            if !is_selected_by_cgroup(&image, &who) {
+                entered = built_in;
+                let found = found.as_ref().map(|it| &*it.description);
+                self.unselected
+                    .record(policy.version(), cgroup, found, built_in.is_some());
+            }
+        }
+        if let (Some(zone), Ok(Some(found))) = (entered, &found)
             && found.description.runtime == Runtime::Docker
         {
             // Before the container can serve anyone. The process scan reports a proxy that stays behind.
@@ -194,16 +223,6 @@ impl Classifier {
                 let moved = self.module.move_proxy(proxy, zone.0);
                 tracing::debug!(?proxy, ?moved, "moving a proxy into its container's zone");
             }
-        }
-        // Before the answer, because the container may end at once.
-        if let (Ok(None), Ok(found)) = (&placed, &found)
-            && (found.is_some() || self.identifier.is_unsupported(*pid))
-            && let Ok(status) = self.identifier.host().status(*pid)
-        {
-            let user = status.field("Uid:").next().and_then(|it| it.parse().ok());
-            let found = found.as_ref().map(|it| &*it.description);
-            self.unselected
-                .record((policy.version(), &image), cgroup, user.unwrap_or(0), found);
         }
         if let Err(error) = self.module.answer(*id, policy.version(), zone) {
             let errno = error.errno().map(Errno::from_raw_os_error);

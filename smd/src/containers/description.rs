@@ -59,6 +59,13 @@ pub struct Description {
     pub compose: Option<(String, String)>,
 }
 
+impl Description {
+    /// Whether it is the container that holds a pod's namespaces.
+    pub(crate) fn is_sandbox(&self) -> bool {
+        self.pod.is_some() && self.name.is_empty()
+    }
+}
+
 /// A Kubernetes pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {

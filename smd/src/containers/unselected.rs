@@ -1,4 +1,4 @@
-//! The containers that run or have recently run in `default`, because no workload selects them.
+//! The containers that no workload selects, and that run or have recently run.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -28,28 +28,21 @@ struct Entry {
 pub(crate) struct Unselected(Mutex<HashMap<(u64, String), Entry>>);
 
 impl Unselected {
-    /// Records a process in `default` whose container no container selector matches, unless a workload selects its unit or
-    /// cgroup. `found` is `None` if the engine is not supported.
+    /// Records such a container under a policy's version. `found` is `None` if the engine is not supported. Unless it
+    /// `is_confined` in the built-in zone, it runs in `default`.
     pub fn record(
         &self,
-        (version, image): (u64, &Image<'_>),
+        version: u64,
         cgroup: &str,
-        user: u32,
         found: Option<&Description>,
+        is_confined: bool,
     ) {
-        let who = Instance {
-            cgroup: cgroup.as_bytes(),
-            user,
-        };
-        let policy = image.policy();
-        let below = |rank| policy.workload_below(&who, &[], rank);
-        let mut workloads = std::iter::successors(below(u32::MAX), |it| below(it.rank));
         // The other containers of a pod stand for its sandbox.
-        let is_sandbox = found.is_some_and(|it| it.pod.is_some() && it.name.is_empty());
-        if is_sandbox || workloads.any(|it| it.has_cgroup) {
+        if found.is_some_and(Description::is_sandbox) {
             return;
         }
         let mut container = UnselectedContainer::default();
+        container.confined = is_confined;
         match found {
             Some(found) => container.container = Some(found.into()),
             None => container.cgroup = unit_cgroup(cgroup),
@@ -65,7 +58,7 @@ impl Unselected {
             tracing::warn!(
                 cause = key.1,
                 fix = container.fix(),
-                "a container runs in no zone"
+                "no workload selects a container"
             );
             let entry = Entry {
                 container,
@@ -89,6 +82,14 @@ impl Unselected {
         let listed = current.iter().take(MAX_UNSELECTED);
         report.unselected = listed.map(|(_, it)| it.container.clone()).collect();
     }
+}
+
+/// Whether a workload selects a container's process by its unit or cgroup.
+pub(crate) fn is_selected_by_cgroup(image: &Image<'_>, who: &Instance<'_>) -> bool {
+    let policy = image.policy();
+    let below = |rank| policy.workload_below(who, &[], rank);
+    let mut workloads = std::iter::successors(below(u32::MAX), |workload| below(workload.rank));
+    workloads.any(|workload| workload.has_cgroup)
 }
 
 /// A cgroup's path up to its unit. A machine has many cgroups below that.

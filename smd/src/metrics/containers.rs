@@ -23,7 +23,7 @@ impl Default for ContainerMetrics {
     fn default() -> Self {
         let answers = Family::<ResultLabel, Counter>::default();
         // Export each series at zero, so that Prometheus sees the first refusal as an increase.
-        for result in ["zone", "default", "refused"] {
+        for result in ["zone", "unselected", "default", "refused"] {
             answers.get_or_create(&ResultLabel { result }).inc_by(0);
         }
         Self {
@@ -38,7 +38,7 @@ impl ContainerMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "container_answers",
-            "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `default` or `refused`",
+            "Container starts, exec sessions and health checks that were classified, by `result`: `zone`, `unselected`, `default` or `refused`",
             self.answers.clone(),
         );
         registry.register(

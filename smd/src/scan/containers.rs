@@ -72,6 +72,9 @@ impl Containers {
                             zone,
                             rule,
                         }),
+                        None if lacks_exec && image.meta().unselected_zone().is_some() => {
+                            Ok(Contained::Undecided)
+                        }
                         None => Ok(Contained::Unselected(Some(container))),
                     })
                 }

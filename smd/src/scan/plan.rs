@@ -49,6 +49,8 @@ enum Basis {
     User,
     /// Nothing selects the process, but the policy's author meant to: a workload has another name of its unit.
     OtherName,
+    /// Nothing selects the process's container, so it belongs in the built-in zone.
+    Unselected,
     /// The path of its program.
     Path,
     /// The file label of its program.
@@ -205,6 +207,13 @@ impl<'a> Selectors<'a> {
             (is_on_host || it.has_cgroup) && (it.path.is_empty() || runs(it.path))
         };
         let Some(selected) = candidates.find(applies) else {
+            if let Some(Contained::Unselected(Some(container))) = contained
+                && !container.is_sandbox()
+                && let Some(zone) = self.policy.meta().unselected_zone()
+                && process.zone == ScId::DEFAULT
+            {
+                return Some(place(zone, 0, Basis::Unselected));
+            }
             let meant = self.meant_for(process, running)?;
             return Some(place(meant.zone, meant.rule, Basis::OtherName));
         };
@@ -276,6 +285,9 @@ impl Unit<'_> {
             UnconfinedCause::OtherZone
         } else if any(|it| it.basis == Basis::OtherName) {
             UnconfinedCause::OtherName
+        } else if any(|it| it.basis == Basis::Unselected) {
+            // No later selector and no rollback could move the container out of the built-in zone again.
+            UnconfinedCause::Unselected
         } else if any(|it| it.basis == Basis::Label) {
             UnconfinedCause::Label
         } else if any(|it| it.basis == Basis::Path) && !is_system_service {

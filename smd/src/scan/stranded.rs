@@ -18,6 +18,7 @@ use crate::units::{holds_sessions, unit_of};
 /// Of some ScIDs, those that no rule of a policy names for a process.
 pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<ScId> {
     zones.retain(|zone| *zone != ScId::DEFAULT && !zone.is_exempt());
+    zones.retain(|zone| image.meta().unselected_zone() != Some(*zone));
     let mut named = (image.entries::<WorkloadEntry>().map(|it| [it.zone; 2]))
         .chain(image.entries::<ContainerEntry>().map(|it| [it.zone; 2]))
         .chain(

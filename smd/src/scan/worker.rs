@@ -11,6 +11,7 @@ use dsi_api::v1::{
 };
 use dsi_api::{MAX_UNCONFINED_UNITS, v1};
 use dsi_bundle::policy::VerifiedPolicy;
+use dsi_engine::instance::Instance;
 use dsi_engine::{Image, ScId};
 use dsi_netlink::NetlinkError;
 use parking_lot::Mutex;
@@ -22,7 +23,7 @@ use super::process::{Process, Processes, ScanError};
 use super::publisher::Publisher;
 use super::stranded::unnamed;
 use super::survey::{Pass, Survey};
-use crate::containers::Unselected;
+use crate::containers::{Unselected, is_selected_by_cgroup};
 use crate::supervisor::Service;
 
 /// The most passes over the processes in one scan. A later pass catches children that were forked while their parents
@@ -259,15 +260,22 @@ impl Worker {
         Ok(scanned)
     }
 
-    /// Records the containers that stay in `default`.
-    fn record_unselected(&self, policy: (u64, &Image<'_>), pass: &Pass<'_>) {
-        let stays = |it: &&Process| it.zone == ScId::DEFAULT && !pass.next.contains_key(&it.pid);
-        for it in pass.processes.iter().filter(stays) {
-            if let Some(Contained::Unselected(found)) = pass.contained.get(&it.pid)
-                && (found.is_some() || pass.system.is_in_container(it))
+    /// Records the containers that no workload selects, and that are in the built-in zone or stay in `default`.
+    fn record_unselected(&self, (version, image): (u64, &Image<'_>), pass: &Pass<'_>) {
+        for process in pass.processes {
+            let is_confined = image.meta().unselected_zone() == Some(process.zone);
+            let who = Instance {
+                cgroup: process.cgroup.as_bytes(),
+                user: process.user,
+            };
+            if let Some(Contained::Unselected(found)) = pass.contained.get(&process.pid)
+                && (is_confined || process.zone == ScId::DEFAULT)
+                && !pass.next.contains_key(&process.pid)
+                && (found.is_some() || pass.system.is_in_container(process))
+                && !is_selected_by_cgroup(image, &who)
             {
                 self.unselected
-                    .record(policy, &it.cgroup, it.user, found.as_deref());
+                    .record(version, &process.cgroup, found.as_deref(), is_confined);
             }
         }
     }

@@ -332,6 +332,7 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     container(30, "by-user", |it| it.process.user = 70);
     container(31, "by-path", |it| it.program = "/usr/bin/httpd");
     container(32, "by-label", |it| it.label = Some(ScId(30)));
+    container(35, "renamed", |it| it.process.zone = ScId(u32::MAX - 1));
     container(33, "by-unit", |it| {
         it.process.cgroup = "/system.slice/sql.service/payload".into()
     });
@@ -352,6 +353,9 @@ async fn containers_are_moved_or_reported_by_name_and_their_images_choose_no_zon
     let units = scan().await.units.into_iter();
     let named = units.map(|it| (it.cause(), it.scid, it.container.unwrap().name));
     let expected = [
+        (Cause::Unselected, u32::MAX - 1, "by-label".to_owned()),
+        (Cause::Unselected, u32::MAX - 1, "by-path".to_owned()),
+        (Cause::Unselected, u32::MAX - 1, "by-user".to_owned()),
         (Cause::Connected, 40, "shop-busy".to_owned()),
         (Cause::OtherZone, 40, "shop-moved".to_owned()),
         (Cause::OtherZone, 40, "shop-nested".to_owned()),

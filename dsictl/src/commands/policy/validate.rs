@@ -78,7 +78,7 @@ pub fn validate(arguments: &PolicyValidate, output: &Output) -> Result<(), Failu
             "deny"
         },
         version_label: document.version_label().map(str::to_owned),
-        contexts: document.contexts().len(),
+        contexts: document.contexts().len() - usize::from(document.unselected_zone().is_some()),
         nodes: document.nodes().len(),
         rules: document.rules().len(),
         warnings: warnings.map(Box::new),

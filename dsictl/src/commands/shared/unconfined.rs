@@ -102,6 +102,13 @@ impl Unconfined {
                     UnconfinedCause::OtherName | UnconfinedCause::AfterExec => {
                         "select the unit by the name shown here".to_owned()
                     }
+                    UnconfinedCause::Unselected => {
+                        let restart = unit
+                            .container
+                            .as_deref()
+                            .map_or_else(|| fix(&unit.unit), restart);
+                        format!("add a workload for it, or {restart}, which takes its rights away")
+                    }
                     _ => unit
                         .container
                         .as_deref()
@@ -158,6 +165,7 @@ fn why(cause: UnconfinedCause) -> &'static str {
             "the policy names the unit by another name, which selects nothing"
         }
         UnconfinedCause::AfterExec => "it changes its user or loads its script after the exec",
+        UnconfinedCause::Unselected => "no workload selects it, and it is older than the policy",
         UnconfinedCause::Unspecified => "it was not moved",
     }
 }

@@ -193,7 +193,7 @@ pub async fn on_nodes(
     found.extend((reports.more_unselected > 0).then(|| ZoneFinding {
         code: UNSELECTED,
         message: format!(
-            "{} more containers were started in default",
+            "{} more containers are selected by no workload",
             reports.more_unselected
         ),
         fix: "see `journalctl -u smd` on the nodes".to_owned(),
@@ -292,7 +292,7 @@ fn describe(node: &str, unit: &v1::ZoneUnit, names: &Names) -> Option<ZoneFindin
 pub fn shortened(found: &[ZoneFinding]) -> Vec<ZoneFinding> {
     let mut found = found.to_vec();
     for (code, what) in [
-        (UNSELECTED, "findings about containers in default"),
+        (UNSELECTED, "findings about unselected containers"),
         (SELECTS_NOTHING, "workloads select nothing"),
     ] {
         let all: Vec<_> = found.extract_if(.., |it| it.code == code).collect();

@@ -273,7 +273,8 @@ impl Policy<'_> {
 
     /// May a process of ScID `subject` on this node do this with a socket of ScID `target`?
     ///
-    /// Kernel and management may do anything; the default zone needs no rule for its own sockets.
+    /// Kernel and management may do anything; the default zone needs no rule for its own sockets. Nor does the zone for
+    /// unselected containers, so that an `<allow>` is enough for it, except for sockets that bypass the policy.
     #[inline]
     pub fn socket(
         &self,
@@ -285,7 +286,9 @@ impl Policy<'_> {
         if subject.is_exempt() {
             return Decision::PERMIT;
         }
-        let implied = subject == ScId::DEFAULT && target == ScId::DEFAULT;
+        let is_unselected = self.meta().unselected_zone() == Some(subject)
+            && permission != SocketPermission::CreateUnmediated;
+        let implied = subject == target && (subject == ScId::DEFAULT || is_unselected);
         self.settle(
             self.find_socket(subject, own_node, target, permission),
             implied,

@@ -22,6 +22,8 @@ pub(crate) struct Draft<'p> {
     pub(crate) source_sha256: [u8; 32],
     /// Whether the policy has the safe defaults. That needs image format version 12.
     pub(crate) safe_defaults: bool,
+    /// The zone for containers that no workload selects.
+    pub(crate) unselected: Option<ScId>,
     /// Whether denials are enforced.
     pub(crate) enforcing: bool,
     /// Whether an access that no rule covers is allowed.

@@ -257,6 +257,8 @@ impl Draft<'_> {
             .iter()
             .fold(0_u32, |bits, label| bits | 1 << label.prefix);
         put(header::PORT_PREFIXES, &prefixes.to_le_bytes());
+        let unselected = self.unselected.map_or(0, |zone| zone.0);
+        put(header::UNSELECTED, &unselected.to_le_bytes());
         put(HEADER_LEN, &out.descriptors);
         Ok(image)
     }

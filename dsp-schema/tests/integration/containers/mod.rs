@@ -4,6 +4,7 @@
 mod image;
 mod model;
 mod parts;
+mod unselected;
 
 use dsi_engine::container::{Container, Placement, Pod, normalise_image};
 use dsi_engine::{Image, ScId};

@@ -2,6 +2,7 @@
 //! Advice on denials that involve containers, where a rule is often not the fix.
 
 use dsi_engine::{Reason, ScId, SnId, container::Placement};
+use dsp_schema::UNSELECTED;
 
 use crate::{
     container::Container,
@@ -32,12 +33,17 @@ pub(super) fn hints(
              \"userland-proxy\": false in /etc/docker/daemon.json"
         ));
     }
-    hints.extend(in_default().filter_map(|it| {
-        Some(unselected(
-            &container(it)?,
-            node_of(denial.node_snid),
-            newest,
-        ))
+    let built_in = then
+        .or(newest)
+        .and_then(|named| named.policy.model().unselected_zone());
+    hints.extend(ends().filter_map(|process| {
+        let ran_in = match ScId(process.scid) {
+            ScId::DEFAULT => "default",
+            zone if Some(zone) == built_in => UNSELECTED,
+            _ => return None,
+        };
+        let node = node_of(denial.node_snid);
+        Some(unselected(&container(process)?, ran_in, node, newest))
     }));
     hints.dedup();
     hints
@@ -84,8 +90,13 @@ fn unclassified(denial: &Denial, policy: Option<&NamedPolicy>) -> String {
         .to_owned()
 }
 
-/// How to get a container out of `default`.
-fn unselected(container: &Container, node: SnId, newest: Option<&NamedPolicy>) -> String {
+/// How to get a container out of the zone that it `ran_in`: `default`, or the built-in one.
+fn unselected(
+    container: &Container,
+    ran_in: &str,
+    node: SnId,
+    newest: Option<&NamedPolicy>,
+) -> String {
     let label = container.names.label();
     let (kind, restart) = match container.is_pod() {
         true => ("pod", "recreate"),
@@ -97,14 +108,14 @@ fn unselected(container: &Container, node: SnId, newest: Option<&NamedPolicy>) -
         // The zone's selector may have lost to a selector with labels or a digest, which audit events do not include.
         let zone = policy.names().spell_context(zone.0);
         return format!(
-            "{kind} {label} ran in default, but a selector of {zone} in {name} matches it; {restart} it if it is older \
+            "{kind} {label} ran in {ran_in}, but a selector of {zone} in {name} matches it; {restart} it if it is older \
              than that selector"
         );
     }
     let selector = container.workload().map(|it| it.element);
     let selector = selector.unwrap_or_else(|| "a <workload>".to_owned());
     format!(
-        "{kind} {label} ran in default because no selector matched it when it started, and a rule for default applies \
+        "{kind} {label} ran in {ran_in} because no selector matched it when it started, and a rule for {ran_in} applies \
          to every process there; to give it a zone, add {selector} to a <zone> and {restart} it"
     )
 }
@@ -177,6 +188,11 @@ mod tests {
             let text = text(2, "sh", Some(found));
             assert!(text.contains(expected) && !text.contains('\x1b'), "{text}");
         }
+        let confined = text(u32::MAX - 1, "sh", Some(container("db", "pg")));
+        assert!(
+            confined.contains("db ran in dsi/unselected because"),
+            "{confined}"
+        );
         assert!(text(2, PROXY, None).contains("\"userland-proxy\": false"));
         assert!(!text(10, PROXY, None).contains("hint"));
         let in_zone = text(10, "sh", Some(container("a-c", "nginx:1")));

@@ -10,7 +10,7 @@ use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check, check_eq, tests};
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Policy};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -23,6 +23,8 @@ pub const SUITE: Suite = Suite {
     setup,
     tests: tests! {
         "refused-by-the-manager-denied-classified-ok" => classified,
+        "unselected-without-a-rule-denied-with-a-rule-ok" => unselected,
+        "unselected-with-a-workload-for-its-cgroup-ok" => by_cgroup,
         "without-a-manager-denied-without-selectors-ok" => unanswered,
         "answer-of-another-policy-or-zone-refused-current-ok" => wrong_answers,
         "rootless-container-and-chroot-are-not-held-ok" => not_held,
@@ -38,6 +40,8 @@ const PROBE: &str = "/opt/dsi/bin/dsi-sock-probe";
 const DEFAULT: u32 = 2;
 const WEB: u32 = 10;
 const DB: u32 = 20;
+/// The built-in zone.
+const UNSELECTED: u32 = u32::MAX - 1;
 /// Runs a program with the image as the root of its mount namespace.
 const RUNTIME: &str = r#"mount --rbind /tmp/image /tmp/image && cd /tmp/image && mount --move . / && exec chroot . "$@""#;
 const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web"/></zone>
@@ -70,13 +74,15 @@ fn enforce<'a>(cluster: &'a Cluster, elements: &str) -> Result<&'a Node, Failure
     let document = format!(
         r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" files="open">{elements}</DSP>"#
     );
-    let policy = parse("suite", document.as_bytes())
+    let policy = Policy::parse("suite", document.as_bytes())
         .map_err(|errors| Failure::new(dsp_schema::diagnostics::render(&errors, false)))?;
     let input = CompileInput {
         cluster_uuid: cluster_uuid(),
         version: version(node)? + 1,
     };
-    let image = compile(&policy, &input).map_err(|error| Failure::new(error.to_string()))?;
+    let image = policy
+        .compile(&input)
+        .map_err(|error| Failure::new(error.to_string()))?;
     install(node, &image, &kept::<Signer>(cluster)?.sign(&image)?)?.ok()?;
     Ok(node)
 }
@@ -133,6 +139,56 @@ fn classified(cluster: &mut Cluster) -> TestResult {
     is_refused(node, mark, &process, "unclassified-container")
 }
 
+fn unselected(cluster: &mut Cluster) -> TestResult {
+    let node = cluster.node("munster")?;
+    let _server = serve_all(
+        node,
+        "server",
+        "dsi-traffic",
+        &[("tcp", "127.0.0.1:7000".to_owned())],
+    )?;
+    let client = format!(
+        "exec unshare --mount sh /tmp/runtime /opt/dsi/bin/dsi-traffic tcp-client --to 127.0.0.1:7000 --timeout-ms {ALLOWED_MS}"
+    );
+    let system = r#"<allow from="default" to="default"/>"#;
+    enforce(cluster, &format!("{ZONES}{system}"))?;
+    let mark = node.kernel_mark();
+    let denied = node.spawn("denied", &["sh", "-c", &format!("{client} --forbidden")])?;
+    answer(node, version(node)?, Some(UNSELECTED))?.ok()?;
+    let denial = node.wait_kernel_line(mark, "127.0.0.1:7000")?;
+    check!(denial.contains(&UNSELECTED.to_string()), "{denial}");
+    check!(!denied.output()?.contains("result=ok"), "it was served");
+    // Root in default stops it, as its engine would.
+    node.sh(&format!("kill -0 {}", denied.pid()))?.ok()?;
+    drop(denied);
+
+    let rule = r#"<allow from="dsi/unselected" to="default" tcp="7000"/>"#;
+    enforce(cluster, &format!("{ZONES}{system}{rule}"))?;
+    let allowed = node.spawn("allowed", &["sh", "-c", &format!("{client} --wait-close")])?;
+    answer(node, version(node)?, Some(UNSELECTED))?.ok()?;
+    allowed.wait_line("result=ok").map(drop)
+}
+
+fn by_cgroup(cluster: &mut Cluster) -> TestResult {
+    let zone = r#"<zone name="app" ScID="40"><workload cgroup="/app" user="901"/></zone>"#;
+    let node = enforce(cluster, &format!("{ZONES}{zone}"))?;
+    node.sh(
+        "mkdir -p /tmp/cgroups && mount -t cgroup2 none /tmp/cgroups && mkdir -p /tmp/cgroups/app",
+    )?
+    .ok()?;
+    // Like a real runtime, this one changes its user before it executes the container's program.
+    let runtime = "import os, sys; open('/tmp/cgroups/app/cgroup.procs', 'w').write('0'); os.unshare(os.CLONE_NEWNS); \
+                   os.system('mount --make-rprivate / && mount --rbind /tmp/image /tmp/image'); os.chdir('/tmp/image'); \
+                   os.system('mount --move . /'); os.chroot('.'); os.setuid(int(sys.argv[1])); os.execv(sys.argv[2], sys.argv[2:])";
+    node.write("/tmp/runtime.py", runtime)?;
+    for (user, zone) in [(901, 40), (902, UNSELECTED)] {
+        let process = start(node, &format!("python3 /tmp/runtime.py {user} {PROBE}"))?;
+        answer(node, version(node)?, Some(UNSELECTED))?.ok()?;
+        check_eq!(zone_of(node, &process)?, zone, "the zone of user {user}");
+    }
+    Ok(())
+}
+
 fn unanswered(cluster: &mut Cluster) -> TestResult {
     let node = enforce(cluster, ZONES)?;
     let (mark, process) = (node.kernel_mark(), container(node, PROBE)?);
@@ -184,6 +240,8 @@ fn image_chooses_nothing(cluster: &mut Cluster) -> TestResult {
     for (program, zone) in [
         (as_user.as_str(), DEFAULT),
         ("/selected", DEFAULT),
+        ("/selected", UNSELECTED),
+        ("/labelled", UNSELECTED),
         ("/labelled", WEB),
     ] {
         let process = container(node, program)?;

@@ -47,7 +47,7 @@ pub const SUITE: Suite = Suite {
         "start-without-the-manager-refused-with-it-ok" => trust::without_manager,
         "container-older-than-the-policy-is-moved-or-reported-ok" => |c| audited(c, trust::older),
         "ps-flows-explain-and-infer-name-containers-ok" => |c| audited(c, tools::commands),
-        "workload-api-unselected-refused-selected-ok" => |c| audited(c, tools::identity),
+        "workload-api-unselected-refused-selected-ok" => tools::identity,
         "first-connect-of-200-containers-denied-allowed-twins-ok" => trust::race,
         "denial-names-its-container-without-selectors-ok" => |c| audited(c, tools::without_selectors),
     },
@@ -66,6 +66,8 @@ const PLAIN: &str = "other.example/tools:1";
 const PINNED: &str = "other.example/pinned:1";
 
 const DEFAULT: &str = "2";
+/// The built-in zone of containers that no workload selects.
+const UNSELECTED: &str = "4294967294";
 const NORTH: &str = "10";
 const SOUTH: &str = "20";
 const BY_NAME: &str = "30";
@@ -154,6 +156,19 @@ fn enforce(munster: &Node, more: &str) -> Result<Output, Failure> {
         .replace(&digest("0"), &image_id(munster, PINNED)?)
         .replace(&digest("1"), manifest.trim());
     let policy = policy.replace("</DSP>", &format!("{more}</DSP>"));
+    munster.write("/root/policy.xml", policy)?;
+    apply(munster, "/root/policy.xml")
+}
+
+/// Applies the suite's policy without its container selectors, so that new containers start in `default`.
+fn enforce_without_selectors(munster: &Node) -> Result<Output, Failure> {
+    let is_selector = |tag: &&str| {
+        ["container=", "image=", "k8s_"]
+            .iter()
+            .any(|name| tag.contains(name))
+    };
+    let tags = POLICY.split_inclusive('>').filter(|tag| !is_selector(tag));
+    let policy = tags.collect::<String>().replace(" dsi/unselected", "");
     munster.write("/root/policy.xml", policy)?;
     apply(munster, "/root/policy.xml")
 }

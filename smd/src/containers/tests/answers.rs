@@ -24,6 +24,9 @@ const ZONES: &str = r#"<zone name="web" ScID="10"><workload container="web*"/></
     <zone name="old" ScID="11"><workload container="*old"/></zone>
     <zone name="app" ScID="30"><workload cgroup="/app.slice" user="65534"/><workload user="70"/></zone>"#;
 
+/// The built-in zone.
+const UNSELECTED: u32 = u32::MAX - 1;
+
 /// A question's id, the policy's version and the zone; or a proxy's pid, port and zone.
 type Answer = (u64, u64, Option<u32>);
 
@@ -125,10 +128,10 @@ impl Manager {
 }
 
 #[test]
-fn container_gets_its_zone_or_default_and_a_tie_is_refused_and_reported() {
+fn container_gets_its_zone_or_the_built_in_one_and_a_tie_is_refused_and_reported() {
     let manager = Manager::start();
     assert_eq!(manager.run(10, "web-1"), (110, 7, Some(10)));
-    assert_eq!(manager.run(11, "db"), (111, 7, Some(2)));
+    assert_eq!(manager.run(11, "db"), (111, 7, Some(UNSELECTED)));
     assert_eq!(manager.error(), "");
     assert_eq!(manager.run(12, "web-old"), (112, 7, None));
     block_until("the error", || !manager.error().is_empty());
@@ -137,7 +140,7 @@ fn container_gets_its_zone_or_default_and_a_tie_is_refused_and_reported() {
     let answers = &manager.classifier.metrics.answers;
     let count = |result| answers.get_or_create(&ResultLabel { result }).get();
     block_until("the counters", || {
-        ["zone", "default", "refused"].map(count) == [1; 3]
+        ["zone", "unselected", "refused"].map(count) == [1; 3]
     });
     manager.classifier.expire(Instant::now() + REFUSAL_SHOWN);
     assert_eq!(manager.error(), "");
@@ -170,14 +173,15 @@ fn engine_that_hangs_is_asked_once_and_delays_no_other() {
 }
 
 #[test]
-fn proxy_enters_the_zone_before_its_container_starts_and_stays_for_one_in_default() {
+fn proxy_enters_the_zone_before_its_container_starts() {
     let manager = Manager::start();
     manager.node.spawn(20, proxies::PROXY);
     for number in [10, 11] {
         proxies::connect(&manager.node, number + 100);
         proxies::publish(&manager.node, number);
     }
-    assert_eq!(manager.run(11, "other"), (111, 7, Some(2)));
+    assert_eq!(manager.run(11, "other"), (20, 80, Some(UNSELECTED)));
+    assert_eq!(manager.answer(), (111, 7, Some(UNSELECTED)));
     assert_eq!(manager.run(10, "web-1"), (20, 80, Some(10)));
     assert_eq!(manager.answer(), (110, 7, Some(10)));
 }
@@ -211,10 +215,12 @@ fn container_that_nothing_selects_is_reported_once_and_for_a_while() {
         contained(1, "/machine.slice/machine-a.scope/payload"),
         contained(1, "/machine.slice/machine-a.scope/payload/init.scope"),
     ];
-    for (pid, process) in (20..).zip(processes) {
+    // A plugin and a snap are no containers.
+    let zones = [UNSELECTED, UNSELECTED, 2, 2, UNSELECTED, UNSELECTED];
+    for ((pid, process), zone) in (20..).zip(processes).zip(zones) {
         node.spawn(pid, process);
         manager.ask(pid, process.cgroup);
-        assert_eq!(manager.answer(), (pid.into(), 7, Some(2)));
+        assert_eq!(manager.answer(), (pid.into(), 7, Some(zone)));
     }
     let expected = [
         "a container of an unsupported engine in the cgroup /machine.slice/machine-a.scope",
@@ -224,7 +230,7 @@ fn container_that_nothing_selects_is_reported_once_and_for_a_while() {
     let listed = manager.report(7, start + SHOWN).unselected;
     assert_eq!(
         Vec::from_iter(listed.iter().map(|it| it.message())),
-        expected.map(|it| format!("no workload selects {it}, so it was started in default"))
+        expected.map(|it| format!("no workload selects {it}, so it was started in dsi/unselected"))
     );
     assert_eq!(manager.report(8, start).unselected, []);
     assert_eq!(manager.report(7, Instant::now() + SHOWN).unselected, []);
@@ -232,10 +238,10 @@ fn container_that_nothing_selects_is_reported_once_and_for_a_while() {
 
 #[test]
 fn unselected_containers_are_bounded() {
-    let (manager, policy) = (Manager::start(), policy(7, ZONES));
+    let manager = Manager::start();
     for number in 0..2 * CAPACITY {
         let unselected = &manager.classifier.unselected;
-        unselected.record((7, &policy.image()), &format!("/{number}.scope"), 0, None);
+        unselected.record(7, &format!("/{number}.scope"), None, true);
     }
     let report = manager.report(7, Instant::now());
     let counts = (report.unselected.len(), report.more_unselected as usize);

@@ -23,8 +23,10 @@ pub const RULES: usize = 80;
 pub const SECTIONS: usize = 84;
 /// `u32`: bit n is set if there is a socket label whose port prefix has n bits.
 pub const PORT_PREFIXES: usize = 88;
+/// `u32`: ScID of the zone for containers that no workload selects. Zero before version 12, and without container selectors.
+pub const UNSELECTED: usize = 92;
 /// Zero from here to the end of the header.
-pub const RESERVED: usize = 92;
+pub const RESERVED: usize = 96;
 
 /// Bits of the header's flags.
 pub mod flags {

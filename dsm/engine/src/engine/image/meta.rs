@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The result of validation: the values of the header and the location of each table.
 
+use super::super::ids::ScId;
 use super::super::outside::Prefixes;
 use super::entries::Text;
 use super::header::flags;
@@ -14,6 +15,7 @@ pub struct PolicyMeta {
     pub(in super::super) seed: u32,
     pub(in super::super) rules: u32,
     pub(in super::super) port_prefixes: u32,
+    pub(in super::super) unselected: u32,
     pub(in super::super) labels: Table,
     pub(in super::super) sockets: Table,
     pub(in super::super) networks: Table,
@@ -71,6 +73,7 @@ pub(crate) static REFUSE_ALL: PolicyMeta = PolicyMeta {
     seed: 0,
     rules: 0,
     port_prefixes: 0,
+    unselected: 0,
     labels: Table::EMPTY,
     sockets: Table::EMPTY,
     networks: Table::EMPTY,
@@ -172,6 +175,15 @@ impl PolicyMeta {
     #[inline(always)]
     pub const fn has_safe_defaults(&self) -> bool {
         self.format >= 12
+    }
+
+    /// The built-in zone for containers that no workload selects. Only a policy with the safe defaults and a container
+    /// selector has it. Under any other, such containers stay in `default`.
+    pub const fn unselected_zone(&self) -> Option<ScId> {
+        match self.unselected {
+            0 => None,
+            zone => Some(ScId(zone)),
+        }
     }
 
     /// Whether the policy selects processes for zones by itself.

@@ -6,9 +6,9 @@ use super::super::image::ContainerEntry;
 use super::Policy;
 
 impl Policy<'_> {
-    /// Whether a zone has a container selector.
+    /// Whether a zone has a container selector, or is the one for unselected containers.
     pub fn is_container_zone(&self, zone: ScId) -> bool {
-        self.find_container(zone, 0).is_some()
+        self.meta().unselected_zone() == Some(zone) || self.find_container(zone, 0).is_some()
     }
 
     /// The selector at a position among those of a zone.

@@ -165,7 +165,7 @@ impl Pods {
             };
             let selected = match container.placement(policy, it.node.0) {
                 Placement::Zone { zone, .. } => Some(zone),
-                Placement::Unselected => Some(ScId::DEFAULT),
+                Placement::Unselected => policy.model().unselected_zone().or(Some(ScId::DEFAULT)),
                 Placement::Tie { .. } => None,
             };
             if selected != Some(it.zone) {

@@ -79,8 +79,8 @@ pub fn one_off(cluster: &mut Cluster) -> TestResult {
     )?;
     let compose =
         |arguments: &str| attempt(node, &format!("cd /root/store; docker compose {arguments}"));
-    compose(&format!("run --rm app {}", fetch(7101)))?.says(PAGE)?;
-    poll(node, "dsictl status", "store-app-run-")?;
+    compose(&format!("run --rm app {}", fetch(7101)))?.says_not(PAGE)?;
+    poll(node, "dsictl status", "store-app-run-")?.says("dsi/unselected")?;
     compose("up --detach")?.ok()?;
     let inferred = run(node, "dsictl policy infer")?.stdout;
     let zone = inferred
@@ -96,6 +96,8 @@ pub fn one_off(cluster: &mut Cluster) -> TestResult {
            <allow from="default" to="default outside"/><allow from="outside" to="default" tcp="22"/></DSP>"#
     );
     node.write(POLICY, policy)?;
+    // A running container cannot leave the built-in zone.
+    compose("down")?.ok()?;
     apply(node, POLICY)?;
     compose(&format!("run --rm app {}", fetch(80)))?.says(PAGE)?;
     let mark = node.kernel_mark();

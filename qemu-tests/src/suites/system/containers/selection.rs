@@ -1,6 +1,6 @@
 //! Which zone a container gets, and that it keeps the zone however it is run.
 
-use super::{BY_NAME, DEFAULT, ENGINES, Engine, NORTH, PINNED, PLAIN, PROBED, SHOP, SOUTH};
+use super::{BY_NAME, ENGINES, Engine, NORTH, PINNED, PLAIN, PROBED, SHOP, SOUTH, UNSELECTED};
 use super::{attempt, denials, image_id, in_zones, logged, probe, probed, run};
 use dsi_harness::cluster::Cluster;
 use dsi_harness::node::Node;
@@ -20,15 +20,15 @@ pub fn selectors(node: &Node) -> TestResult {
             ("other", PINNED, BY_DIGEST),
             ("south-job", SHOP, SOUTH),
             // Only the name matches, and only the image. `tools` does not match another registry's either.
-            ("south-job", PLAIN, DEFAULT),
-            ("other", SHOP, DEFAULT),
+            ("south-job", PLAIN, UNSELECTED),
+            ("other", SHOP, UNSELECTED),
         ] {
             cases.push((probe(engine, "", name, image), zone));
         }
     }
     // podman finds localhost/tools first.
     cases.push((probe("docker", "", "other", "tools:2"), BY_TAG));
-    cases.push((probe("podman", "", "other", "tools:2"), DEFAULT));
+    cases.push((probe("podman", "", "other", "tools:2"), UNSELECTED));
     let id = image_id(node, PINNED)?;
     for Engine { name: engine, .. } in ENGINES {
         cases.push((probe(engine, "", "other", &id), BY_DIGEST));
@@ -217,6 +217,6 @@ pub fn builds(node: &Node) -> TestResult {
     ];
     in_zones(
         node,
-        &builders.map(|build| (format!("cd /root/build; {build}"), DEFAULT)),
+        &builders.map(|build| (format!("cd /root/build; {build}"), UNSELECTED)),
     )
 }

@@ -5,6 +5,7 @@ use super::{DEFAULT, ENGINES, Engine, PLAIN, PROBED, SHOP, attempt, logged, once
 use crate::support::machines::apply;
 use crate::support::policies::until;
 use dsi_harness::check;
+use dsi_harness::cluster::Cluster;
 use dsi_harness::node::{Node, Output};
 use dsi_harness::suite::TestResult;
 
@@ -74,7 +75,8 @@ pub fn without_selectors(node: &Node) -> TestResult {
 }
 
 /// The client is go-spiffe.
-pub fn identity(node: &Node) -> TestResult {
+pub fn identity(cluster: &mut Cluster) -> TestResult {
+    let (node, marks) = (cluster.node("munster")?, cluster.console_marks());
     let options = "--volume /run/dsi:/run/dsi:ro --volume /opt/spiffe:/opt/spiffe:ro \
                    --env SPIFFE_ENDPOINT_SOCKET=unix:///run/dsi/workload.sock";
     let fetch = "/opt/spiffe/client fetch /";
@@ -97,12 +99,13 @@ pub fn identity(node: &Node) -> TestResult {
     each_gets_its_own()?;
     run(node, "systemctl restart smd")?;
     each_gets_its_own()?;
-    attempt(node, &once("docker", options, "other", PLAIN, fetch))?
-        .says("not in a zone")?
-        .says_not("spiffe://")?;
+    let refused = ["/run/dsi/workload.sock"];
+    let mark = node.kernel_mark();
+    attempt(node, &once("docker", options, "other", PLAIN, fetch))?.says_not("spiffe://")?;
+    logged(node, mark, &refused, 1)?;
     run(
         node,
         "docker rm --force north-id; podman rm --force south-id",
-    )
-    .map(drop)
+    )?;
+    super::denials::only(cluster, &marks, &[&refused])
 }

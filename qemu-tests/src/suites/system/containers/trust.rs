@@ -1,7 +1,10 @@
 //! What cannot choose a zone, and that no container runs before it has one.
 
 use super::super::docker::clients::Client::Container;
-use super::{BY_NAME, DEFAULT, ENGINES, Engine, NORTH, PLAIN, PROBED, SHOP, SOUTH};
+use super::{
+    BY_NAME, DEFAULT, ENGINES, Engine, NORTH, PLAIN, PROBED, SHOP, SOUTH, UNSELECTED,
+    enforce_without_selectors,
+};
 use super::{attempt, denials, enforce, in_zones, logged, machines, once, probe, probed, run};
 use crate::support::deployment::wait_connected;
 use dsi_harness::cluster::Cluster;
@@ -45,7 +48,7 @@ pub fn image_metadata(node: &Node) -> TestResult {
     let on_host = format!("setpriv --reuid 4000 sh {HOST_PROBE}");
     let mut cases = vec![(on_host, BY_USER)];
     for engine in ["docker", "podman", "ctr"] {
-        cases.push((probe(engine, "", "other", CLAIMS), DEFAULT));
+        cases.push((probe(engine, "", "other", CLAIMS), UNSELECTED));
         cases.push((probe(engine, "", "named", CLAIMS), BY_NAME));
     }
     in_zones(node, &cases)
@@ -56,19 +59,20 @@ pub fn file_label(cluster: &mut Cluster) -> TestResult {
     let on_host = format!("TRAFFIC=/srv/image/bin/labelled sh {HOST_PROBE}");
     in_zones(node, &[(on_host, BY_LABEL)])?;
 
-    let refused = ["reason=unsafe-exec"];
+    let refused = ["reason=no-transition"];
     let labelled = "labelled tcp-client --to 10.77.0.1:5999 --timeout-ms 60000";
     for Engine { name: engine, .. } in ENGINES {
-        // As the first program of a selected container, it runs in that container's zone.
-        let mark = node.kernel_mark();
-        attempt(node, &once(engine, "", "named", CLAIMS, labelled))?.says("answered=0")?;
-        probed(node, mark, 1, BY_NAME)?;
-
-        for program in [labelled, &format!("sh -c '{labelled}'")] {
+        // As the first program of a container, it runs in that container's zone.
+        for (name, zone) in [("named", BY_NAME), ("other", UNSELECTED)] {
             let mark = node.kernel_mark();
-            attempt(node, &once(engine, "", "other", CLAIMS, program))?.says_not("result=")?;
-            logged(node, mark, &refused, 1)?;
+            attempt(node, &once(engine, "", name, CLAIMS, labelled))?.says("answered=0")?;
+            probed(node, mark, 1, zone)?;
         }
+
+        let mark = node.kernel_mark();
+        let later = format!("sh -c '{labelled}'");
+        attempt(node, &once(engine, "", "other", CLAIMS, &later))?.says_not("result=")?;
+        logged(node, mark, &refused, 1)?;
     }
     denials::only(cluster, &marks, &[PROBED, &refused])
 }
@@ -78,7 +82,7 @@ pub fn without_manager(cluster: &mut Cluster) -> TestResult {
     let mut cases = ["docker", "podman", "ctr"]
         .map(|engine| (probe(engine, "", "north-job", SHOP), NORTH))
         .to_vec();
-    cases.push((probe("docker", "", "other", PLAIN), DEFAULT));
+    cases.push((probe("docker", "", "other", PLAIN), UNSELECTED));
     cases.push(("docker exec north-app probe".to_owned(), NORTH));
 
     run(node, "systemctl stop smd")?;
@@ -111,6 +115,7 @@ pub fn older(node: &Node) -> TestResult {
     };
     let connect = "dsi-traffic tcp-client --to 10.77.0.1:5998 --count 2 --interval-ms 86400000 >/dev/null 2>&1 &
                    until netstat -tn | grep -q ESTABLISHED; do sleep 1; done";
+    enforce_without_selectors(node)?;
     for Engine { name: engine, .. } in ENGINES {
         for name in ["idle", "busy"] {
             run(

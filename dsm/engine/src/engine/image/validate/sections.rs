@@ -3,6 +3,7 @@
 
 use super::super::super::bytes::{array_at, u32_at, u64_at};
 use super::super::super::condition::CONDITIONAL;
+use super::super::super::ids::ScId;
 use super::super::super::instance::Name;
 use super::super::entries::{
     name_of, ConditionEntry, ContainerEntry, Entry, HostingEntry, InstanceEntry, NetworkEntry,
@@ -35,6 +36,7 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         seed: header.seed,
         rules: header.rules,
         port_prefixes: u32_at(bytes, header::PORT_PREFIXES),
+        unselected: u32_at(bytes, header::UNSELECTED),
         labels: reader.section::<SocketLabelEntry>(0)?,
         sockets: reader.section::<SocketEntry>(1)?,
         networks: reader.section::<NetworkEntry>(2)?,
@@ -78,6 +80,7 @@ pub(super) fn read(bytes: &[u8], header: &Header) -> Result<PolicyMeta, ImageErr
         check_container_count(bytes, &meta)?;
         check_container_texts(bytes, &meta)?;
     }
+    check_unselected_zone(&meta)?;
     if header.has_files() {
         let (offset, len) = reader.plain(17, FILES)?;
         meta.files = Text { offset, len };
@@ -117,6 +120,20 @@ fn check_needs_version_5(bytes: &[u8], meta: &PolicyMeta) -> Result<(), ImageErr
         header::MAGIC,
         "version 3 or 4 for a policy without conditional transitions",
         u64_at(bytes, header::MAGIC),
+    )
+}
+
+fn check_unselected_zone(meta: &PolicyMeta) -> Result<(), ImageError> {
+    let is_needed = meta.has_safe_defaults() && meta.has_containers();
+    let is_valid = match meta.unselected_zone() {
+        Some(zone) => is_needed && zone.is_zone() && zone != ScId::DEFAULT,
+        None => !is_needed,
+    };
+    check(
+        is_valid,
+        header::UNSELECTED,
+        "a zone for unselected containers exactly in version 12 with container selectors",
+        meta.unselected.into(),
     )
 }
 
