@@ -11,6 +11,8 @@ import sys
 import time
 
 PAUSE = 0.1
+# How long the last datagrams may take to be answered.
+GRACE = 3.0
 
 marker, port, stop, addresses = sys.argv[1].encode(), int(sys.argv[2]), sys.argv[3], sys.argv[4:]
 datagrams, streams = [], []
@@ -24,7 +26,7 @@ print("connected", flush=True)
 sent = answered = 0
 owed = dict.fromkeys(streams, 0)
 gap, last, due = 0.0, time.monotonic(), 0.0
-while not os.path.exists(stop) or any(owed.values()):
+while not os.path.exists(stop) or any(owed.values()) or (answered < sent and time.monotonic() < due + GRACE):
     if time.monotonic() >= due and not os.path.exists(stop):
         due = time.monotonic() + PAUSE
         for datagram in datagrams:
@@ -48,4 +50,4 @@ while not os.path.exists(stop) or any(owed.values()):
             continue
         answered += 1
         gap, last = max(gap, time.monotonic() - last), time.monotonic()
-print(f"sent={sent} answered={answered} longest_gap_ms={gap * 1000:.0f}")
+print(f"sent={sent} answered={answered} lost={sent - answered} longest_gap_ms={gap * 1000:.0f}")

@@ -23,6 +23,7 @@ mod settings;
 mod sockets;
 mod tcp_probe;
 mod tunnel;
+pub(crate) mod vrf;
 mod wireguard;
 
 pub(crate) use self::removal::remove_tunnel;

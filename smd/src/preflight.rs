@@ -11,6 +11,7 @@ mod options;
 mod report;
 mod selinux;
 mod slots;
+mod tunnel;
 
 use std::path::Path;
 
@@ -50,11 +51,12 @@ fn check_kernel(host: &Host<'_>, release: &str, report: &mut Report) {
     if !module.is_loaded() && !is_supported(host, release, report) {
         return;
     }
-    match KernelConfig::find(host, release) {
+    let config = KernelConfig::find(host, release);
+    match &config {
         Some(config) => {
-            options::check(host, &config, &module, report);
+            options::check(host, config, &module, report);
             if !module.is_loaded() {
-                slots::check(host, &config, report);
+                slots::check(host, config, report);
             }
         }
         None => report.unchecked(
@@ -67,6 +69,7 @@ fn check_kernel(host: &Host<'_>, release: &str, report: &mut Report) {
         ),
     }
     module.check(host, release, report);
+    tunnel::check(host, release, config.as_ref(), report);
 }
 
 fn is_supported(host: &Host<'_>, release: &str, report: &mut Report) -> bool {

@@ -547,7 +547,8 @@ fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
         &world,
         &encrypted(85),
         1,
-        "cannot set up the tunnel: munster",
+        "cannot set up the tunnel: munster (cannot create a WireGuard device). To do without the tunnel, set \
+         encryption=\"optional\"",
     );
     run(&world, &format!("{} --force", encrypted(85))).ends(0);
     run(&world, &applying(&world, "encryption='optional'", 86)).ends(0);

@@ -34,6 +34,7 @@ impl<F: FnOnce()> Driver<F> {
                 self.fetching = (version, JoinSet::from_iter([fetched]));
             }
             Action::Connect(mut hello) => {
+                hello.prepares_tunnel = self.tunnel_demand.is_some();
                 hello.has_relay = self.config.relay.is_some();
                 self.announced_format = self.image_format.load(Ordering::Relaxed);
                 hello.image_format = self.announced_format;

@@ -71,6 +71,8 @@ pub(super) struct Driver<F> {
     pub(super) limits: Limits,
     pub(super) link: Option<Connection>,
     pub(super) links: ServiceLinks,
+    /// Whether the server demands the tunnel; `None` if this manager maintains none.
+    pub(super) tunnel_demand: Option<watch::Sender<bool>>,
     pub(super) inspector: Inspector,
     pub(super) workload: Workload,
     pub(super) address_settings: watch::Sender<AddressSettings>,
@@ -183,6 +185,10 @@ impl<F: FnOnce()> Driver<F> {
                     let _ = self.links.path_checks.send(check);
                     return None;
                 }
+                Some(ConnectionEvent::Message(ToManager { body: Some(Body::TunnelDemand(demand)) })) => {
+                    self.tunnel_demand.as_ref()?.send_replace(demand.active);
+                    return None;
+                }
                 Some(ConnectionEvent::Message(ToManager { body: Some(Body::AuditLevels(levels)) })) => {
                     self.inspector.levels.set(levels);
                     return None;
@@ -196,7 +202,12 @@ impl<F: FnOnce()> Driver<F> {
                     self.workload.receive(domains);
                     return None;
                 }
-                Some(ConnectionEvent::Connected) => Event::Connected,
+                Some(ConnectionEvent::Connected) => {
+                    if let Some(demand) = &self.tunnel_demand {
+                        demand.send_replace(false);
+                    }
+                    Event::Connected
+                }
                 Some(ConnectionEvent::Message(message)) => Event::Received(message),
                 Some(ConnectionEvent::Ended(why)) => Event::Disconnected(why),
                 None => {

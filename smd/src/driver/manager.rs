@@ -163,9 +163,7 @@ impl Manager {
         let _levels = driver.start_audit_levels();
         let _boot = driver.start_boot_follower();
         let _perimeter = driver.start_perimeter();
-        let _mesh = self
-            .mesh
-            .then(|| driver.start_mesh(self.config.subscribe()));
+        let _mesh = driver.start_mesh(self.config.subscribe());
         driver.start_metrics();
         driver.run(shutdown, reloads).await;
         drop(renewing);
@@ -311,6 +309,7 @@ impl Manager {
             limits: Limits::default(),
             link: None,
             links,
+            tunnel_demand: self.mesh.then(watch::Sender::default),
             inspector: Inspector::new(self.access.clone()),
             workload,
             address_settings,

@@ -81,7 +81,8 @@ impl<F: FnOnce()> Driver<F> {
     }
 
     pub(super) fn start_mesh(&self, config: watch::Receiver<Config>) -> ServiceHandle {
-        let Ok(snid) = self.gossip.node.snid.try_into() else {
+        let (Ok(snid), Some(demand)) = (self.gossip.node.snid.try_into(), &self.tunnel_demand)
+        else {
             return ServiceHandle::default();
         };
         let mesh = Mesh {
@@ -89,6 +90,7 @@ impl<F: FnOnce()> Driver<F> {
             directory: self.directory.path().to_owned(),
             marker: self.marker.as_ref().map(|it| it.with_file_name("tunnel")),
             link: self.links.link("mesh"),
+            demanded: demand.subscribe(),
             pods: self.pods.clone(),
             servers: self.servers.subscribe(),
             config,

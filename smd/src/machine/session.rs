@@ -39,7 +39,8 @@ impl Machine {
                     .map_or(0, |pending| pending.way_back.version()),
                 signers_version: self.signers.version(),
                 takes_deltas: true,
-                // The driver fills in `has_relay` and `image_format` before it sends the Hello.
+                // The driver fills in the next three before it sends the Hello.
+                prepares_tunnel: false,
                 has_relay: false,
                 image_format: 0,
                 // The Hello announces the next three features, which the connection and the driver implement.
@@ -157,6 +158,7 @@ impl Machine {
                 to_manager::Body::Roots(_)
                 | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::PathCheck(_)
+                | to_manager::Body::TunnelDemand(_)
                 | to_manager::Body::TrustDomains(_)
                 | to_manager::Body::AuditLevels(_)
                 | to_manager::Body::Inspection(_)

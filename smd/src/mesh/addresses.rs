@@ -94,7 +94,7 @@ impl Addresses {
 }
 
 /// On a point-to-point link, `Address` is the other end. Elsewhere, IPv6 has no `Local`.
-fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+pub(super) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     let mut found = None;
     for attribute in &message.attributes {
         match attribute {

@@ -1,7 +1,7 @@
 //! Why the tunnel or the probes cannot be set up. `dsictl status` shows these.
 
-use std::io;
 use std::net::IpAddr;
+use std::{fs, io};
 
 use dsi_netlink::NetlinkError;
 use dsi_storage::files::FileError;
@@ -10,6 +10,10 @@ use dsi_storage::files::FileError;
 pub(super) enum MeshError {
     #[error("cannot create a WireGuard device: {0}; check that `modprobe wireguard` works")]
     Device(io::Error),
+    #[error(
+        "cannot create a WireGuard device: {0}; the kernel is in FIPS mode, which does not allow WireGuard"
+    )]
+    Fips(io::Error),
     #[error("cannot configure the tunnel device: {0}")]
     Configure(io::Error),
     #[error("cannot use UDP port {0}: {1}; free it, or choose another with `dsictl net set`")]
@@ -27,4 +31,16 @@ pub(super) enum MeshError {
     Key(#[from] FileError),
     #[error("cannot pass the verified paths to the module: {0}")]
     Module(#[from] NetlinkError),
+}
+
+impl MeshError {
+    /// Explains why the kernel has refused a WireGuard device.
+    pub(super) fn of_device(error: io::Error) -> Self {
+        if fs::read_to_string("/proc/sys/crypto/fips_enabled").is_ok_and(|text| text.trim() == "1")
+        {
+            Self::Fips(error)
+        } else {
+            Self::Device(error)
+        }
+    }
 }

@@ -114,7 +114,7 @@ impl Keys {
         getrandom::fill(&mut *private).map_err(MeshError::Random)?;
         let next = KeyPair {
             private: private.to_vec(),
-            public: derive(&private).map_err(MeshError::Device)?.to_vec(),
+            public: derive(&private).map_err(MeshError::of_device)?.to_vec(),
             generation: known[0].max(known[1]).saturating_add(1),
             epoch,
         };

@@ -29,6 +29,8 @@ pub(super) enum Mode {
     Direct,
     /// Use the tunnel on the paths where labelled probes fail.
     Auto,
+    /// Move each path into the tunnel once that carries every address family that the direct path does.
+    Preparing,
     /// Use the tunnel on every path where it works.
     Preferred,
     /// Use the tunnel on every path, whether it works or not.
@@ -37,7 +39,17 @@ pub(super) enum Mode {
 
 impl Mode {
     pub(super) fn has_tunnel(self) -> bool {
-        matches!(self, Self::Auto | Self::Preferred | Self::Pinned)
+        self == Self::Auto || self.tunnels_all()
+    }
+
+    /// Whether every path should use the tunnel.
+    pub(super) fn tunnels_all(self) -> bool {
+        matches!(self, Self::Preparing | Self::Preferred | Self::Pinned)
+    }
+
+    /// Whether an address family that the tunnel does not carry stays outside it.
+    fn spares_blocked_family(self) -> bool {
+        matches!(self, Self::Auto | Self::Preparing)
     }
 
     /// Whether labelled probes and answers may be sent outside the tunnel.
@@ -153,7 +165,9 @@ impl Path {
             (self.peer_need, self.standby_until) = (None, None);
             (self.good, self.bad, self.silent) = (0, 0, 0);
             (self.tcp_failures, self.tcp_fault, self.tcp_pause) = (None, None, 0);
-            self.blocked = None;
+            if !(mode.spares_blocked_family() && self.mode.spares_blocked_family()) {
+                self.blocked = None;
+            }
         }
         (self.mode, self.has_key, self.behind_nat) = (mode, has_key, behind_nat);
         self.tunnel_misses = 0;
@@ -161,7 +175,12 @@ impl Path {
     }
 
     pub(super) fn need(&self) -> Option<Reason> {
-        self.need.filter(|_| self.mode == Mode::Auto)
+        match self.mode {
+            Mode::Auto => self.need,
+            // A peer under `auto` follows, even if its manager knows no demand.
+            Mode::Preparing => Some(Reason::Earlier),
+            _ => None,
+        }
     }
 
     fn reason(&self) -> Option<Reason> {
@@ -180,7 +199,9 @@ impl Path {
         Setup {
             peer,
             routed,
-            direct_family: self.blocked_family().filter(|_| self.mode == Mode::Auto),
+            direct_family: self
+                .blocked_family()
+                .filter(|_| self.mode.spares_blocked_family()),
             keepalive: peer && self.need == Some(Reason::Translated),
             failing: peer && self.tunnel_misses >= BAD_ROUNDS,
             verified: routed.then_some(true).or(self.direct_works),
@@ -197,6 +218,11 @@ impl Path {
         let earlier = self.blocked.filter(|it| Some(it.0) == family);
         let rounds = earlier.map_or(1, |it| it.1.saturating_add(1));
         self.blocked = family.map(|family| (family, rounds));
+    }
+
+    /// Records that a round of probes was answered in the tunnel, after [`Self::record_blocked`].
+    pub(super) fn record_tunnel_answer(&mut self) {
+        self.tunnel_works |= self.blocked.is_none();
     }
 
     /// Counts a good round of UDP probes, and returns whether a TCP probe should follow it.
@@ -232,7 +258,9 @@ impl Path {
 
     /// Whether the next round includes unlabelled probes outside the tunnel.
     pub(super) fn probes_plain(&self) -> bool {
-        self.mode.probes_labels() || self.mode == Mode::Preferred && self.tunnel_misses > 0
+        self.mode.probes_labels()
+            || self.mode == Mode::Preparing
+            || self.mode == Mode::Preferred && self.tunnel_misses > 0
     }
 
     /// Records a finished round of probes. Returns whether the next round should follow at once.
@@ -296,8 +324,10 @@ impl Path {
     fn give_up_tunnel(&mut self) {
         (self.tunnel_works, self.peer_need) = (false, None);
         // The module stops labelling packets to this peer, unless the last round of probes showed that labels arrive
-        // outside the tunnel.
-        self.direct_works = Some(self.good > 0);
+        // outside the tunnel. A failed preparation leaves the labels as they were.
+        if self.mode != Mode::Preparing {
+            self.direct_works = Some(self.good > 0);
+        }
     }
 
     /// Records a probe or answer that arrived through the tunnel. It proves a WireGuard handshake, and so that both
@@ -309,7 +339,9 @@ impl Path {
             }
             self.peer_need = peer_need;
         }
-        (self.tunnel_works, self.tunnel_misses) = (true, 0);
+        // A preparation waits for the end of the round, which shows whether both address families pass.
+        self.tunnel_works |= self.mode != Mode::Preparing;
+        self.tunnel_misses = 0;
     }
 
     /// Records an unauthenticated probe. It can prepare the tunnel, but cannot route anything into it. Returns whether a
@@ -359,13 +391,16 @@ impl Path {
         if self.wants_tunnel() {
             return match (self.tunnel_misses >= TUNNEL_MISSES, self.tunnel_works) {
                 (true, _) => failed("the tunnel does not answer"),
+                _ if self.mode == Mode::Preparing && self.blocked_family().is_some() => {
+                    (PathState::Failed, self.with_blocked_family(reason))
+                }
                 (false, true) => (PathState::Tunnelled, self.with_blocked_family(reason)),
                 (false, false) => (PathState::Pending, String::new()),
             };
         }
         let silent = self.silent >= BAD_ROUNDS;
         match (self.mode, self.direct_works) {
-            (Mode::Preferred | Mode::Pinned, _) => failed("the peer has no tunnel key"),
+            (mode, _) if mode.tunnels_all() => failed("the peer has no tunnel key"),
             (Mode::Auto, _) if self.need.is_some() => failed("the peer has no tunnel key"),
             (Mode::Direct, _) if self.need.is_some() => (PathState::Failed, reason),
             // Unanswered probes count as a failure only if the peer has a WireGuard key. Otherwise its manager may be

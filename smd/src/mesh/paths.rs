@@ -202,7 +202,7 @@ impl Paths {
         let stays = |snid: &u16| contacts.contains(&u32::from(*snid));
         self.entries.retain(|snid, _| stays(snid));
         self.queue.retain(|(_, snid)| stays(snid));
-        self.state_changed |= self.entries.len() != count;
+        self.state_changed |= all_changed || self.entries.len() != count;
         let snids = contacts.iter().filter_map(|snid| u16::try_from(*snid).ok());
         for snid in snids {
             if snid == self.own {
@@ -453,6 +453,9 @@ impl Paths {
         if !missed {
             entry.path.record_blocked(round.blocked_family());
         }
+        if self.settings.mode == Mode::Preparing && round.answering(Via::Tunnel).next().is_some() {
+            entry.path.record_tunnel_answer();
+        }
         let again = entry.path.end_round(verdict, missed, now);
         self.schedule(snid, round.started + if again { ROUND } else { watch });
         self.publish(snid);
@@ -634,7 +637,7 @@ impl Paths {
             let (via, addresses) = match (self.entries.get(&it.snid), self.settings.mode) {
                 (Some(entry), _) if entry.setup.routed => (Via::Tunnel, self.addresses(it.snid)),
                 (None, _) | (_, Mode::Off | Mode::Pinned) => (Via::Plain, Vec::new()),
-                (_, Mode::Preferred) => (Via::Plain, self.addresses(it.snid)),
+                (_, Mode::Preparing | Mode::Preferred) => (Via::Plain, self.addresses(it.snid)),
                 _ => (Via::Labelled, self.addresses(it.snid)),
             };
             let attempts = it.measurement.next_step(via, &addresses);

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixDatagram;
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
+    RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Rtnl};
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -28,8 +28,8 @@ pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Kernel;
 /// The target of a route in one of DSI's routing tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The route leads into the device of this index, with this source address.
-    Device(u32, Option<IpAddr>),
+    /// The route leads into the device of this index, with this source address, and an MTU if that is below the device's.
+    Device(u32, Option<IpAddr>, Option<u32>),
     /// The lookup continues at the next routing rule: the prefix lies inside a tunnelled one, but is not tunnelled
     /// itself.
     Throw,
@@ -74,7 +74,8 @@ fn route_message(table: u32, prefix: IpNet, route: Route) -> RouteMessage {
     let attributes = &mut message.attributes;
     attributes.push(RouteAttribute::Destination(prefix.addr().into()));
     message.header.kind = match route {
-        Route::Device(index, source) => {
+        Route::Device(index, source, mtu) => {
+            attributes.extend(mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)])));
             attributes.push(RouteAttribute::Oif(index));
             attributes.extend(source.map(|source| RouteAttribute::PrefSource(source.into())));
             RouteType::Unicast
@@ -103,11 +104,18 @@ pub(super) fn routes(channel: &mut Channel, table: u32) -> io::Result<Routes> {
 
 fn read_route(message: &RouteMessage, ipv4: bool) -> Option<(IpNet, Route)> {
     let (mut destination, mut device, mut source) = (any(ipv4), 0, None);
+    let mut mtu = None;
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Destination(it) => destination = address(it)?,
             RouteAttribute::PrefSource(it) => source = address(it),
             RouteAttribute::Oif(index) => device = *index,
+            RouteAttribute::Metrics(metrics) => {
+                mtu = metrics.iter().find_map(|metric| match metric {
+                    RouteMetric::Mtu(mtu) => Some(*mtu),
+                    _ => None,
+                });
+            }
             _ => {}
         }
     }
@@ -119,7 +127,7 @@ fn read_route(message: &RouteMessage, ipv4: bool) -> Option<(IpNet, Route)> {
         .contains(netlink_packet_route::route::RouteFlags::Cloned);
     (!cached).then_some(match message.header.kind {
         RouteType::Throw => (prefix, Route::Throw),
-        _ => (prefix, Route::Device(device, source)),
+        _ => (prefix, Route::Device(device, source, mtu)),
     })
 }
 
@@ -217,7 +225,7 @@ mod tests {
     #[test]
     fn prefixes_inside_a_tunnelled_network_are_excluded() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
-        let tunnel = Route::Device(7, None);
+        let tunnel = Route::Device(7, None, None);
         let mut routes = Routes::from([(net("10.1.0.0/16"), tunnel), (net("10.1.0.9/32"), tunnel)]);
         let others = [
             "10.1.2.0/24",

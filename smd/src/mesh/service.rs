@@ -21,9 +21,9 @@ use super::message::{Datagram, Reason, Via};
 use super::path::Mode;
 use super::paths::Paths;
 use super::rpfilter;
-use super::settings::Settings;
+use super::settings::{Demand, Settings};
 use super::sockets::Sockets;
-use super::tunnel::{Outcome, Plan, Tunnel, block};
+use super::tunnel::{Applied, Outcome, Plan, Tunnel, block};
 use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -46,6 +46,8 @@ pub(crate) struct Mesh {
     /// A file that exists whenever the nftables table of the tunnel may exist.
     pub(crate) marker: Option<PathBuf>,
     pub(crate) link: ServiceLink,
+    /// Whether the server demands the tunnel.
+    pub(crate) demanded: watch::Receiver<bool>,
     pub(crate) pods: Arc<Pods>,
     pub(crate) servers: watch::Receiver<Vec<ServerAddress>>,
     pub(crate) config: watch::Receiver<Config>,
@@ -90,7 +92,8 @@ impl Mesh {
             return Ok(());
         }
         let (labels_probes, now) = (tunnel.labels_probes, Instant::now());
-        let Some(inputs) = self.inputs(module, labels_probes) else {
+        let demand = Demand::None.next(*self.demanded.borrow_and_update(), now);
+        let Some(inputs) = self.inputs(module, demand, labels_probes) else {
             return Ok(());
         };
         let nonce = || getrandom::u64().unwrap_or_else(|_| fastrand::u64(..));
@@ -103,6 +106,8 @@ impl Mesh {
             module,
             load,
             labels_probes,
+            demand,
+            applied: Applied::default(),
             outside: Sockets::default(),
             inside: Sockets::default(),
             tcp_probes: JoinSet::new(),
@@ -127,6 +132,7 @@ impl Mesh {
     fn inputs(
         &mut self,
         module: Option<u64>,
+        demand: Demand,
         labels_probes: bool,
     ) -> Option<(Arc<Peers>, Settings)> {
         let state = self.link.state.borrow_and_update();
@@ -135,7 +141,7 @@ impl Mesh {
             .clone()
             .filter(|_| module.is_some() && state.module == module)?;
         let policy = state.policy.as_ref().map(|policy| policy.meta());
-        let settings = Settings::new(peers.map.network, policy, labels_probes);
+        let settings = Settings::new(peers.map.network, policy, demand, labels_probes);
         Some((peers, settings))
     }
 
@@ -159,7 +165,7 @@ impl Mesh {
 /// What was done to the tunnel.
 enum Done {
     /// A pass, which took this long.
-    Pass(Outcome, Duration),
+    Pass(Box<Outcome>, Duration),
     /// Only the addresses of pods were changed.
     Pods(std::io::Result<()>),
 }
@@ -170,6 +176,9 @@ struct Session<'a> {
     module: Option<u64>,
     load: ModuleLoad,
     labels_probes: bool,
+    demand: Demand,
+    /// What the last pass has left in the kernel.
+    applied: Applied,
     paths: Paths,
     outside: Sockets,
     inside: Sockets,
@@ -226,7 +235,7 @@ impl Session<'_> {
                     let (tunnel, done) = joined(done).await;
                     self.idle = Some(tunnel);
                     match done {
-                        Done::Pass(outcome, took) => self.end_pass(outcome, took),
+                        Done::Pass(outcome, took) => self.end_pass(*outcome, took),
                         Done::Pods(Ok(())) => {}
                         // The pass reports the error if it lasts.
                         Done::Pods(Err(_)) => self.request_pass(now),
@@ -241,6 +250,8 @@ impl Session<'_> {
                     self.paths.end_tcp_probe(snid, fault, Instant::now());
                 }
                 Ok(()) = link.state.changed() => if !self.follow() { break },
+                Ok(()) = self.mesh.demanded.changed() => if !self.follow() { break },
+                () = sleep_until(self.demand.deadline()) => if !self.follow() { break },
                 Ok(()) = link.private_networks.changed() => self.request_pass(now),
                 event = link.server.next() => match event {
                     LinkEvent::PathCheck(check) => self.paths.check(&check, Instant::now()),
@@ -257,10 +268,16 @@ impl Session<'_> {
 
     /// Applies the newest node map and settings. Returns whether the same module instance is still loaded.
     fn follow(&mut self) -> bool {
-        let Some(inputs) = self.mesh.inputs(self.module, self.labels_probes) else {
+        let now = Instant::now();
+        self.demand = self
+            .demand
+            .next(*self.mesh.demanded.borrow_and_update(), now);
+        let Some(inputs) = self
+            .mesh
+            .inputs(self.module, self.demand, self.labels_probes)
+        else {
             return false;
         };
-        let now = Instant::now();
         self.follow_labelling();
         self.paths.update(inputs, now);
         self.request_pass(now);
@@ -386,7 +403,7 @@ impl Session<'_> {
                     "configured tunnel peers"
                 );
             }
-            (tunnel, Done::Pass(outcome, took))
+            (tunnel, Done::Pass(Box::new(outcome), took))
         });
     }
 
@@ -417,6 +434,8 @@ impl Session<'_> {
             .dead
             .into_iter()
             .for_each(|snid| self.paths.no_session(snid));
+        self.paths.state_changed |= self.applied != outcome.applied;
+        self.applied = outcome.applied;
         let changed = (&self.announced, &self.error) != (&outcome.announced, &error);
         (self.announced, self.error) = (outcome.announced, error);
         if !self.must_report && (changed || self.reported.is_none()) {
@@ -449,8 +468,25 @@ impl Session<'_> {
         }
     }
 
-    fn complete(&self, report: v1::TransportReport) -> v1::TransportReport {
+    fn complete(&self, mut report: v1::TransportReport) -> v1::TransportReport {
+        let Applied {
+            tunnels_all,
+            routed,
+            vrf,
+        } = &self.applied;
+        // A probe is limited only by the device's MTU, because WireGuard's own packets may be fragmented.
+        for path in &mut report.paths {
+            let mtu = u16::try_from(path.snid)
+                .ok()
+                .and_then(|snid| routed.get(&snid));
+            path.mtu = mtu.map_or(path.mtu, |mtu| path.mtu.min(*mtu));
+        }
+        let mut setups = self.paths.setups();
         v1::TransportReport {
+            prepared: *tunnels_all
+                && self.paths.settings().mode.tunnels_all()
+                && setups.all(|(snid, setup)| !setup.routed || routed.contains_key(&snid)),
+            vrf: vrf.clone().unwrap_or_default(),
             tunnel: self.announced.clone(),
             error: self.error.clone(),
             ..report

@@ -26,13 +26,14 @@ use super::routing::{self, PROBE_TABLE, Route, Routes, TABLE};
 use super::rules::{self, Selection};
 use super::settings::Settings;
 use super::sockets::underlay;
+use super::vrf;
 use super::wireguard::{self, DEVICE, Device, Key, Peer, SINK, Wireguard};
 use crate::kernel::is_unsupported;
 use crate::peers::{NodeMap, Peers};
 
 /// WireGuard's overhead over IPv6. Over IPv4 it is less, but an endpoint may change its family.
 const OVERHEAD: u32 = 80;
-const DEFAULT_MTU: u32 = 1500;
+const DEFAULT_MTU: u32 = 1500 - OVERHEAD;
 const IPV6_MIN_MTU: u32 = 1280;
 const KEEPALIVE_SECONDS: u16 = 25;
 /// WireGuard discards a session this long after its handshake.
@@ -74,11 +75,23 @@ struct Carrier {
     routes: [Option<Route>; 2],
 }
 
+/// The part of the kernel's configuration that the server is informed of.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Applied {
+    /// Whether the plan was to use the tunnel on every path.
+    pub(super) tunnels_all: bool,
+    /// The peers that are routed into the tunnel, each with its MTU.
+    pub(super) routed: HashMap<u16, u32>,
+    /// A VRF that has one of this node's addresses.
+    pub(super) vrf: Option<String>,
+}
+
 /// The result of one pass that applies a plan to the kernel.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) device: Option<NonZeroU32>,
     pub(super) announced: Option<v1::Tunnel>,
+    pub(super) applied: Applied,
     /// Peers that need a new handshake.
     pub(super) reset: Vec<u16>,
     /// Peers that neither answer probes nor have a WireGuard session.
@@ -119,6 +132,12 @@ impl Link {
             underlay,
             seen_from: tunnel.seen_from.parse().ok(),
         })
+    }
+
+    /// The MTU inside the tunnel to this peer; `None` if it has no route.
+    fn mtu(&self) -> Option<u32> {
+        let (_, _, outer) = self.underlay.first()?;
+        Some(outer.saturating_sub(OVERHEAD).max(IPV6_MIN_MTU))
     }
 
     fn endpoints(&self, port: u16) -> Vec<SocketAddr> {
@@ -183,6 +202,14 @@ impl Tunnel {
             self.set_verified(plan, |it| it.verified == Some(true) && has_route(it), true);
         outcome.error = keys.and(tunnel).and(unverified).and(verified).err();
         outcome.announced = self.keys.announced();
+        outcome.applied.tunnels_all = plan.settings.mode.tunnels_all();
+        if outcome.applied.tunnels_all {
+            let own: Vec<IpNet> = plan.peers.map.prefixes(self.own.into()).collect();
+            match vrf::of_addresses(&mut self.routing, &own) {
+                Ok(vrf) => outcome.applied.vrf = vrf,
+                Err(error) => _ = outcome.error.get_or_insert(MeshError::Routing(error)),
+            }
+        }
         outcome
     }
 
@@ -208,9 +235,12 @@ impl Tunnel {
             let (channel, prefix) = (&mut self.routing, IpNet::from(*address));
             match carrier(snid).and_then(|it| it.routes[usize::from(address.is_ipv4())]) {
                 Some(route) => routing::add_route(channel, TABLE, prefix, route),
-                None => {
-                    routing::delete_route(channel, TABLE, prefix, Route::Device(device.get(), None))
-                }
+                None => routing::delete_route(
+                    channel,
+                    TABLE,
+                    prefix,
+                    Route::Device(device.get(), None, None),
+                ),
             }
         })
     }
@@ -268,7 +298,7 @@ impl Tunnel {
             return self.remove();
         };
         self.removed = false;
-        wireguard::create(&mut self.routing, DEVICE).map_err(MeshError::Device)?;
+        wireguard::create(&mut self.routing, DEVICE).map_err(MeshError::of_device)?;
         let mut wireguard = Wireguard::open(DEVICE).map_err(MeshError::Configure)?;
         let device = wireguard.read().map_err(MeshError::Configure)?;
         let port_error = |error: std::io::Error| match error.kind() {
@@ -285,10 +315,12 @@ impl Tunnel {
             wireguard.configure(private, port).map_err(port_error)?;
             outcome.reset = links.iter().map(|link| link.snid).collect();
         }
-        let mtus = links
+        // Routes limit the peers whose paths have a smaller MTU.
+        let mtu = links
             .iter()
-            .filter_map(|link| link.underlay.first().map(|it| it.2));
-        let mtu = mtus.min().unwrap_or(DEFAULT_MTU).saturating_sub(OVERHEAD);
+            .filter_map(Link::mtu)
+            .max()
+            .unwrap_or(DEFAULT_MTU);
         // The addresses come first. A peer may send as soon as the device is up, and until it has an IPv4 address the
         // reverse path filter drops those packets.
         let own: Vec<IpNet> = map.prefixes(self.own.into()).collect();
@@ -300,10 +332,14 @@ impl Tunnel {
         });
         let locals: Vec<IpAddr> = locals.collect();
         let addressed = addresses.set(&mut self.routing, &locals);
-        wireguard::bring_up(&mut self.routing, mtu.max(IPV6_MIN_MTU)).map_err(port_error)?;
+        wireguard::bring_up(&mut self.routing, mtu).map_err(port_error)?;
         outcome.device = NonZeroU32::new(device.index);
-        let routes = self.set_routing(plan, &links, device.index, &locals);
+        let routes = self.set_routing(plan, &links, (device.index, mtu), &locals);
         let routes = peers.and(addressed.and(routes).map_err(MeshError::Routing))?;
+        let routed = links.iter().filter(|link| link.setup.routed);
+        outcome.applied.routed = routed
+            .map(|link| (link.snid, link.mtu().unwrap_or(mtu)))
+            .collect();
         // One address of each family shows a rule that precedes DSI's for all peers, such as a VPN's.
         for ipv4 in [true, false] {
             let peers = links.iter().flat_map(|link| &link.underlay).map(|it| it.0);
@@ -399,7 +435,7 @@ impl Tunnel {
         &mut self,
         plan: &Plan,
         links: &[Link],
-        device: u32,
+        (device, device_mtu): (u32, u32),
         locals: &[IpAddr],
     ) -> std::io::Result<Routes> {
         let map = &plan.peers.map;
@@ -418,7 +454,11 @@ impl Tunnel {
                 let local = locals.iter().copied().find(|it| it.is_ipv4() == ipv4);
                 let is_routed = link.setup.direct_family != Some(Family::of(to));
                 let source = source.or(local).filter(|_| is_routed)?;
-                Some(Route::Device(device, Some(source)))
+                Some(Route::Device(
+                    device,
+                    Some(source),
+                    link.mtu().filter(|mtu| *mtu < device_mtu),
+                ))
             };
             let prefixes = plan.prefixes(link.snid);
             routes.extend(prefixes.filter_map(|it| Some((it, route(it.addr())?))));
@@ -454,7 +494,7 @@ impl Tunnel {
         let (mut probe_routes, mut wanted) = (Routes::new(), Vec::new());
         for &source in locals {
             let default = IpNet::new_assert(routing::any(source.is_ipv4()), 0);
-            probe_routes.insert(default, Route::Device(device, Some(source)));
+            probe_routes.insert(default, Route::Device(device, Some(source), None));
             wanted.extend(rules::rules(source.is_ipv4(), &selection));
         }
         rules::set_rules(&mut self.routing, &wanted)?;

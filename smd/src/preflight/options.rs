@@ -35,9 +35,8 @@ const FOR_DKMS: [&str; 2] = ["MITIGATION_RETPOLINE", "MITIGATION_RETHUNK"];
 /// option.
 const AGAINST_DKMS: [&str; 2] = ["CFI", "CFI_CLANG"];
 
-const OPTIONAL: [(&str, &str); 5] = [
+const OPTIONAL: [(&str, &str); 4] = [
     ("IMA", "signed and pinned programs"),
-    ("WIREGUARD", "the tunnel and encryption between nodes"),
     ("NF_TABLES_INET", "the perimeter"),
     ("SOCK_CGROUP_DATA", "the zones of socket-activated services"),
     ("MODULE_UNLOAD", "upgrading the module without a reboot"),
@@ -59,13 +58,6 @@ pub(super) fn check(host: &Host<'_>, config: &KernelConfig, module: &Module, rep
     for (option, purpose) in OPTIONAL.iter().filter(is_missing) {
         let fix = format!("if you need that, boot a kernel with CONFIG_{option}");
         report.warning("optional-feature", message(option, purpose), fix);
-    }
-    if (host.read("proc/sys/crypto/fips_enabled")).is_ok_and(|it| it == "1") {
-        report.warning(
-            "optional-feature",
-            "in FIPS mode the kernel refuses WireGuard, which DSI needs for the tunnel and encryption between nodes",
-            "if you need that, turn FIPS mode off",
-        );
     }
     if config.has("IMA") {
         check_ima_hash(host, config, report);

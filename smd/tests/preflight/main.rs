@@ -360,6 +360,38 @@ fn fips_mode_rules_out_the_tunnel() {
 }
 
 #[test]
+fn wireguard_module_that_cannot_load_rules_out_the_tunnel() {
+    let machine = Machine::new();
+    let finds = |text| machine.finds(&["Warning optional-feature"], text);
+    machine.set("WIREGUARD", "m");
+    finds("wireguard is not installed");
+    finds(r#"or set encryption="optional" in the policy"#);
+    let index = "updates/dkms/dsm.ko.xz:\nkernel/drivers/net/wireguard/wireguard.ko.xz:\n";
+    machine.write(INDEX, index).passes();
+    let rules = "etc/modprobe.d/hardening.conf";
+    machine.write(rules, "# blacklist wireguard\n").passes();
+    for line in ["blacklist wireguard\n", "install wireguard /bin/false\n"] {
+        machine.write(rules, line);
+        finds("/etc/modprobe.d/hardening.conf disables");
+    }
+    machine
+        .write("sys/module/wireguard/initstate", "live")
+        .passes();
+}
+
+#[test]
+fn vrf_bypasses_the_tunnel() {
+    let machine = Machine::new();
+    let master = "sys/class/net/eth0/master/uevent";
+    machine
+        .write(master, "DEVTYPE=bridge\nINTERFACE=br0\n")
+        .passes();
+    machine
+        .write(master, "DEVTYPE=vrf\nINTERFACE=blue\n")
+        .finds(&["Warning optional-feature"], "the VRF blue");
+}
+
+#[test]
 fn a_boot_without_the_boot_policy_and_a_held_kernel_are_reported() {
     let machine = Machine::new();
     machine

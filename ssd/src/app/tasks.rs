@@ -15,7 +15,7 @@ use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
 use crate::controllers::{
     history_copies, identities, key_rotation, leadership, network, pools, rollback,
-    server_certificate,
+    server_certificate, tunnel,
 };
 use crate::detection;
 use crate::distribution::notices;
@@ -72,6 +72,10 @@ impl Components {
                 })
             };
             leadership::while_leading(driven.store.standing(), reports).await;
+        });
+        let driven = context.clone();
+        tasks.spawn(async move {
+            leadership::while_leading(driven.store.standing(), || tunnel::drive(&driven)).await;
         });
         let (shown, showing) = (context.clone(), metrics.clone());
         tasks.spawn(async move { network::show(&shown, &showing).await });

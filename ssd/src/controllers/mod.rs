@@ -11,3 +11,4 @@ pub(crate) mod pods;
 pub mod pools;
 pub mod rollback;
 pub mod server_certificate;
+pub(crate) mod tunnel;

@@ -18,4 +18,5 @@ pub mod policy_check;
 pub(crate) mod presence;
 pub mod registry;
 pub(crate) mod trust_domains;
+pub(crate) mod tunnel_demand;
 pub(crate) mod zone_reports;

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::registry::one_line;
+use super::tunnel_demand::TunnelDemand;
 use crate::state::SnId;
 use crate::state::network::{NodeReport, Reported, Tunnel, TunnelReport, is_usable};
 
@@ -41,6 +42,8 @@ const BURST: u32 = 20;
 pub struct NetworkReports {
     shared: Mutex<Shared>,
     arrived: Notify,
+    /// Whether the managers must use the tunnel on every path.
+    pub(crate) demand: TunnelDemand,
 }
 
 #[derive(Default)]
@@ -67,6 +70,8 @@ struct Live {
     /// The serial number of the last change of a node's `addresses` or `tunnel`, until that change is stored.
     unstored: Option<u64>,
     transport: Option<v1::TransportReport>,
+    /// Whether the manager accepts a demand for the tunnel.
+    prepares_tunnel: bool,
     checks: mpsc::Sender<v1::PathCheck>,
     awaited: BTreeMap<u64, oneshot::Sender<Vec<v1::Path>>>,
 }
@@ -102,6 +107,7 @@ impl NetworkReports {
             tunnel: TunnelReport::Unchanged,
             unstored: None,
             transport: None,
+            prepares_tunnel: false,
             checks,
             awaited: BTreeMap::new(),
         };
@@ -184,6 +190,15 @@ impl NetworkReports {
             .collect()
     }
 
+    /// Whether a node's manager is connected, and accepts a demand for the tunnel.
+    pub(crate) fn prepares_tunnel(&self, snid: SnId) -> bool {
+        let shared = self.shared.lock();
+        shared
+            .nodes
+            .get(&snid)
+            .is_some_and(|live| live.prepares_tunnel)
+    }
+
     /// Asks a manager to measure its paths to these peers. The receiver fails if the manager disconnects.
     pub fn check(
         &self,
@@ -217,6 +232,14 @@ pub struct Reporter {
 }
 
 impl Reporter {
+    /// Records whether the manager accepts a demand for the tunnel.
+    pub(crate) fn set_prepares_tunnel(&self, prepares_tunnel: bool) {
+        self.update(|live| {
+            live.prepares_tunnel = prepares_tunnel;
+            false
+        });
+    }
+
     /// Takes an address report. Returns false if a part of it is malformed or beyond the limits; the rest of the report
     /// is still used.
     pub fn addresses(&self, report: &v1::AddressReport) -> bool {
@@ -278,6 +301,7 @@ impl Reporter {
             .flatten()
             .map_or(TunnelReport::Down, TunnelReport::Up);
         report.error = one_line(&report.error, MAX_TEXT);
+        report.vrf = one_line(&report.vrf, MAX_TEXT);
         report.paths.truncate(MAX_PATHS);
         for path in &mut report.paths {
             path.reason = one_line(&path.reason, MAX_TEXT);

@@ -88,6 +88,8 @@ pub async fn start(
     let presence = answers_heartbeats.then(|| context.presence.connect(snid, &outgoing));
     let (missed, misses) = watch::channel(0);
     let (reporter, checks) = context.reports.connect(snid, from);
+    let prepares_tunnel = hello.prepares_tunnel;
+    reporter.set_prepares_tunnel(prepares_tunnel);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
         let contacts = contacts.as_deref();
@@ -108,6 +110,7 @@ pub async fn start(
             }
             () = audited(&context, &name, batches, &outgoing) => {}
             () = send(&context, snid, sent, contacts, misses, &outgoing) => {}
+            () = context.reports.demand.send(&outgoing), if prepares_tunnel => {}
             () = send_checks(checks, &outgoing) => {}
             () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}
             () = notices::send(notices, &outgoing) => {}

@@ -395,6 +395,7 @@ impl Temper {
                 | to_manager::Body::Announced(_)
                 | to_manager::Body::Heartbeat(_)
                 | to_manager::Body::PathCheck(_)
+                | to_manager::Body::TunnelDemand(_)
                 | to_manager::Body::Revocations(_),
             ) => return false,
             (Self::Willing, to_manager::Body::Policy(policy)) => {

@@ -5,6 +5,7 @@
 
 mod coexistence;
 mod encryption;
+mod first_policy;
 mod forwarding;
 pub mod on_demand;
 mod scale;
@@ -51,6 +52,10 @@ pub const SUITE: Suite = Suite {
         "strict-ipv6-rpfilter-without-marks-denied-with-them-ok" => coexistence::firewalld,
         "later-wg-quick-ok-earlier-rule-is-reported" => coexistence::wg_quick,
         "family-that-tailscale-drops-in-the-tunnel-stays-direct-ok" => coexistence::tailscale,
+        "first-encrypting-policy-loses-no-datagram-ok" => first_policy::lossless,
+        "first-encrypting-canary-under-direct-loses-no-datagram-ok" => first_policy::canary,
+        "encrypting-policy-with-a-blocked-port-or-vrf-denied-without-ok" => first_policy::obstacles,
+        "tunnel-mtu-follows-each-path-ok" => first_policy::jumbo_frames,
         "wireguard-transport-hides-the-payload-direct-shows-it-ok" => encryption::transports,
         "required-encryption-survives-restart-and-key-rotation-ok" => encryption::rotation,
         "plaintext-without-the-tunnel-denied-repaired-ok" => encryption::deleted,
@@ -189,17 +194,16 @@ fn apply(cluster: &Cluster, root: &str, rule: &str) -> TestResult {
 
 /// The same, with further rules.
 fn apply_with(cluster: &Cluster, root: &str, rule: &str, further: &str) -> TestResult {
-    let policy = format!(
+    let control = &kept(cluster)?.control;
+    control.ensure_policy(cluster, "/root/mesh.xml", &policies::in_the_clear(&policy(root, rule, further)))
+}
+
+fn policy(root: &str, rule: &str, further: &str) -> String {
+    format!(
         "<DSP xmlns='urn:dsi:dsp:1' unload='permit' {root}>\
          <zone name='app' ScID='{APP}'/><zone name='db' ScID='{DB}'/><zone name='other' ScID='{OTHER}'/>\
          <allow from='app' to='db' tcp='{DB_PORT}' udp='{DB_PORT}' {rule}/>{further}\
          <allow from='default' to='default outside'/><allow from='outside' to='default'/></DSP>"
-    );
-    let control = &kept(cluster)?.control;
-    control.ensure_policy(
-        cluster,
-        "/root/mesh.xml",
-        &crate::support::policies::in_the_clear(&policy),
     )
 }
 

@@ -421,6 +421,60 @@ fn pinned_path_is_routed_at_once_and_sends_nothing_outside() {
     pair.run(5, CLEAN).is(Direct, false, Some(true));
 }
 
+fn switch(pair: &mut Pair, modes: [Mode; 2]) {
+    for (node, mode) in pair.nodes.iter_mut().zip(modes) {
+        node.update(inputs(node.own, 2, mode), pair.now);
+    }
+}
+
+#[test]
+fn prepared_path_stays_in_the_tunnel_while_either_end_requires_it() {
+    let mut pair = Pair::new(Mode::Auto);
+    switch(pair.run(5, CLEAN), [Mode::Preparing; 2]);
+    pair.is(Pending, false, Some(true));
+    pair.run(2, CLEAN).is(Tunnelled, true, Some(true));
+    for other in [Mode::Preparing, Mode::Auto, Mode::Pinned, Mode::Preparing] {
+        switch(&mut pair, [Mode::Pinned, other]);
+        for _ in 0..30 {
+            pair.is(Tunnelled, true, Some(true));
+            pair.run(1, CLEAN);
+        }
+    }
+    switch(&mut pair, [Mode::Auto; 2]);
+    pair.run(5, CLEAN).is(Direct, false, Some(true));
+}
+
+#[test]
+fn peer_that_knows_no_demand_follows_a_preparation() {
+    let mut pair = Pair::new(Mode::Auto);
+    switch(pair.run(5, CLEAN), [Mode::Preparing, Mode::Auto]);
+    pair.run(8, CLEAN).is(Tunnelled, true, Some(true));
+}
+
+#[test]
+fn failed_preparation_never_changes_routes_or_labels() {
+    let no_tunnel: Network = |_, it| (it.via != Via::Tunnel).then_some(it);
+    let one_family: Network =
+        |from, it| (it.via != Via::Tunnel || it.peer.is_ipv4() || from == 1).then_some(it);
+    for (network, reason) in [
+        (no_tunnel, "the tunnel does not answer"),
+        (one_family, "IPv6 gets no answer in the tunnel"),
+    ] {
+        let mut pair = Pair::new(Mode::Auto);
+        switch(pair.run(5, CLEAN), [Mode::Preparing; 2]);
+        for _ in 0..20 {
+            let setups = pair.run(1, network).setups();
+            assert_eq!(
+                setups.map(|it| (it.routed, it.verified)),
+                [(false, Some(true)); 2]
+            );
+        }
+        pair.is(Failed, false, Some(true));
+        assert!(pair.reasons()[0].contains(reason), "{:?}", pair.reasons());
+        pair.run(15, CLEAN).is(Tunnelled, true, Some(true));
+    }
+}
+
 #[test]
 fn direct_transport_only_reports() {
     let mut pair = Pair::new(Mode::Direct);

@@ -101,6 +101,13 @@ impl AdminService {
         };
         policy_check::follows(record.version, highest, lost)
             .map_err(|refusal| refused("version", status_of_refusal(&refusal)))?;
+        let mut _preparation = None;
+        if accepted.encrypts() {
+            let prepared = self
+                .prepare_encryption(&record, canary.is_some(), force)
+                .await;
+            _preparation = Some(prepared.map_err(|status| refused("format", status))?);
+        }
         let cluster = accepted.cluster();
         let mut files = NewFiles::from(accepted.into_files());
         files.deltas = deltas;
@@ -304,7 +311,7 @@ impl AdminService {
         .map_err(|refusal| status_of_refusal(&refusal))
     }
 
-    /// Refuses a policy that some of the nodes that would get it cannot read, or that needs a tunnel which they lack.
+    /// Refuses a policy that some of the nodes that would get it cannot read.
     async fn check_nodes_support(
         &self,
         accepted: &AcceptedPolicy,
@@ -321,12 +328,7 @@ impl AdminService {
         // Offline nodes block only the first policy that uses a new image format.
         let in_force = in_force.as_deref();
         let is_first = !in_force.is_some_and(|files| accepted.has_format_of(files));
-        self.check_format(format, canary, is_first && !force)?;
-        if accepted.encrypts() {
-            let is_first = !in_force.is_some_and(policy_check::encrypts);
-            self.check_encryption(is_first, canary.is_some(), force)?;
-        }
-        Ok(())
+        self.check_format(format, canary, is_first && !force)
     }
 
     fn check_format(

@@ -5,6 +5,7 @@ mod apply;
 mod audit;
 mod cluster;
 mod defaults;
+mod encryption;
 mod keys;
 mod network;
 mod nodes;

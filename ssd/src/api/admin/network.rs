@@ -29,7 +29,7 @@ const MAX_REFUSED: usize = 8;
 
 /// Why a change of the network settings or the policy could cut a node off.
 #[derive(Clone, Copy)]
-enum Obstacle {
+pub(super) enum Obstacle {
     TooOld,
     NoTunnel,
     Offline,
@@ -255,37 +255,8 @@ impl AdminService {
         checked.map_err(Status::failed_precondition)
     }
 
-    /// Refuses a policy that requires encryption if nodes would have no tunnel for it. `is_first`: the active policy
-    /// requires none. A missing tunnel key is no obstacle: under `direct`, a node creates it when it gets the policy.
-    pub(super) fn check_encryption(
-        &self,
-        is_first: bool,
-        is_canary: bool,
-        force: bool,
-    ) -> Result<(), Status> {
-        let refused = |why: &str| {
-            Status::failed_precondition(format!("the policy requires encryption, but {why}"))
-        };
-        let transports = self.context.reports.transports();
-        let state = self.context.store.state();
-        let network = enabled(&state).map_err(|status| refused(status.message()))?;
-        if is_first && is_canary && network.settings.transport == Transport::Direct {
-            return Err(refused(
-                "under the transport `direct` the other nodes have no tunnel keys, so the canary would be cut off; run \
-                 `dsictl net set --transport auto` first",
-            ));
-        }
-        let obstacles: &[Obstacle] = match (force, is_first) {
-            (true, _) => &[],
-            (false, true) => &[Obstacle::TooOld, Obstacle::NoTunnel, Obstacle::Offline],
-            (false, false) => &[Obstacle::NoTunnel],
-        };
-        let checked = self.check_nodes(&state, &transports, obstacles);
-        checked.map_err(|problems| refused(&problems))
-    }
-
     /// Fails if any node has one of these obstacles to a network change. The error names the nodes and the fixes.
-    fn check_nodes(
+    pub(super) fn check_nodes(
         &self,
         state: &State,
         transports: &BTreeMap<SnId, v1::TransportReport>,

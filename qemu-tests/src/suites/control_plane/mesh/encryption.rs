@@ -20,10 +20,10 @@ const STOP: &str = "/tmp/stop-marked";
 pub(super) const REQUIRED: &str = "mode='enforcing' encryption='required'";
 
 /// Traffic with the marker from `app` to colby's `db`, over UDP and one TCP connection in each family.
-struct Marked<'a>(&'a Node, Process);
+pub(super) struct Marked<'a>(&'a Node, Process);
 
 impl<'a> Marked<'a> {
-    fn start(node: &'a Node) -> Result<Self, Failure> {
+    pub(super) fn start(node: &'a Node) -> Result<Self, Failure> {
         let script = include_str!("../../../../guest/marked-traffic.py");
         node.write("/tmp/marked-traffic.py", script)?;
         node.remove(STOP)?;
@@ -39,6 +39,13 @@ impl<'a> Marked<'a> {
         self.0.write(STOP, "")?;
         check!(self.1.join()? == Some(0), "{}", self.1.output()?);
         self.1.wait_line("answered=")
+    }
+
+    /// Checks that the connections have survived, and that every datagram was answered.
+    pub(super) fn lost_nothing(self) -> TestResult {
+        let figures = self.stop()?;
+        check!(figures.contains(" lost=0 "), "{figures}");
+        Ok(())
     }
 }
 
