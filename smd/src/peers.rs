@@ -96,6 +96,8 @@ pub struct Keys {
     pub send: BTreeMap<u32, Secret>,
     /// Whether to label packets with this epoch from now on.
     pub active: bool,
+    /// The oldest epoch whose tunnel key stays in use while this one is active.
+    pub tunnel_epoch: u32,
 }
 
 impl fmt::Debug for Keys {
@@ -129,6 +131,10 @@ impl Keys {
             secret,
             send,
             active: keys.active,
+            tunnel_epoch: match keys.tunnel_epoch {
+                0 => keys.epoch,
+                oldest => oldest.min(keys.epoch),
+            },
         })
     }
 }
@@ -405,6 +411,7 @@ mod tests {
                 .map(|snid| (*snid, Secret::read(&[0; 16]).unwrap()))
                 .collect(),
             active,
+            tunnel_epoch: epoch,
         };
         let nodes = vec![node(1, &[]), node(2, &[]), node(3, &[])];
         let mut peers = Peers {
@@ -440,6 +447,7 @@ mod tests {
                 key: vec![0xcd; 16],
             }],
             active: true,
+            tunnel_epoch: 0,
         };
         let read = Keys::read(&good).unwrap();
         assert_eq!(format!("{read:?}"), "Keys(epoch 1, 1 to send with)");
@@ -518,6 +526,7 @@ mod tests {
                 })
                 .collect(),
             active: epoch == 1,
+            tunnel_epoch: 0,
         };
         let all = v1::Peers {
             tag: b"a".into(),

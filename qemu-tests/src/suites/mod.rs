@@ -107,6 +107,7 @@ pub const SLOW: &[&str] = &[
     "mesh/encryption-required-by-a-rule-ok",
     "mesh/first-encrypting-canary-under-direct-loses-no-datagram-ok",
     "mesh/encrypting-policy-with-a-blocked-port-or-vrf-denied-without-ok",
+    "mesh/daily-key-rotation-loses-no-datagram-ok",
     "mesh/tunnel-mtu-follows-each-path-ok",
     "mesh/routed-outside-host-without-a-rule-denied-with-a-rule-ok",
     "mesh/ten-thousand-peers-ok",

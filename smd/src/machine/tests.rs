@@ -71,6 +71,7 @@ fn keys(epoch: u32) -> ToManager {
         receive_secret: vec![1; 16],
         send: vec![],
         active: true,
+        tunnel_epoch: 0,
     };
     ToManager {
         body: Some(to_manager::Body::Keys(keys)),

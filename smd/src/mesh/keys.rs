@@ -3,6 +3,7 @@
 //! A new key is announced first and used once the node map has it, so that this node and its peers switch together.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use dsi_api::v1;
@@ -86,12 +87,12 @@ impl Keys {
         })
     }
 
-    /// Updates this node's WireGuard keys from its entry in the node map and the label key epoch. `derive` computes a
-    /// public key.
+    /// Updates this node's WireGuard keys from its entry in the node map. A key stays in use if it is from one of
+    /// `epochs`, which end with the active label key epoch. `derive` computes a public key.
     pub(super) fn follow(
         &mut self,
         listed: Option<&v1::Tunnel>,
-        epoch: u32,
+        epochs: RangeInclusive<u32>,
         derive: impl FnOnce(&Key) -> io::Result<Key>,
     ) -> Result<(), MeshError> {
         let is_listed = |key: &KeyPair| listed.is_some_and(|it| it.public_key == key.public);
@@ -106,7 +107,7 @@ impl Keys {
         }
         let is_valid = self
             .current()
-            .is_some_and(|key| is_listed(key) && key.epoch == epoch);
+            .is_some_and(|key| is_listed(key) && epochs.contains(&key.epoch));
         if is_valid || self.stored.next.is_some() {
             return Ok(());
         }
@@ -116,7 +117,7 @@ impl Keys {
             private: private.to_vec(),
             public: derive(&private).map_err(MeshError::of_device)?.to_vec(),
             generation: known[0].max(known[1]).saturating_add(1),
-            epoch,
+            epoch: *epochs.end(),
         };
         // A new WireGuard key is announced to the server only once it is stored on disk.
         let stored = Stored {
@@ -151,7 +152,7 @@ mod tests {
 
     fn follow(keys: &mut Keys, listed: Option<&v1::Tunnel>, epoch: u32) -> v1::Tunnel {
         let derive = |private: &Key| Ok(private.map(|byte| !byte));
-        keys.follow(listed, epoch, derive).unwrap();
+        keys.follow(listed, epoch..=epoch, derive).unwrap();
         keys.announced().unwrap()
     }
 
@@ -177,6 +178,18 @@ mod tests {
     }
 
     #[test]
+    fn key_outlasts_automatic_rotations_but_not_a_missed_manual_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut keys = Keys::load(directory.path());
+        let first = follow(&mut keys, None, 2);
+        for (epochs, is_kept) in [(2..=2, true), (2..=5, true), (6..=7, false)] {
+            keys.follow(Some(&first), epochs, |private| Ok(*private))
+                .unwrap();
+            assert_eq!(keys.announced().as_ref() == Some(&first), is_kept);
+        }
+    }
+
+    #[test]
     fn revoked_key_is_never_used_or_announced_again() {
         let directory = tempfile::tempdir().unwrap();
         let mut keys = Keys::load(directory.path());
@@ -192,7 +205,7 @@ mod tests {
     fn key_that_cannot_be_stored_is_not_announced() {
         let directory = tempfile::tempdir().unwrap();
         let mut keys = Keys::load(&directory.path().join("missing"));
-        assert!(keys.follow(None, 1, |private| Ok(*private)).is_err());
+        assert!(keys.follow(None, 1..=1, |private| Ok(*private)).is_err());
         assert_eq!(keys.announced(), None);
     }
 }

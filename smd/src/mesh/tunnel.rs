@@ -282,8 +282,11 @@ impl Tunnel {
         let listed = plan.peers.map.tunnels.get(&self.own.into());
         let active = plan.peers.keys.iter().find(|keys| keys.active);
         let derive = |private: &Key| wireguard::public_key(&mut self.routing, private);
-        self.keys
-            .follow(listed, active.map_or(0, |keys| keys.epoch), derive)
+        self.keys.follow(
+            listed,
+            active.map_or(0..=0, |keys| keys.tunnel_epoch..=keys.epoch),
+            derive,
+        )
     }
 
     fn set_tunnel(&mut self, plan: &Plan, outcome: &mut Outcome) -> Result<(), MeshError> {

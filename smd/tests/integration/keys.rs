@@ -1,6 +1,9 @@
 //! Key rotation under traffic.
 
+use std::time::Duration;
+
 use dsi_api::v1;
+use dsi_api::v1::alarms_client::AlarmsClient;
 use dsi_api::v1::manager_client::ManagerClient;
 use dsi_testing::{Cluster, until, within};
 use dsi_transport::tls;
@@ -33,7 +36,7 @@ impl Traffic {
             let (mut sent, mut lost) = (0, Vec::new());
             while sent == 0 || !stopped.is_cancelled() {
                 // Leaves the processor to the rotation.
-                std::thread::sleep(std::time::Duration::from_micros(100));
+                std::thread::sleep(Duration::from_micros(100));
                 for (from, sender) in &kernels {
                     for (to, receiver) in kernels.iter().filter(|(to, _)| to != from) {
                         let label = sender.state().label_to(*to);
@@ -232,5 +235,65 @@ async fn server_that_stops_during_a_rotation_resumes_it() {
     })
     .await;
     assert_eq!(rotate_when_settled(&cluster).await.epoch, 3);
+    traffic.lost_nothing().await;
+}
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Waits until every node has stored `epoch` as the active one, with this epoch for its tunnel key.
+async fn until_epochs(nodes: &[Node], epoch: u32, tunnel_epoch: u32) {
+    for node in nodes {
+        let stored = until("the node has the new keys", async || {
+            let peers = Directory::new(&node.directory).peers().unwrap()?;
+            let active = peers
+                .keys
+                .iter()
+                .find(|keys| keys.active && keys.epoch >= epoch)?;
+            Some((active.epoch, active.tunnel_epoch))
+        });
+        assert_eq!(stored.await, (epoch, tunnel_epoch));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_rotate_daily_and_only_a_manual_rotation_replaces_tunnel_keys() {
+    let cluster = Cluster::start().await;
+    let (nodes, traffic) = talking(&cluster).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    let first = nodes[0].kernel.state().label_to(2).unwrap();
+    for epoch in [2, 3] {
+        cluster.advance(DAY);
+        until_epochs(&nodes, epoch, 1).await;
+    }
+    // The automatic rotation may not have finished.
+    assert_eq!(rotate(&cluster, false).await.unwrap().epoch, 4);
+    until_epochs(&nodes, 4, 4).await;
+    assert!(!nodes[1].kernel.state().verifies(1, first));
+    cluster.advance(DAY);
+    until_epochs(&nodes, 5, 4).await;
+    traffic.lost_nothing().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn daily_rotation_waits_for_an_offline_node_and_raises_an_alarm() {
+    let cluster = Cluster::start().await;
+    let (mut nodes, traffic) = talking(&cluster).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    nodes[2].stop().await;
+    cluster
+        .until_node("limerick", "it is gone", |node| !node.connected)
+        .await;
+    let alarm = until("the alarm", async || {
+        cluster.advance(DAY);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let mut client = AlarmsClient::new(cluster.leader().await);
+        let listed = client.list_alarms(v1::ListAlarmsRequest::default()).await;
+        let mut alarms = listed.ok()?.into_inner().alarms.into_iter();
+        alarms.find(|alarm| alarm.kind == "rotation-blocked")
+    });
+    assert!(alarm.await.summary.contains(": limerick;"));
+    until_epochs(&nodes, 1, 1).await;
+    nodes[2].start().await;
+    until_epochs(&nodes, 2, 1).await;
     traffic.lost_nothing().await;
 }

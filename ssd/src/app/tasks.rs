@@ -14,7 +14,7 @@ use super::monitor::show_expiry;
 use crate::api::alarms::Alarms;
 use crate::api::node_certificates;
 use crate::controllers::{
-    history_copies, identities, key_rotation, leadership, network, pools, rollback,
+    history_copies, identities, key_renewal, key_rotation, leadership, network, pools, rollback,
     server_certificate, tunnel,
 };
 use crate::detection;
@@ -79,6 +79,11 @@ impl Components {
         });
         let (shown, showing) = (context.clone(), metrics.clone());
         tasks.spawn(async move { network::show(&shown, &showing).await });
+        let (driven, raising) = (context.clone(), alarms.clone());
+        tasks.spawn(async move {
+            let renew = || key_renewal::drive(&driven, &raising);
+            leadership::while_leading(driven.store.standing(), renew).await;
+        });
         let (driven, raising) = (context.clone(), alarms.clone());
         tasks.spawn(async move {
             let keep = || pools::drive(&driven, &raising, &identity);

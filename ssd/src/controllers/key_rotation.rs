@@ -1,13 +1,14 @@
 //! Drives a rotation of the label keys. The next step follows from the state and from the managers' reports, so a
 //! server that was killed midway resumes it.
 //!
-//! 1. Each node gets a second receive secret ([`Command::RotateKeys`]).
+//! 1. Each node gets a second receive secret ([`Command::RotateKeys`] or [`Command::RenewKeys`]).
 //! 2. When every connected node verifies with it, it becomes active ([`Command::ActivateKeys`]). Waiting only saves
 //!    messages. What saves packets is [`Node::takes`](crate::state::Node::takes): packets are labelled only with keys
 //!    that the receiver is known to have.
 //! 3. A late node reports its keys ([`Command::KeysTaken`]), and from then on the new keys are used for it.
 //! 4. The next rotation retires the old secrets. It is refused while any node still sends with them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsi_api::v1::RotateKeysProgress;
@@ -17,20 +18,19 @@ use super::key_reports;
 use crate::context::Context;
 use crate::distribution::label_keys;
 use crate::distribution::registry::ManagerReport;
-use crate::state::{Command, SnId};
+use crate::state::{Command, NodeSecret, SnId};
 use crate::store::Revision;
 
 /// How often a rotation checks whether it still waits for managers to return to a new leader.
 const RETURN_CHECK: Duration = Duration::from_secs(1);
 
-/// The command that starts a rotation, with a new secret for each node.
-pub fn command(context: &Context, force: bool) -> Result<Command, getrandom::Error> {
+/// A new receive secret for each node.
+pub fn draw_secrets(context: &Context) -> Result<BTreeMap<SnId, NodeSecret>, getrandom::Error> {
     let nodes = Vec::from_iter(context.store.state().nodes().keys().copied());
     let drawn = nodes
         .into_iter()
         .map(|snid| Ok((snid, label_keys::draw()?)));
-    let secrets = drawn.collect::<Result<_, getrandom::Error>>()?;
-    Ok(Command::RotateKeys { secrets, force })
+    drawn.collect()
 }
 
 /// The progress of the key rotation to `epoch`, and whether it waits for offline nodes because the leader has changed.

@@ -3,6 +3,7 @@
 pub(crate) mod concerns;
 pub mod history_copies;
 pub mod identities;
+pub(crate) mod key_renewal;
 mod key_reports;
 pub mod key_rotation;
 pub mod leadership;

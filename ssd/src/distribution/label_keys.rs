@@ -84,6 +84,7 @@ pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>
             receive_secret: secret.as_bytes().to_vec(),
             send: Vec::new(),
             active: epoch == active,
+            tunnel_epoch: state.key_epochs().tunnel_epoch(epoch),
         };
         // Allocate the maximum size at once, because growing the buffer would leave copies of the keys behind.
         let room = head.encoded_len() + others.len() * PAIR_KEY;

@@ -388,7 +388,7 @@ mod tests {
         // A rotation changes the label keys of all nodes.
         let epochs = KeyEpochs {
             active: 2,
-            next: None,
+            ..KeyEpochs::default()
         };
         change(&mut state, Change::KeyEpochs(epochs));
         assert_eq!(manager.look(&changes, &state), 8 + KEPT);

@@ -427,7 +427,13 @@ fn keys_are_used_only_for_nodes_that_are_known_to_have_them() {
         node.verifies_epoch = verifies_epoch;
         Change::PutNode(node)
     };
-    let epochs = |active, next| Change::KeyEpochs(KeyEpochs { active, next });
+    let epochs = |active, next| {
+        Change::KeyEpochs(KeyEpochs {
+            active,
+            next,
+            renewal: None,
+        })
+    };
     for (snid, verifies) in [(1, 2), (2, 2), (3, 1)] {
         state.absorb(node(&state, snid, verifies));
     }

@@ -136,6 +136,13 @@ pub enum Command {
         /// new one starts. If none is, nodes that missed the last rotation are cut off until they have the new keys.
         force: bool,
     },
+    /// Starts an automatic rotation of all label keys, which keeps the tunnel keys.
+    RenewKeys {
+        /// A new receive secret for each node.
+        secrets: BTreeMap<SnId, NodeSecret>,
+        /// The current time, ms since 1970.
+        now_unix_ms: i64,
+    },
     /// Records which key epochs a node's kernel uses.
     KeysTaken {
         /// The node's SnID.

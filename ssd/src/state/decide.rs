@@ -79,7 +79,11 @@ impl State {
                 })
             }
             Command::SetPhase { phase, names } => self.set_phase(*phase, names),
-            Command::RotateKeys { secrets, force } => self.rotate_keys(secrets, *force),
+            Command::RotateKeys { secrets, force } => self.rotate_keys(secrets, *force, None),
+            Command::RenewKeys {
+                secrets,
+                now_unix_ms,
+            } => self.rotate_keys(secrets, false, Some(*now_unix_ms)),
             Command::KeysTaken {
                 snid,
                 verifies,

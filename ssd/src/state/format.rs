@@ -41,6 +41,9 @@ pub const SAFE_DEFAULTS: u32 = 10;
 /// The store format that adds the blocked addresses of removed nodes, and the nodes' link-local addresses.
 pub const BLOCKING: u32 = SAFE_DEFAULTS;
 
+/// The store format that adds automatic key rotations.
+pub const KEY_RENEWALS: u32 = SAFE_DEFAULTS;
+
 /// The newest store format that this release supports.
 pub const NEWEST: u32 = SAFE_DEFAULTS;
 
@@ -71,6 +74,7 @@ impl Command {
             ) if roles.contains(&Role::Ids) => NETWORK,
             Self::Identity(_) => IDENTITIES,
             Self::KeysTakenBy(_) => KEY_REPORTS,
+            Self::RenewKeys { .. } => KEY_RENEWALS,
             Self::SetRetention { .. } => RECEIPTS,
             Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
                 command.format().max(RECEIPTS)

@@ -50,6 +50,36 @@ pub struct KeyEpochs {
     pub active: u32,
     /// During a rotation, the epoch whose keys are being distributed.
     pub next: Option<u32>,
+    /// The last automatic rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewal: Option<Renewal>,
+}
+
+/// An automatic rotation. It keeps the tunnel keys, because WireGuard cannot replace one without losing packets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewal {
+    /// The epoch that it created.
+    pub epoch: u32,
+    /// The last earlier epoch that replaced the tunnel keys.
+    pub tunnel_epoch: u32,
+    /// When it started, in ms since 1970.
+    pub unix_ms: i64,
+}
+
+impl KeyEpochs {
+    /// The oldest epoch whose tunnel keys stay in use while `epoch` is active.
+    pub fn tunnel_epoch(&self, epoch: u32) -> u32 {
+        match self.renewal {
+            Some(renewal) if epoch <= renewal.epoch => renewal.tunnel_epoch.min(epoch),
+            _ => epoch,
+        }
+    }
+
+    /// Whether the newest epoch is from an automatic rotation.
+    pub fn is_renewed(&self) -> bool {
+        let newest = self.next.unwrap_or(self.active);
+        self.renewal.is_some_and(|renewal| renewal.epoch == newest)
+    }
 }
 
 impl Default for KeyEpochs {
@@ -58,6 +88,7 @@ impl Default for KeyEpochs {
         Self {
             active: FIRST_KEY_EPOCH,
             next: None,
+            renewal: None,
         }
     }
 }
@@ -68,10 +99,12 @@ impl State {
         self.epochs
     }
 
+    /// `renewed_unix_ms` is the time of an automatic rotation.
     pub(super) fn rotate_keys(
         &self,
         secrets: &BTreeMap<SnId, NodeSecret>,
         force: bool,
+        renewed_unix_ms: Option<i64>,
     ) -> Result<(Outcome, Vec<Change>), Rejection> {
         let active = self.epochs.active;
         match self.epochs.next {
@@ -100,8 +133,16 @@ impl State {
             node.secrets.insert(epoch, secret.clone());
             changes.push(Change::PutNode(node));
         }
-        let next = Some(epoch);
-        changes.push(Change::KeyEpochs(KeyEpochs { active, next }));
+        let renewal = renewed_unix_ms.map(|unix_ms| Renewal {
+            epoch,
+            tunnel_epoch: self.epochs.tunnel_epoch(active),
+            unix_ms,
+        });
+        changes.push(Change::KeyEpochs(KeyEpochs {
+            active,
+            next: Some(epoch),
+            renewal: renewal.or(self.epochs.renewal),
+        }));
         changes.push(Change::NodeMapVersion(self.node_map_version + 1));
         Ok((Outcome::Rotating { epoch }, changes))
     }
@@ -115,7 +156,7 @@ impl State {
 
     /// The nodes that keep keys of an earlier epoch in use: those that do not verify the active epoch's labels yet or,
     /// if all do, those that still send with older keys.
-    pub(super) fn lagging(&self) -> Vec<String> {
+    pub(crate) fn lagging(&self) -> Vec<String> {
         let epoch = self.epochs.active;
         let lags = |node: &Node, at: u32| node.has_older_than(epoch) && at < epoch;
         let not_verifying = self.names_of(|node| lags(node, node.verifies_epoch));
@@ -159,6 +200,7 @@ impl State {
         let epochs = KeyEpochs {
             active: epoch,
             next: None,
+            ..self.epochs
         };
         vec![
             Change::KeyEpochs(epochs),

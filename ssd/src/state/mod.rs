@@ -40,7 +40,7 @@ pub use change::Change;
 pub use command::{Command, Outcome};
 pub use dsi_api::roles;
 pub(crate) use keys::NODES_AT_ONCE;
-pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret};
+pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret, Renewal};
 pub use kubernetes::KubernetesRequest;
 pub use logins::{LoginRejection, LoginRequest};
 pub use nodes::{MAX_ADDRESSES, Node};

@@ -58,6 +58,7 @@ pub const SUITE: Suite = Suite {
         "tunnel-mtu-follows-each-path-ok" => first_policy::jumbo_frames,
         "wireguard-transport-hides-the-payload-direct-shows-it-ok" => encryption::transports,
         "required-encryption-survives-restart-and-key-rotation-ok" => encryption::rotation,
+        "daily-key-rotation-loses-no-datagram-ok" => encryption::daily_rotation,
         "plaintext-without-the-tunnel-denied-repaired-ok" => encryption::deleted,
         "nothing-in-the-clear-while-a-node-starts-ok" => encryption::start,
         "encryption-required-by-a-rule-ok" => encryption::by_rule,

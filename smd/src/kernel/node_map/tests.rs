@@ -228,6 +228,7 @@ fn peers(nodes: &[impl AsRef<str>]) -> Arc<Peers> {
         receive_secret: vec![1; 16],
         send: map.nodes.iter().map(pair).collect(),
         active: true,
+        tunnel_epoch: 0,
     };
     Arc::new(Peers {
         map: NodeMap::read(&map, 1).unwrap(),

@@ -34,6 +34,7 @@ fn inputs(own: u16, nodes: u16, mode: Mode) -> (Arc<Peers>, Settings) {
         receive_secret: vec![1; 16],
         send: (1..=nodes).map(pair_key).collect(),
         active: true,
+        tunnel_epoch: 0,
     });
     let keys = vec![keys.unwrap()];
     (Arc::new(Peers { map, keys }), settings)

@@ -32,6 +32,7 @@ fn update(step: u8, nodes: Vec<v1::Node>, gone: Vec<u32>) -> v1::Peers {
             .map(key)
             .collect(),
         active: true,
+        tunnel_epoch: 0,
     };
     let map = v1::NodeMap {
         version: step.into(),

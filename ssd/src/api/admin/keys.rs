@@ -9,8 +9,9 @@ use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::status::status_of;
 use crate::context::Context;
+use crate::controllers::key_renewal;
 use crate::controllers::key_rotation::{self, Watch, progress};
-use crate::state::{Outcome, Rejection};
+use crate::state::{Command, Outcome, Rejection};
 use crate::store::ProposeError;
 
 /// The number of attempts to start a key rotation. A retry generates new secrets, because a node has joined meanwhile.
@@ -62,9 +63,15 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
     let mut attempts = 0..ATTEMPTS;
     loop {
         attempts.next();
-        let command = act.command(key_rotation::command(context, force)?);
+        key_renewal::until_settled(context).await;
+        let secrets = key_rotation::draw_secrets(context)?;
+        let command = act.command(Command::RotateKeys { secrets, force });
         return match context.store.propose(command, None).await {
             Err(ProposeError::Rejected(Rejection::NodesChanged)) if !attempts.is_empty() => {
+                continue;
+            }
+            // `force` has only completed an automatic rotation, which keeps the tunnel keys.
+            Ok(Outcome::Rotating { epoch }) if is_automatic(context, epoch) => {
                 continue;
             }
             Ok(Outcome::Rotating { epoch }) => Ok(epoch),
@@ -72,6 +79,11 @@ pub async fn begin(context: &Context, act: &AdminAction, force: bool) -> Result<
             Err(error) => Err(error.into()),
         };
     }
+}
+
+fn is_automatic(context: &Context, epoch: u32) -> bool {
+    let renewal = context.store.state().key_epochs().renewal;
+    renewal.is_some_and(|renewal| renewal.epoch == epoch)
 }
 
 /// Streams each step of a key rotation until all connected nodes send with the new label keys.

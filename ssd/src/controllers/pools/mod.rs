@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use self::offline::Offline;
 use self::rollovers::Rollovers;
-use super::key_rotation;
+use super::key_renewal;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::detection::AlarmStore;
@@ -192,9 +192,7 @@ impl Controller<'_> {
         if can_release {
             propose("ReleaseSnIds", PoolCommand::Release(name.to_owned())).await?;
         } else if needs_rotation && delaying.is_empty() {
-            let command = key_rotation::command(context, false)?;
-            let command = act(context, name, "RotateKeys").command(None, command);
-            store.propose(command, None).await?;
+            key_renewal::rotate(context, format!("pool {name}")).await?;
         } else if !delaying.is_empty() && now / 1000 > retired.since + LONG_WAIT_SECONDS {
             let predicate = format!(
                 "cannot reuse its SnIDs until {} nodes have the new keys, such as {}: reconnect, quarantine or remove them",

@@ -42,7 +42,7 @@ impl State {
         used.filter(|snid| !self.nodes.contains_key(snid))
     }
 
-    /// Whether at least as many SnIDs wait as are free. Rotations disturb tunnels, so they serve many SnIDs at once.
+    /// Whether at least as many SnIDs wait as are free. A rotation involves every node, so it serves many SnIDs at once.
     pub(crate) fn should_retire(&self, pool: &Pool) -> bool {
         let waiting = self.waiting_snids(pool).count();
         pool.retired.is_none() && waiting > 0 && self.free_snids(pool).nth(waiting).is_none()

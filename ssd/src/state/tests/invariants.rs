@@ -117,7 +117,7 @@ proptest! {
             for (version, record) in before.policies() {
                 prop_assert_eq!(state.policies()[version].source_sha256, record.source_sha256);
             }
-            let KeyEpochs { active, next } = state.epochs;
+            let KeyEpochs { active, next, .. } = state.epochs;
             prop_assert!(active >= before.epochs.active);
             prop_assert!(next.is_none_or(|next| next == active + 1));
             for node in state.nodes.values() {

@@ -15,7 +15,11 @@ fn taken(state: &mut State, snid: SnId, verifies: u32, sends: u32) -> u64 {
 }
 
 fn epochs(active: u32, next: Option<u32>) -> KeyEpochs {
-    KeyEpochs { active, next }
+    KeyEpochs {
+        active,
+        next,
+        renewal: None,
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{
     paths_are, reaches, routes_via, send_in_vain, start_manager, status_says, stop_manager,
 };
 use crate::support::deployment::wait_connected;
-use crate::support::enrol::{in_zone, load, unload};
+use crate::support::enrol::{in_zone, load, status, unload};
 use crate::support::policies::until;
 
 const MARKER: &str = "payload-marker-7f3a";
@@ -186,6 +186,28 @@ pub(super) fn rotation(cluster: &mut Cluster) -> TestResult {
         println!("     key rotation, from {}: {}", node.name, traffic.stop()?);
     }
     nothing_in_the_clear(cluster, mark)
+}
+
+pub(super) fn daily_rotation(cluster: &mut Cluster) -> TestResult {
+    require_encryption(cluster)?;
+    let munster = cluster.node("munster")?;
+    let key = public_key(munster)?;
+    let epoch = || Ok::<_, Failure>(status(munster)?["key-epoch"].as_u64());
+    let traffic = Marked::start(munster)?;
+    // The second rotation retires the keys with which the traffic began.
+    for _ in 0..2 {
+        let before = epoch()?;
+        for name in ["limerick", "munster", "colby"] {
+            cluster
+                .node(name)?
+                .run(&["date", "-s", "+25 hours"])?
+                .ok()?;
+        }
+        until("new label keys", || Ok(epoch()? > before))?;
+        reaches(munster, COLBY)?;
+    }
+    check!(public_key(munster)? == key, "the tunnel key was replaced");
+    traffic.lost_nothing()
 }
 
 pub(super) fn deleted(cluster: &mut Cluster) -> TestResult {
