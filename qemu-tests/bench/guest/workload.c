@@ -31,8 +31,8 @@
 // operations more: there and back through sockets that are older than those N.
 // With dsi_bench_veth in its environment it measures the network's operations once more, as veth_NAME: from the device
 // "near" to the device "far" of the name space FAR. Then it measures the operations of shapes.c.
-// With dsi_bench_path=nat or =wireguard in its environment it measures three network operations and nothing else: as
-// service_NAME and masq_NAME, or as wg_NAME. dsi-bench-init's path.rs sets up these networks.
+// With dsi_bench_path=nat or =wireguard in its environment it measures a few network operations and nothing else: as
+// service_NAME and masq_NAME, or as wg_NAME and wg6_NAME. dsi-bench-init's path.rs sets up these networks.
 // With dsi_bench_only=NAME,NAME... in its environment it measures only those operations.
 
 #define _GNU_SOURCE
@@ -512,11 +512,79 @@ static void measure_pods(void)
 	measure_path("pod_", "10.9.0.2", 3000);
 }
 
+static struct sockaddr_in6 server6;
+
+// A socket of the server at `server6`, which now has this port.
+static int bound6(int type, int port)
+{
+	int one = 1, s = must(socket(AF_INET6, type, 0));
+
+	server6.sin6_port = htons(port);
+	must(setsockopt(s, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)));
+	must(bind(s, (struct sockaddr *)&server6, sizeof(server6)));
+	return s;
+}
+
+static int connected6(int type)
+{
+	int s = must(socket(AF_INET6, type, 0));
+
+	must(connect(s, (struct sockaddr *)&server6, sizeof(server6)));
+	return s;
+}
+
+static void tcp6_open_close(void)
+{
+	int c = connected6(SOCK_STREAM), s = must(accept(listener, NULL, NULL));
+
+	close(c);
+	close(s);
+}
+
+// The operations of measure_path and bulk, through the tunnel over both address families.
+static void measure_tunnel(void)
+{
+	struct sockaddr_in6 client;
+	socklen_t len = sizeof(client);
+	int one = 1;
+
+	measure_path("wg_", "10.9.0.2", 200);
+	tcp_connect(way.far);
+	measure("tcp_bulk_kib", 20, BULK / 1024, tcp_bulk);
+	close(a);
+	close(b);
+	close(listener);
+
+	way.prefix = "wg6_";
+	server6.sin6_family = AF_INET6;
+	exactly(inet_pton(AF_INET6, "fd09::2", &server6.sin6_addr), 1);
+	b = bound6(SOCK_DGRAM, PORT_B);
+	a = connected6(SOCK_DGRAM);
+	must(getsockname(a, (struct sockaddr *)&client, &len));
+	must(connect(b, (struct sockaddr *)&client, len));
+	measure("udp_conn", 200, 1, udp_connected);
+	close(a);
+	close(b);
+
+	listener = bound6(SOCK_STREAM, PORT_TCP);
+	must(listen(listener, 16));
+	a = connected6(SOCK_STREAM);
+	b = must(accept(listener, NULL, NULL));
+	must(setsockopt(a, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
+	must(setsockopt(b, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)));
+	measure("tcp_pp", 200, 1, tcp_there_and_back);
+	measure("tcp_bulk_kib", 20, BULK / 1024, tcp_bulk);
+	close(a);
+	close(b);
+	measure("tcp_crc", 100, 1, tcp6_open_close);
+	close(listener);
+}
+
 static void measure_paths(const char *path)
 {
 	way.far = inet_network("10.9.0.2");
 	if (strcmp(path, "wireguard") == 0) {
-		measure_path("wg_", "10.9.0.2", 200);
+		measure_tunnel();
 		return;
 	}
 	way.near_net = must(open("/proc/self/ns/net", O_RDONLY));

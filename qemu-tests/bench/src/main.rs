@@ -34,7 +34,7 @@ const EVERYTHING: &str =
     "bare,ports,permissive,hooks,dsm,nft_map,bpf_lsm,cipso,nat,wireguard,names,scale,memory";
 
 /// With `--only` or `--profile`, those of these that measure one of the operations.
-const FOR_SELECTION: &str = "bare,ports,bare_nat,dsm_nat,bare_wg,dsm_wg";
+const FOR_SELECTION: &str = "bare,ports,bare_nat,dsm_nat,bare_wg,dsm_wg,encrypted";
 
 /// What the command line asks for.
 struct Arguments {

@@ -40,7 +40,7 @@ pub enum Config {
     BareNat,
     /// As [`Config::Ports`], through a WireGuard tunnel.
     WireGuard,
-    /// The same under a policy that requires encryption.
+    /// The same under a policy with the default attributes, which requires encryption.
     Encrypted,
     /// The same without the module.
     BareWireGuard,
@@ -108,6 +108,11 @@ pub const WIREGUARD: Group = Group {
         ("wg_udp_conn", "WireGuard: UDP round trip"),
         ("wg_tcp_pp", "WireGuard: TCP round trip"),
         ("wg_tcp_crc", "WireGuard: TCP open and close"),
+        ("wg_tcp_bulk_kib", "WireGuard: TCP bulk, per KiB"),
+        ("wg6_udp_conn", "WireGuard, IPv6: UDP round trip"),
+        ("wg6_tcp_pp", "WireGuard, IPv6: TCP round trip"),
+        ("wg6_tcp_crc", "WireGuard, IPv6: TCP open and close"),
+        ("wg6_tcp_bulk_kib", "WireGuard, IPv6: TCP bulk, per KiB"),
     ],
 };
 
@@ -326,7 +331,7 @@ impl Config {
             Self::Nat => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_path=nat".into(),
             Self::BareNat => "dsi_bench=bare dsi_bench_path=nat".into(),
             Self::WireGuard => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_path=wireguard".into(),
-            Self::Encrypted => Self::WireGuard.order() + " dsi_bench_encryption=1",
+            Self::Encrypted => Self::WireGuard.order() + " dsi_bench_defaults=1",
             Self::BareWireGuard => "dsi_bench=bare dsi_bench_path=wireguard".into(),
             Self::Address => "dsi_bench=dsm dsi_bench_ports=1 dsi_bench_mode=host".into(),
             Self::Names(n) => format!("{} dsi_bench_names={n}", Self::Address.order()),

@@ -123,6 +123,13 @@ impl Full {
         Ok(image.len())
     }
 
+    /// Gives this node further addresses.
+    pub fn add_addresses(&mut self, addresses: &[IpAddr]) -> Result<(), Failure> {
+        let all = [&crate::veth::ADDRESSES, addresses].concat();
+        self.netlink.node_set(SNID, Some(&all), None)?;
+        Ok(())
+    }
+
     /// Declares a network private to this node, as the manager does for containers.
     pub fn set_private(&mut self, network: &str) -> Result<(), Failure> {
         Ok(self.netlink.private_networks_set(&[network.parse()?])?)

@@ -116,8 +116,10 @@ fn run(answer: &mut File) -> Result<(), Failure> {
             }
             load_module(answer, &parameters)?;
             let full = full.insert(Full::establish(answer, number("dsi_bench_rules")?)?);
-            if path == Some(Path::Nat) {
-                full.set_private(path::CONTAINERS)?;
+            match path {
+                Some(Path::Nat) => full.set_private(path::CONTAINERS)?,
+                Some(Path::WireGuard) => full.add_addresses(&path::TUNNEL_IPV6)?,
+                None => {}
             }
         }
         "apparmor" => files::load_profile(number("dsi_bench_paths")?.unwrap_or(0))?,

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::net::{IpAddr, Ipv6Addr};
 
 use crate::peers::{load, load_all, tool};
 use crate::twin::{Failure, expect};
@@ -10,6 +11,12 @@ use crate::veth::ip;
 
 /// The masqueraded container's network.
 pub const CONTAINERS: &str = "172.17.0.0/24";
+
+/// The IPv6 addresses of the tunnel's two ends.
+pub const TUNNEL_IPV6: [IpAddr; 2] = [
+    IpAddr::V6(Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, 1)),
+    IpAddr::V6(Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, 2)),
+];
 
 /// Packets that the workload sends each way over one path, at least: two operations of 22 batches of 200.
 pub const PACKETS: u64 = 2 * 22 * 200;
@@ -78,6 +85,9 @@ fn wireguard() -> Result<(), Failure> {
         "rule add pref 10 iif lo lookup 10",
         "rule add pref 20 lookup local",
         "rule delete pref 0",
+        "-6 rule add pref 10 iif lo lookup 10",
+        "-6 rule add pref 20 lookup local",
+        "-6 rule delete pref 0",
         "link add wire0 type veth peer name wire1",
     ])?;
     for (end, here, there) in [(0, 1, 2), (1, 2, 1)] {
@@ -87,13 +97,17 @@ fn wireguard() -> Result<(), Failure> {
             "wg",
             &["setconf", &tunnel, &format!("/peers/{tunnel}.conf")],
         )?;
-        for (device, net) in [(format!("wire{end}"), "10.9.1"), (tunnel, "10.9.0")] {
+        for (device, net) in [(format!("wire{end}"), "10.9.1"), (tunnel.clone(), "10.9.0")] {
             ip(&[
                 &format!("address add {net}.{here}/32 dev {device}"),
                 &format!("link set {device} up"),
                 &format!("route add {net}.{there} dev {device} src {net}.{here} table 10"),
             ])?;
         }
+        ip(&[
+            &format!("address add fd09::{here}/128 dev {tunnel} nodad"),
+            &format!("route add fd09::{there} dev {tunnel} src fd09::{here} table 10"),
+        ])?;
     }
     Ok(())
 }

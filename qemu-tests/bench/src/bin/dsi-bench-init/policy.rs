@@ -105,12 +105,13 @@ fn document(bystanders: u32) -> Result<String, Failure> {
     } else {
         "enforcing"
     };
-    let encryption = match is_set("dsi_bench_encryption") {
-        true => r#" encryption="required""#,
-        false => "",
+    let attributes = if is_set("dsi_bench_defaults") {
+        ""
+    } else {
+        r#" encryption="optional" files="open" kernel_sockets="exempt""#
     };
     Ok(format!(
-        r#"<DSP xmlns="{}" mode="{mode}" default="deny" unload="permit"{encryption}>{body}</DSP>"#,
+        r#"<DSP xmlns="{}" mode="{mode}" default="deny" unload="permit"{attributes}>{body}</DSP>"#,
         dsp_schema::NAMESPACE
     ))
 }
