@@ -3,7 +3,7 @@
 //! Hooks for packets after NAT and routing.
 
 use super::define::entries;
-use crate::engine::packet::Tuple;
+use crate::engine::packet::{address, Tuple};
 use crate::engine::SnId;
 use crate::hooks::packets::{plaintext, transit};
 use crate::state::fetching;
@@ -33,6 +33,11 @@ entries! {
     fn dsm_is_exempt_datagram(sk: *const bindings::sock) -> bool {
         // SAFETY: the socket is the packet's and lives while the hook runs, under the RCU read lock.
         unsafe { plaintext::is_exempt_datagram(SockRef::from_raw(sk), &Held::assume()) }
+    }
+
+    fn dsm_is_peer_address(ipv4: bool, high: u64, low: u64) -> bool {
+        // SAFETY: called by the receive hook for a packet of the IP layer, which holds the RCU read lock.
+        plaintext::is_peer_address(address(ipv4, [high, low]), &unsafe { Held::assume() })
     }
 
     fn dsm_hold_take_news() -> bool {

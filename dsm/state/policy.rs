@@ -415,6 +415,7 @@ fn activate(
     // the new policy.
     HAS_HOST_NAMES.store(meta.has_host_names(), Ordering::Relaxed);
     hosts::watch(meta.watches_dns());
+    transit::watch_plaintext(meta.encrypts());
     IN_FORCE.replace(Some(next));
     EPOCH.store(epoch, Ordering::Release);
     HANDSHAKE.store(!meta.every_packet(), Ordering::Relaxed);

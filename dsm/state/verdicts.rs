@@ -178,10 +178,10 @@ impl Permit {
         self.word & Self::LOGGED != 0
     }
 
-    /// Returns this cached decision if it also allows packets that arrive outside the WireGuard
-    /// tunnel, and `None` otherwise.
+    /// Returns this cached decision, unless it needs the WireGuard tunnel and the packet is not
+    /// known to have arrived through it.
     #[inline(always)]
-    pub(crate) fn without_tunnel(self) -> Option<Self> {
-        (self.word & Self::NEEDS_TUNNEL == 0).then_some(self)
+    pub(crate) fn filter_tunnel(self, is_from_tunnel: impl FnOnce() -> bool) -> Option<Self> {
+        (self.word & Self::NEEDS_TUNNEL == 0 || is_from_tunnel()).then_some(self)
     }
 }

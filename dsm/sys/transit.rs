@@ -38,6 +38,13 @@ pub(crate) fn prepare_encryption() -> Result {
     to_result(unsafe { bindings::dsm_transit_enable() })
 }
 
+/// Keeps other nodes' plaintext from the cached verdicts, or stops that. It must be on for an RCU
+/// grace period before verdicts are cached under a policy that requires encryption.
+pub(crate) fn watch_plaintext(watch: bool) {
+    // SAFETY: it only changes a bit atomically.
+    unsafe { bindings::dsm_watch_plaintext(watch) }
+}
+
 /// Sets whether the policy requires encryption.
 pub(crate) fn set_encrypting(encrypting: bool) {
     ENCRYPTING.store(encrypting, Ordering::Relaxed);

@@ -8,7 +8,7 @@
 //! speed, the headers are never passed by reference to a function that is not inlined.
 
 use super::sender::{self, Stream};
-use super::{flows, rules};
+use super::{flows, plaintext, rules};
 use crate::counters::{self, Event as Counted};
 use crate::engine::flow::tcp::{opening_start, OtherPeer, Role, Verified};
 use crate::engine::flow::udp::{Event, Side};
@@ -86,7 +86,7 @@ pub(crate) fn accept_segment<const IPV4: bool>(
     };
     let permit = rules::service_key(generation, kind, (source, seal.port), tcp, headers, held)?
         .permit()?
-        .without_tunnel()?;
+        .filter_tunnel(|| plaintext::is_peer_address(headers.saddr(), held))?;
     if headers.is_first() {
         let counter = permit.ticket.counter(held)?;
         counter.add(flows::is_new_attempt(
@@ -160,7 +160,7 @@ pub(super) fn accept_verified<const IPV4: bool>(
     };
     let permit = rules::service_key(generation, kind, (source, seal.port), udp, headers, held)?
         .permit()?
-        .without_tunnel()?;
+        .filter_tunnel(|| plaintext::is_peer_address(headers.saddr(), held))?;
     let counter = permit.ticket.counter(held)?;
     counter.add(match pair.apply(Event::Receive, held) {
         Some(flow) => {

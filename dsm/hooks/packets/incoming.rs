@@ -313,11 +313,16 @@ fn apply_local_exemptions(
 
 /// Returns the value with which to tag a packet's cached verdict: the generation, a counter that
 /// changes with the policy, keys and node addresses. Returns 0, which disables caching, if the
-/// packet must arrive through the WireGuard tunnel, because a cache hit would skip that check.
+/// packet must arrive through the WireGuard tunnel and a cache hit would skip that check.
 #[inline(always)]
 fn cache_generation(arrival: &Arrival<'_>, sender: &Sender, owner: ScId) -> u64 {
     match arrival.policy {
-        Some(policy) if plaintext::needs_tunnel(policy, sender.peer, owner) => 0,
+        Some(policy)
+            if plaintext::needs_tunnel(policy, sender.peer, owner)
+                && !plaintext::is_peer_address(arrival.packet.saddr(), arrival.held) =>
+        {
+            0
+        }
         _ => arrival.generation,
     }
 }

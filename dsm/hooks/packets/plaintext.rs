@@ -15,6 +15,7 @@ use crate::sys::net::SockRef;
 use crate::sys::packet::Packet;
 use crate::sys::sync::ptrmap::Held;
 use crate::sys::transit::{Fate, Transit};
+use core::net::IpAddr;
 
 /// Whether the policy requires packets from `source` to a socket of the zone `owner` to arrive
 /// through the WireGuard tunnel.
@@ -25,6 +26,14 @@ pub(super) fn needs_tunnel(policy: &Policy<'_>, source: Peer, owner: ScId) -> bo
         && source.snid != nodes::own()
         && source.scid != ScId::KERNEL
         && (policy.must_encrypt(source.scid) || policy.must_encrypt(owner))
+}
+
+/// Whether an address is another node's. While the policy requires encryption, the shim keeps that
+/// address's plaintext from the fast paths. A verdict that needs the tunnel may therefore be cached
+/// for such a source address, but not for one that NAT on this node has replaced.
+#[inline(never)]
+pub(crate) fn is_peer_address(address: IpAddr, held: &Held<'_>) -> bool {
+    nodes::get(address, held).is_some_and(|node| node.snid() != nodes::own())
 }
 
 /// Whether a socket's datagrams may leave unencrypted although the policy requires encryption. This

@@ -15,8 +15,8 @@ bool dsm_nl_hosts_listening(void);
 struct sk_buff *dsm_nl_hosts_event(u8 cmd, size_t len);
 int dsm_nl_send_hosts_event(struct sk_buff *message);
 
-/* known.c: who gets copies of the packets that arrive. */
-enum { DSM_TAP_CAPTURE, DSM_TAP_DNS };
+/* known.c: who gets copies of the packets that arrive, and whether they must be checked for plaintext. */
+enum { DSM_TAP_CAPTURE, DSM_TAP_DNS, DSM_TAP_PLAINTEXT };
 extern unsigned long dsm_taps;
 
 /* question.c */

@@ -323,9 +323,29 @@ static __always_inline bool is_from_dns(const struct sock *sk, const struct sk_b
 	return (dsm_is_udp(sk) || sk->sk_protocol == IPPROTO_TCP) && dsm_is_mediated(sk) && udp_hdr(skb)->source == htons(53);
 }
 
+void dsm_watch_plaintext(bool watch)
+{
+	assign_bit(DSM_TAP_PLAINTEXT, &dsm_taps, watch);
+}
+
+/* Whether another node's address has sent a packet outside the tunnel. No cached verdict may allow that one. */
+static __always_inline bool bypasses_tunnel(const struct sock *sk, const struct sk_buff *skb)
+{
+	u64 words[2] = { 0, 0 };
+
+	if (!dsm_is_inet(sk) || !(dsm_is_udp(sk) || sk->sk_protocol == IPPROTO_TCP) || !dsm_is_plaintext(sk, skb))
+		return false;
+	if (skb->protocol == htons(ETH_P_IP))
+		words[1] = ntohl(ip_hdr(skb)->saddr);
+	else
+		dsm_words6(&ipv6_hdr(skb)->saddr, words);
+	return dsm_is_peer_address(skb->protocol == htons(ETH_P_IP), words[0], words[1]);
+}
+
 static noinline int arrives_tapped(struct sock *sk, struct sk_buff *skb)
 {
-	const int verdict = arrives(sk, skb);
+	const bool is_suspect = test_bit(DSM_TAP_PLAINTEXT, &dsm_taps) && bypasses_tunnel(sk, skb);
+	const int verdict = is_suspect ? any_arrives(sk, skb) : arrives(sk, skb);
 
 	if (!verdict && test_bit(DSM_TAP_CAPTURE, &dsm_taps))
 		dsm_capture(sk, skb, false);
@@ -336,7 +356,9 @@ static noinline int arrives_tapped(struct sock *sk, struct sk_buff *skb)
 
 int dsm_hook_socket_sock_rcv_skb(struct sock *sk, struct sk_buff *skb)
 {
-	if (unlikely(READ_ONCE(dsm_taps)) && (test_bit(DSM_TAP_CAPTURE, &dsm_taps) || is_from_dns(sk, skb)))
+	const unsigned long taps = READ_ONCE(dsm_taps);
+
+	if (unlikely(taps) && (taps != 1UL << DSM_TAP_DNS || is_from_dns(sk, skb)))
 		return arrives_tapped(sk, skb);
 	return arrives(sk, skb);
 }

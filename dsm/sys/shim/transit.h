@@ -47,7 +47,11 @@ bool dsm_is_tunnel(const struct net_device *dev);
 bool dsm_in_host_namespace(const struct sock *sk);
 bool dsm_is_plaintext(const struct sock *sk, const struct sk_buff *skb);
 
+/* known.c */
+void dsm_watch_plaintext(bool watch);
+
 /* In dsm/entry/. */
+bool dsm_is_peer_address(bool ipv4, u64 high, u64 low);
 bool dsm_is_exempt_datagram(const struct sock *sk);
 bool dsm_read_tuple(struct sk_buff *skb, struct dsm_data data, bool ipv4, struct dsm_tuple *tuple);
 u32 dsm_on_passage(const struct dsm_passage *passage);

@@ -196,7 +196,11 @@ fn apply(cluster: &Cluster, root: &str, rule: &str) -> TestResult {
 /// The same, with further rules.
 fn apply_with(cluster: &Cluster, root: &str, rule: &str, further: &str) -> TestResult {
     let control = &kept(cluster)?.control;
-    control.ensure_policy(cluster, "/root/mesh.xml", &policies::in_the_clear(&policy(root, rule, further)))
+    control.ensure_policy(
+        cluster,
+        "/root/mesh.xml",
+        &policies::in_the_clear(&policy(root, rule, further)),
+    )
 }
 
 fn policy(root: &str, rule: &str, further: &str) -> String {

@@ -48,6 +48,7 @@ pub const SUITE: Suite = Suite {
         "loopback-of-a-user-namespace-has-labels-ok" => loopback::user_namespace,
         "loopback-from-a-reused-port-or-a-copy-denied-original-ok" => loopback::impostors,
         "plaintext-denied-at-both-ends-in-the-tunnel-ok" => plaintext::cluster_wide,
+        "plaintext-of-a-cached-flow-denied-in-the-tunnel-ok" => plaintext::cached_flows,
         "plaintext-of-a-rule-denied-of-another-zone-ok" => plaintext::by_rule,
     },
 };

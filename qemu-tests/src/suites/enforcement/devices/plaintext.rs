@@ -48,6 +48,52 @@ pub(super) fn cluster_wide(cluster: &mut Cluster) -> TestResult {
         .map(drop)
 }
 
+/// Opens a UDP and a TCP flow to each address, uses them, and uses them again once `/tmp/rerouted` exists.
+const TWO_ROUNDS: &str = "
+import os, select, socket, sys, time
+flows = []
+for address in sys.argv[2:]:
+    for kind in socket.SOCK_DGRAM, socket.SOCK_STREAM:
+        flows.append(socket.socket(socket.AF_INET6 if ':' in address else socket.AF_INET, kind))
+        flows[-1].connect((address, int(sys.argv[1])))
+for flow in flows * 3:
+    flow.send(b'in the tunnel')
+    flow.recv(100)
+print('cached', flush=True)
+while not os.path.exists('/tmp/rerouted'):
+    time.sleep(0.05)
+for flow in flows:
+    flow.send(b'in the clear')
+print(f'answered={len(select.select(flows, [], [], 2)[0])}', flush=True)
+";
+
+/// The receiver has cached its verdicts on flows in the tunnel, and then their packets arrive outside it.
+pub(super) fn cached_flows(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, r#"encryption="required""#, RULE)?;
+    let (munster, colby) = (cluster.node("munster")?, cluster.node("colby")?);
+    kept::<Regime>(cluster)?.enforce(munster, &policy("", RULE))?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    with_device(cluster, 94, TUNNEL, |[v4, v6]| {
+        munster.write("/tmp/two-rounds.py", TWO_ROUNDS)?;
+        munster.remove("/tmp/rerouted")?;
+        let run = format!("exec /srv/{APP}/env python3 /tmp/two-rounds.py {PORT} {v4} {v6}");
+        let client = munster.spawn("two-rounds", &["sh", "-c", &run])?;
+        client.wait_line("cached")?;
+        let mark = colby.kernel_mark();
+        let routes = |verb| {
+            let script =
+                format!("ip route {verb} {v4} via 10.77.0.2 && ip route {verb} {v6} via fd77::2");
+            munster.sh(&script)?.ok()
+        };
+        routes("add")?;
+        munster.write("/tmp/rerouted", "")?;
+        let answered = client.wait_line("answered=");
+        routes("delete")?;
+        check!(answered?.contains("answered=0"), "plaintext was delivered");
+        colby.wait_kernel_line(mark, "reason=plaintext").map(drop)
+    })
+}
+
 pub(super) fn by_rule(cluster: &mut Cluster) -> TestResult {
     let rules =
         r#"<allow from="app" to="default" encryption="required"/><allow from="other" to="db"/>"#;
