@@ -252,6 +252,10 @@ async fn until_epochs(nodes: &[Node], epoch: u32, tunnel_epoch: u32) {
             Some((active.epoch, active.tunnel_epoch))
         });
         assert_eq!(stored.await, (epoch, tunnel_epoch));
+        until("its kernel has them", async || {
+            (node.kernel.state().active_epoch == epoch).then_some(())
+        })
+        .await;
     }
 }
 
@@ -296,4 +300,29 @@ async fn daily_rotation_waits_for_an_offline_node_and_raises_an_alarm() {
     nodes[2].start().await;
     until_epochs(&nodes, 2, 1).await;
     traffic.lost_nothing().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_server_overtakes_the_epochs_that_its_nodes_have_reached() {
+    let mut cluster = Cluster::start().await;
+    let (nodes, _) = talking(&cluster).await;
+    cluster.apply(cluster.policy(1)).await.unwrap();
+    let store = cluster.first.directory.join(ssd::config::STORE);
+    cluster.first.stop().await;
+    let backup = std::fs::read(&store).unwrap();
+    cluster.first.start().await;
+    for epoch in 2..=4 {
+        cluster.advance(DAY);
+        until_epochs(&nodes, epoch, 1).await;
+    }
+    cluster.first.stop().await;
+    std::fs::write(&store, backup).unwrap();
+    cluster.first.start().await;
+    until_epochs(&nodes, 6, 1).await;
+    let joined = cluster.node("cork", "192.0.2.4").await;
+    until("an old node accepts the new one's labels", async || {
+        let label = joined.kernel.state().label_to(1)?;
+        nodes[0].kernel.state().verifies(4, label).then_some(())
+    })
+    .await;
 }

@@ -47,6 +47,7 @@ pub(crate) async fn rotate(context: &Context, by: String) -> Result<(), RenewalE
         Command::RenewKeys {
             secrets,
             now_unix_ms,
+            skips_to: epoch_above_nodes(context),
         }
     } else {
         Command::RotateKeys {
@@ -133,21 +134,57 @@ async fn rotate_if_due(
     context: &Context,
     cache: &mut Option<(u64, bool)>,
 ) -> Result<Vec<String>, RenewalError> {
-    if !is_due(&context.store.state(), context.clock.unix_ms()) || !is_ready(context, cache).await?
-    {
+    let is_behind = epoch_above_nodes(context).is_some();
+    let is_due = is_behind || is_due(&context.store.state(), context.clock.unix_ms());
+    if !is_due || !is_ready(context, cache).await? {
         return Ok(Vec::new());
     }
-    let (mut delaying, is_rotating) = {
+    let mut delaying = absent(context);
+    let mut is_rotating = false;
+    if !is_behind {
+        let connected = context.managers.connected();
         let state = context.store.state();
-        (state.lagging(), state.key_epochs().next.is_some())
-    };
-    delaying.extend(absent(context));
-    delaying.sort_unstable();
-    delaying.dedup();
+        let epochs = state.key_epochs();
+        is_rotating = epochs.next.is_some();
+        // Reaching such a node's epoch with other keys would cut it off.
+        let is_ahead = |node: &&Node| {
+            connected
+                .get(&node.snid)
+                .is_some_and(|report| report.key_epoch > epochs.newest())
+        };
+        delaying.extend(
+            state
+                .admitted()
+                .filter(is_ahead)
+                .map(|node| node.name.clone()),
+        );
+        delaying.extend(state.lagging());
+        delaying.sort_unstable();
+        delaying.dedup();
+    }
     if delaying.is_empty() && !is_rotating {
         rotate(context, String::new()).await?;
     }
     Ok(delaying)
+}
+
+/// If most nodes have newer keys than the servers, as after a restore, an epoch that none of them has. A few
+/// nodes must not be able to cause that by a false report.
+fn epoch_above_nodes(context: &Context) -> Option<u32> {
+    let connected = context.managers.connected();
+    let state = context.store.state();
+    let reported = |node: &Node| {
+        connected
+            .get(&node.snid)
+            .map_or(0, |report| report.key_epoch)
+    };
+    let mut epochs = Vec::from_iter(state.admitted().map(reported));
+    epochs.sort_unstable();
+    let median = *epochs.get(epochs.len().checked_sub(1)? / 2)?;
+    // They may have been in the middle of a rotation.
+    median
+        .checked_add(2)
+        .filter(|_| median > state.key_epochs().newest())
 }
 
 /// Whether the keys are a day old. A clock that was set back by as much also counts, or it would stop the rotations.

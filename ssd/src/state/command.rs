@@ -142,6 +142,8 @@ pub enum Command {
         secrets: BTreeMap<SnId, NodeSecret>,
         /// The current time, ms since 1970.
         now_unix_ms: i64,
+        /// After a restore, an epoch above the nodes' own. It replaces all of this state's at once, which they refuse.
+        skips_to: Option<u32>,
     },
     /// Records which key epochs a node's kernel uses.
     KeysTaken {

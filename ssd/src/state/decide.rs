@@ -83,7 +83,11 @@ impl State {
             Command::RenewKeys {
                 secrets,
                 now_unix_ms,
-            } => self.rotate_keys(secrets, false, Some(*now_unix_ms)),
+                skips_to,
+            } => match *skips_to {
+                Some(epoch) => self.skip_keys(secrets, epoch, *now_unix_ms),
+                None => self.rotate_keys(secrets, false, Some(*now_unix_ms)),
+            },
             Command::KeysTaken {
                 snid,
                 verifies,

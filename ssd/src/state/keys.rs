@@ -77,8 +77,13 @@ impl KeyEpochs {
 
     /// Whether the newest epoch is from an automatic rotation.
     pub fn is_renewed(&self) -> bool {
-        let newest = self.next.unwrap_or(self.active);
-        self.renewal.is_some_and(|renewal| renewal.epoch == newest)
+        self.renewal
+            .is_some_and(|renewal| renewal.epoch == self.newest())
+    }
+
+    /// The epoch that is being distributed, or else the active one.
+    pub fn newest(&self) -> u32 {
+        self.next.unwrap_or(self.active)
     }
 }
 
@@ -133,11 +138,7 @@ impl State {
             node.secrets.insert(epoch, secret.clone());
             changes.push(Change::PutNode(node));
         }
-        let renewal = renewed_unix_ms.map(|unix_ms| Renewal {
-            epoch,
-            tunnel_epoch: self.epochs.tunnel_epoch(active),
-            unix_ms,
-        });
+        let renewal = renewed_unix_ms.map(|unix_ms| self.renewal(epoch, unix_ms));
         changes.push(Change::KeyEpochs(KeyEpochs {
             active,
             next: Some(epoch),
@@ -145,6 +146,40 @@ impl State {
         }));
         changes.push(Change::NodeMapVersion(self.node_map_version + 1));
         Ok((Outcome::Rotating { epoch }, changes))
+    }
+
+    /// Replaces all keys by those of a later epoch, which is active at once.
+    pub(super) fn skip_keys(
+        &self,
+        secrets: &BTreeMap<SnId, NodeSecret>,
+        epoch: u32,
+        unix_ms: i64,
+    ) -> Result<(Outcome, Vec<Change>), Rejection> {
+        if epoch <= self.epochs.newest() {
+            return Err(Rejection::NodesChanged);
+        }
+        let mut changes = Vec::with_capacity(self.nodes.len() + 2);
+        for node in self.nodes.values() {
+            let secret = secrets.get(&node.snid).ok_or(Rejection::NodesChanged)?;
+            let mut node = node.clone();
+            node.secrets = BTreeMap::from([(epoch, secret.clone())]);
+            changes.push(Change::PutNode(node));
+        }
+        changes.push(Change::KeyEpochs(KeyEpochs {
+            active: epoch,
+            next: None,
+            renewal: Some(self.renewal(epoch, unix_ms)),
+        }));
+        changes.push(Change::NodeMapVersion(self.node_map_version + 1));
+        Ok((Outcome::Rotating { epoch }, changes))
+    }
+
+    fn renewal(&self, epoch: u32, unix_ms: i64) -> Renewal {
+        Renewal {
+            epoch,
+            tunnel_epoch: self.epochs.tunnel_epoch(self.epochs.active),
+            unix_ms,
+        }
     }
 
     /// The names of the nodes for which `is` holds, without quarantined ones. Key rotations do not wait for quarantined

@@ -19,10 +19,7 @@ fn from_direct_paths(cluster: &Cluster, test: impl FnOnce() -> TestResult) -> Te
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     detour(cluster, false)?;
     apply(cluster, OPTIONAL, "")?;
-    colby.write(
-        TRIED,
-        policy(&format!("{REQUIRED} kernel_sockets='default'"), "", ""),
-    )?;
+    colby.write(TRIED, policy(&format!("{REQUIRED} files='open'"), "", ""))?;
     are_direct(cluster)?;
     reaches(munster, COLBY)?;
     // A strict filter drops what arrives between the moments at which the two ends change their routes.
