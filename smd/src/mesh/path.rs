@@ -159,6 +159,10 @@ impl Path {
         if self.tunnel_works && !(has_key && mode.has_tunnel()) {
             self.give_up_tunnel();
         }
+        if (self.mode, mode) == (Mode::Auto, Mode::Preparing) {
+            // A tunnel that is only on standby may have stopped working unnoticed.
+            self.tunnel_works = self.setup().routed;
+        }
         if mode != self.mode {
             let routed = self.tunnel_works && mode == Mode::Auto;
             self.need = routed.then_some(Reason::Earlier);
@@ -172,6 +176,11 @@ impl Path {
         (self.mode, self.has_key, self.behind_nat) = (mode, has_key, behind_nat);
         self.tunnel_misses = 0;
         true
+    }
+
+    /// Keeps the WireGuard peer for a while, because the other end may still route into the tunnel.
+    pub(super) fn stand_by(&mut self, now: Instant) {
+        self.standby_until = Some(now + STANDBY);
     }
 
     pub(super) fn need(&self) -> Option<Reason> {

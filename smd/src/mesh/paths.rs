@@ -195,6 +195,7 @@ impl Paths {
     ) {
         let old = std::mem::replace(&mut self.peers, new.clone());
         let moved = |snid: u16| old.map.nodes.get(&snid.into()) != new.map.nodes.get(&snid.into());
+        let ends_demand = (self.settings.mode, settings.mode) == (Mode::Preparing, Mode::Auto);
         let all_changed =
             std::mem::replace(&mut self.settings, settings) != settings || moved(self.own);
         let count = self.entries.len();
@@ -226,6 +227,9 @@ impl Paths {
             let changed = entry
                 .path
                 .configure(settings.mode, tunnel.is_some(), behind_nat);
+            if ends_demand {
+                entry.path.stand_by(now);
+            }
             if changed || all_changed || moved(snid) {
                 // Discard the round of probes in progress, because it tests addresses or settings that no longer apply.
                 entry.round = None;

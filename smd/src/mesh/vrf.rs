@@ -12,17 +12,25 @@ use rustix::net::netdevice::index_to_name;
 use super::addresses::local_address;
 use super::netlink::Channel;
 
+/// `IFF_MASTER | IFF_NOARP`. sysfs shows no type for a VRF, but the only other device with both flags is a bond, which has one.
+const VRF_FLAGS: u32 = 0x480;
+
 /// The name of the VRF that a device is, or belongs to. `device` is its directory in `/sys/class/net`.
 pub(crate) fn of_device(device: &Path) -> Option<String> {
-    ["uevent", "master/uevent"].into_iter().find_map(|file| {
-        let text = fs::read_to_string(device.join(file)).ok()?;
-        let name = text
-            .lines()
-            .find_map(|line| line.strip_prefix("INTERFACE="))?;
-        text.lines()
-            .any(|line| line == "DEVTYPE=vrf")
-            .then(|| name.to_owned())
-    })
+    name_if_vrf(device).or_else(|| name_if_vrf(&device.join("master")))
+}
+
+fn name_if_vrf(device: &Path) -> Option<String> {
+    let flags = fs::read_to_string(device.join("flags")).ok()?;
+    let flags = u32::from_str_radix(flags.trim().strip_prefix("0x")?, 16).ok()?;
+    if flags & VRF_FLAGS != VRF_FLAGS {
+        return None;
+    }
+    let uevent = fs::read_to_string(device.join("uevent")).ok()?;
+    let name = uevent
+        .lines()
+        .find_map(|line| line.strip_prefix("INTERFACE="))?;
+    (!uevent.contains("DEVTYPE=")).then(|| name.to_owned())
 }
 
 /// The name of a VRF that has an address in these prefixes.

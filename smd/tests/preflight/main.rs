@@ -382,12 +382,13 @@ fn wireguard_module_that_cannot_load_rules_out_the_tunnel() {
 #[test]
 fn vrf_bypasses_the_tunnel() {
     let machine = Machine::new();
+    machine.write("sys/class/net/eth0/master/flags", "0x481\n");
     let master = "sys/class/net/eth0/master/uevent";
     machine
-        .write(master, "DEVTYPE=bridge\nINTERFACE=br0\n")
+        .write(master, "DEVTYPE=bond\nINTERFACE=bond0\n")
         .passes();
     machine
-        .write(master, "DEVTYPE=vrf\nINTERFACE=blue\n")
+        .write(master, "INTERFACE=blue\n")
         .finds(&["Warning optional-feature"], "the VRF blue");
 }
 

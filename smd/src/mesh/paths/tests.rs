@@ -443,6 +443,12 @@ fn prepared_path_stays_in_the_tunnel_while_either_end_requires_it() {
     }
     switch(&mut pair, [Mode::Auto; 2]);
     pair.run(5, CLEAN).is(Direct, false, Some(true));
+    // The next preparation tests the tunnel again.
+    switch(&mut pair, [Mode::Preparing; 2]);
+    pair.run(5, ONLY_PLAIN).is(Pending, false, Some(true));
+    // The other end may have finished its preparation.
+    switch(&mut pair, [Mode::Auto; 2]);
+    assert_eq!(pair.setups().map(|it| it.peer), [true; 2]);
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn are_direct(cluster: &Cluster) -> TestResult {
 }
 
 /// Applies [`TRIED`] as a trial with these options, checks that it hides the traffic, and rolls it back.
-fn try_and_abandon(cluster: &Cluster, options: &[&str]) -> TestResult {
+fn try_and_roll_back(cluster: &Cluster, options: &[&str]) -> TestResult {
     let munster = cluster.node("munster")?;
     let traffic = Marked::start(munster)?;
     let trial = [
@@ -56,14 +56,14 @@ fn try_and_abandon(cluster: &Cluster, options: &[&str]) -> TestResult {
     let mark = cluster.switch.mark();
     reaches(munster, COLBY)?;
     nothing_in_the_clear(cluster, mark)?;
-    dsictl(cluster, &["policy", "abandon"])?.ok()?;
+    dsictl(cluster, &["policy", "rollback", "--timeout", "170s"])?.ok()?;
     are_direct(cluster)?;
     traffic.lost_nothing()
 }
 
 pub(super) fn lossless(cluster: &mut Cluster) -> TestResult {
     let cluster = &*cluster;
-    from_direct_paths(cluster, || try_and_abandon(cluster, &[]))
+    from_direct_paths(cluster, || try_and_roll_back(cluster, &[]))
 }
 
 pub(super) fn canary(cluster: &mut Cluster) -> TestResult {
@@ -72,7 +72,7 @@ pub(super) fn canary(cluster: &mut Cluster) -> TestResult {
         let munster = cluster.node("munster")?;
         set_transport(cluster, "direct")?;
         until("the tunnel to be removed", || Ok(!has_tunnel(munster)?))?;
-        try_and_abandon(cluster, &["--canary", "colby"])?;
+        try_and_roll_back(cluster, &["--canary", "colby"])?;
         until("the tunnel to be removed", || Ok(!has_tunnel(munster)?))?;
         set_transport(cluster, "auto")
     })
@@ -111,14 +111,15 @@ pub(super) fn obstacles(cluster: &mut Cluster) -> TestResult {
             .ok()?;
         are_direct(cluster)?;
         traffic.lost_nothing()?;
-        try_and_abandon(cluster, &[])
+        try_and_roll_back(cluster, &[])
     })
 }
 
 /// colby and munster get jumbo frames, while their routes to limerick keep 1,500 bytes.
 pub(super) fn jumbo_frames(cluster: &mut Cluster) -> TestResult {
-    join_limerick(cluster)?;
     detour(cluster, false)?;
+    apply(cluster, "mode='permissive' encryption='required'", "")?;
+    join_limerick(cluster)?;
     apply(cluster, REQUIRED, "")?;
     let (colby, munster) = (cluster.node("colby")?, cluster.node("munster")?);
     let set_mtu = |mtu: u32| -> TestResult {
