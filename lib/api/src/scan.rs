@@ -3,6 +3,9 @@
 use crate::v1::{ProcessScan, UnconfinedCause};
 
 impl ProcessScan {
+    /// The error of a first scan that takes too long. The manager reports again when it has ended.
+    pub const UNFINISHED: &str = "the scan has not finished yet";
+
     /// Whether the scan succeeded and found every process in its zone.
     pub fn is_clean(&self) -> bool {
         self.processes == 0 && self.units.is_empty() && self.error.is_empty()

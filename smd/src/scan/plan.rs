@@ -14,8 +14,9 @@ use dsi_engine::{image::WorkloadEntry, workload::Selected};
 
 use super::containers::Contained;
 use super::process::{Process, Processes, ScanError};
+use super::stranded::restart_obstacle;
 use crate::containers::Description;
-use crate::units::unit_of;
+use crate::units::{files::UnitFiles, unit_of};
 
 /// The parts of a policy that put processes into zones.
 pub(super) struct Selectors<'a> {
@@ -27,6 +28,15 @@ pub(super) struct Selectors<'a> {
     transitions: BTreeSet<(ScId, ScId)>,
     /// Each alias of a systemd unit, with the unit that it stands for.
     aliases: Vec<(String, String)>,
+    unit_files: &'a UnitFiles,
+}
+
+/// Where a policy wants the processes of a node.
+pub(super) struct Placement<'p> {
+    /// The units that have misplaced processes, by name.
+    pub misplaced: Vec<Unit<'p>>,
+    /// By PID, the zone of each process that the policy selects.
+    pub zones: HashMap<u32, ScId>,
 }
 
 /// A process that belongs in another zone.
@@ -77,7 +87,11 @@ impl<'a> Selectors<'a> {
             || image.entries::<InstanceEntry>().next().is_some()
     }
 
-    pub fn new(image: &'a Image<'a>, aliases: Vec<(String, String)>) -> Self {
+    pub fn new(
+        image: &'a Image<'a>,
+        aliases: Vec<(String, String)>,
+        unit_files: &'a UnitFiles,
+    ) -> Self {
         let plain = image
             .entries::<TransitionEntry>()
             .map(|it| (it.parent, it.new));
@@ -92,19 +106,24 @@ impl<'a> Selectors<'a> {
             targets: transitions.iter().map(|(_, new)| *new).collect(),
             transitions,
             aliases,
+            unit_files,
         }
     }
 
-    /// The units that have misplaced processes, by name.
-    pub fn misplaced<'p>(
+    /// Compares the processes' zones with the policy.
+    pub fn place<'p>(
         &self,
         processes: &'p [Process],
         contained: &'p HashMap<u32, Contained>,
         system: &dyn Processes,
-    ) -> Vec<Unit<'p>> {
+    ) -> Placement<'p> {
         let mut oldest_first: Vec<_> = processes.iter().collect();
         oldest_first.sort_by_key(|process| (process.started, process.pid));
         let running: BTreeSet<&str> = processes.iter().map(|it| unit_of(&it.cgroup)).collect();
+        let other_names: HashMap<&str, Vec<String>> = running
+            .iter()
+            .map(|unit| (*unit, self.other_names(unit, &running)))
+            .collect();
         // By PID: the zone in which a process belongs, and the oldest ancestor from which it inherits that zone.
         let mut wanted = HashMap::<u32, (Misplaced<'p>, u32)>::new();
         let mut units = BTreeMap::<(&str, &str, u32), Unit<'p>>::new();
@@ -131,7 +150,7 @@ impl<'a> Selectors<'a> {
             let place = match parent.filter(|_| !is_selected) {
                 Some((parent, root)) => Some((Misplaced { process, ..*parent }, *root)),
                 None => self
-                    .select(process, contained, &running, system)
+                    .select(process, contained, &other_names[name], system)
                     .map(|it| (it, process.pid)),
             };
             // A service that the policy selects as a whole is moved together with its container.
@@ -142,14 +161,25 @@ impl<'a> Selectors<'a> {
             let unit = units.entry((name, id, root)).or_default();
             (unit.name, unit.container) = (name, container);
             match place {
-                Some((it, _)) if it.zone != process.zone => unit.misplaced.push(it),
+                // Under another name, a unit that is still in its zone would leave it at its next start.
+                Some((it, _)) if it.zone != process.zone || it.basis == Basis::OtherName => {
+                    unit.misplaced.push(it);
+                }
                 Some(_) => {}
                 None => unit.is_partial |= process.zone == ScId::DEFAULT,
             }
             wanted.extend(place.map(|place| (process.pid, place)));
         }
         let units = units.into_values();
-        units.filter(|unit| !unit.misplaced.is_empty()).collect()
+        let selected = wanted
+            .into_iter()
+            .filter(|(_, (place, _))| place.basis != Basis::OtherName);
+        Placement {
+            misplaced: units.filter(|unit| !unit.misplaced.is_empty()).collect(),
+            zones: selected
+                .map(|(pid, (place, _))| (pid, place.zone))
+                .collect(),
+        }
     }
 
     /// The zone in which a process would be if it had been started from `default` under this policy.
@@ -157,7 +187,7 @@ impl<'a> Selectors<'a> {
         &self,
         process: &'p Process,
         contained: Option<&Contained>,
-        running: &BTreeSet<&str>,
+        other_names: &[String],
         system: &dyn Processes,
     ) -> Option<Misplaced<'p>> {
         let who = Instance {
@@ -214,7 +244,7 @@ impl<'a> Selectors<'a> {
             {
                 return Some(place(zone, 0, Basis::Unselected));
             }
-            let meant = self.meant_for(process, running)?;
+            let meant = self.meant_for(process, other_names)?;
             return Some(place(meant.zone, meant.rule, Basis::OtherName));
         };
         let anyone = Instance {
@@ -245,23 +275,36 @@ impl<'a> Selectors<'a> {
         Some(self.policy.workload_below(who, &[], u32::MAX)?.zone)
     }
 
-    /// The workload that has another name of the unit of a process in `default`: an alias, such as `redis.service`, or a
-    /// unit without processes that starts a template's instances, such as `postgresql.service`.
-    fn meant_for(&self, process: &Process, running: &BTreeSet<&str>) -> Option<Selected<'a>> {
-        let unit = Some(unit_of(&process.cgroup)).filter(|_| process.zone == ScId::DEFAULT)?;
-        let umbrella = unit
+    /// The names without processes by which a policy may mean a unit: an alias, such as `redis.service`, or a wrapper
+    /// that only starts the unit, such as `postgresql.service`.
+    fn other_names(&self, unit: &str, running: &BTreeSet<&str>) -> Vec<String> {
+        let files = self.unit_files;
+        let is_oneshot = |name: &String| files.settings(name).is_oneshot;
+        let aliases = self.aliases.iter().filter(|(_, target)| target == unit);
+        // A daemon that has the name of a template, such as `mariadb.service`, is only stopped.
+        let namesake = unit
             .split_once('@')
-            .map(|(stem, _)| format!("{stem}.service"));
-        let aliases = self.aliases.iter().filter(|(_, of)| of == unit);
-        let names = aliases.map(|(alias, _)| alias.clone()).chain(umbrella);
-        let mut idle = names.filter(|name| !running.contains(name.as_str()));
-        idle.find_map(|name| {
+            .map(|(stem, _)| format!("{stem}.service"))
+            .filter(|name| !files.has(name) || is_oneshot(name));
+        let wrappers = files.settings(unit).part_of.into_iter().filter(is_oneshot);
+        aliases
+            .map(|(alias, _)| alias.clone())
+            .chain(namesake)
+            .chain(wrappers)
+            .filter(|name| !running.contains(name.as_str()))
+            .collect()
+    }
+
+    /// The workload that selects one of the other names of a process's unit.
+    fn meant_for(&self, process: &Process, other_names: &[String]) -> Option<Selected<'a>> {
+        other_names.iter().find_map(|name| {
             let cgroup = format!("/{name}");
             let who = Instance {
                 cgroup: cgroup.as_bytes(),
                 user: process.user,
             };
-            self.policy.workload_below(&who, &[], u32::MAX)
+            let selected = self.policy.workload_below(&who, &[], u32::MAX)?;
+            (selected.has_cgroup && selected.zone != ScId::DEFAULT).then_some(selected)
         })
     }
 }
@@ -273,6 +316,7 @@ impl Unit<'_> {
         &self,
         unconfirmed: bool,
         since: u64,
+        unit_files: &UnitFiles,
         system: &dyn Processes,
     ) -> Result<Option<UnconfinedCause>, ScanError> {
         let any = |test: fn(&Misplaced<'_>) -> bool| self.misplaced.iter().any(test);
@@ -281,13 +325,16 @@ impl Unit<'_> {
         // Any user can start a program with their own code preloaded. Only root can start a system service.
         let is_system_service = self.name.ends_with(".service") && !self.name.starts_with("user@");
         let processes: Vec<_> = self.misplaced.iter().map(|it| it.process).collect();
-        Ok(Some(if any(|it| it.process.zone != ScId::DEFAULT) {
-            UnconfinedCause::OtherZone
-        } else if any(|it| it.basis == Basis::OtherName) {
+        // Only a restart takes a process out of its zone again, so a rollback must be able to restart the unit.
+        let is_irreversible =
+            |process: &&Process| restart_obstacle(process, unit_files, system).is_some();
+        Ok(Some(if any(|it| it.basis == Basis::OtherName) {
             UnconfinedCause::OtherName
         } else if any(|it| it.basis == Basis::Unselected) {
             // No later selector and no rollback could move the container out of the built-in zone again.
             UnconfinedCause::Unselected
+        } else if any(|it| it.process.zone != ScId::DEFAULT) {
+            UnconfinedCause::OtherZone
         } else if any(|it| it.basis == Basis::Label) {
             UnconfinedCause::Label
         } else if any(|it| it.basis == Basis::Path) && !is_system_service {
@@ -300,7 +347,7 @@ impl Unit<'_> {
             UnconfinedCause::AfterExec
         } else if system.any_connected(&processes)? {
             UnconfinedCause::Connected
-        } else if unconfirmed {
+        } else if unconfirmed && processes.first().is_some_and(is_irreversible) {
             UnconfinedCause::Unconfirmed
         } else {
             return Ok(None);

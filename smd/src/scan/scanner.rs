@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc as blocking};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dsi_api::v1::{RestartOrder, ZoneReport};
+use dsi_api::v1::{ProcessScan, RestartOrder, ZoneReport};
 use tokio::sync::{mpsc, watch};
 
 use super::publisher::{Publisher, ReadLapses};
@@ -108,7 +108,7 @@ impl Scanner {
         let scanned = match result {
             Ok(Some(scanned)) => scanned,
             Ok(None) => std::future::pending().await,
-            Err(_) => failed(version.unwrap_or(0), "the scan has not finished yet"),
+            Err(_) => failed(version.unwrap_or(0), ProcessScan::UNFINISHED),
         };
         if Some(scanned.report.policy_version) == version {
             self.deadline = None;

@@ -12,8 +12,9 @@ use dsi_engine::image::{
 use dsi_engine::{Image, ScId};
 
 use super::process::{Process, Processes, oldest_by_unit};
+use super::survey::Pass;
 use crate::containers::Membership;
-use crate::units::{holds_sessions, unit_of};
+use crate::units::{files::UnitFiles, holds_sessions, unit_of};
 
 /// Of some ScIDs, those that no rule of a policy names for a process.
 pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<ScId> {
@@ -72,18 +73,36 @@ pub(super) fn unnamed(image: &Image<'_>, mut zones: BTreeSet<ScId>) -> BTreeSet<
     zones
 }
 
+/// Why the manager never restarts the unit of a process; `None` if it may.
+pub(super) fn restart_obstacle(
+    process: &Process,
+    unit_files: &UnitFiles,
+    system: &dyn Processes,
+) -> Option<&'static str> {
+    let unit = unit_of(&process.cgroup);
+    if !matches!(system.membership(process), Membership::Host) {
+        Some("it is a container")
+    } else if !unit.ends_with(".service") || process.cgroup.starts_with("/user.slice/") {
+        Some("it is not a system service")
+    } else if holds_sessions(unit) {
+        Some("login sessions depend on it")
+    } else if unit_files.settings(unit).is_oneshot {
+        Some("that would run its job again")
+    } else {
+        None
+    }
+}
+
 /// The units, containers and other processes that are stranded or in another zone than their own, each with its oldest such
-/// process. `next` has the zones of the processes that a workload selects for another zone than their current one.
+/// process. `next` has the zones of the processes that a restart would put into another one.
 pub(super) fn find<'p>(
     image: &Image<'_>,
-    processes: &'p [Process],
+    pass: &Pass<'p>,
     next: &HashMap<u32, ScId>,
-    system: &dyn Processes,
 ) -> Vec<(&'p Process, ZoneUnit)> {
+    let processes = pass.processes;
     let unnamed = unnamed(image, processes.iter().map(|it| it.zone).collect());
-    let is_displaced = |it: &Process| {
-        unnamed.contains(&it.zone) || (it.zone != ScId::DEFAULT && next.contains_key(&it.pid))
-    };
+    let is_displaced = |it: &Process| unnamed.contains(&it.zone) || next.contains_key(&it.pid);
     let mut displaced: Vec<_> = processes.iter().filter(|it| is_displaced(it)).collect();
     displaced.sort_by_key(|it| (it.started, it.pid));
     let oldest = oldest_by_unit(processes);
@@ -101,27 +120,27 @@ pub(super) fn find<'p>(
                 false => ZoneUnitKind::OtherZone,
             });
             (found.unit, found.scid) = (unit.to_owned(), process.zone.0);
-            found.next_scid = next.get(&process.pid).map_or(0, |zone| zone.0);
-            let membership = system.membership(process);
+            let next_zone = next
+                .get(&process.pid)
+                .filter(|zone| **zone != ScId::DEFAULT);
+            found.next_scid = next_zone.map_or(0, |zone| zone.0);
+            let membership = pass.system.membership(process);
             if let Membership::Container(it) | Membership::Foreign(it) = &membership {
                 found.container = Some((&**it.description()).into());
             }
             let is_confined = |it: &Process| {
                 unit_of(&it.cgroup) == unit && it.zone != ScId::DEFAULT && !is_displaced(it)
             };
-            let obstacle = if !matches!(membership, Membership::Host) {
-                "it is a container"
-            } else if !unit.ends_with(".service") || process.cgroup.starts_with("/user.slice/") {
-                "it is not a system service"
-            } else if holds_sessions(unit) {
-                "login sessions depend on it"
-            } else if oldest[unit].pid != process.pid {
-                "it is not the unit's main process"
-            } else if found.next_scid == 0 && processes.iter().any(is_confined) {
-                "that would take other processes of the unit out of their zone"
-            } else {
-                ""
-            };
+            let obstacle =
+                if let Some(obstacle) = restart_obstacle(process, pass.unit_files, pass.system) {
+                    obstacle
+                } else if oldest[unit].pid != process.pid {
+                    "it is not the unit's main process"
+                } else if found.next_scid == 0 && processes.iter().any(is_confined) {
+                    "that would take other processes of the unit out of their zone"
+                } else {
+                    ""
+                };
             obstacle.clone_into(&mut found.obstacle);
             (process, found)
         });

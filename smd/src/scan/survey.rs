@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use dsi_api::v1::{RestartOrder, ZoneReport, ZoneUnit, ZoneUnitKind};
 use dsi_api::zones::{MAX_LISTED, MAX_SELECTING};
-use dsi_engine::ScId;
+use dsi_bundle::policy::VerifiedPolicy;
+use dsi_engine::{Image, ScId};
 
 use super::containers::Contained;
 use super::daemons::Daemons;
+use super::plan::Selectors;
 use super::process::{Process, Processes};
 use super::restarts::Restarts;
 use super::stranded;
@@ -33,6 +35,11 @@ pub(super) struct Pass<'a> {
     pub contained: &'a HashMap<u32, Contained>,
     /// By PID, the zones of the processes that a workload selects for another zone than their current one.
     pub next: &'a HashMap<u32, ScId>,
+    /// By PID, the zones of all processes that the policy selects.
+    pub selected: &'a HashMap<u32, ScId>,
+    /// By PID, the zones of the processes that were not moved, and that a restart would put there.
+    pub awaiting_restart: &'a HashMap<u32, ScId>,
+    pub unit_files: &'a UnitFiles,
     pub system: &'a dyn Processes,
 }
 
@@ -49,8 +56,9 @@ pub(super) struct Survey {
     daemons: Daemons,
     /// When each reported process was first found, and whether it has been logged.
     found: HashMap<ProcessKey, (Instant, bool)>,
-    /// The processes that were in the wrong ScID under the last confirmed policy. A rollback leaves them alone.
-    left: BTreeSet<ProcessKey>,
+    /// The processes that were in a zone, or awaited a restart, under the last confirmed policy, each with its ScID. A
+    /// rollback leaves alone those that still have it.
+    before_trial: BTreeSet<(ProcessKey, ScId)>,
 }
 
 impl Survey {
@@ -85,9 +93,17 @@ impl Survey {
         report
     }
 
+    /// The unconfirmed policy that was just rolled back, until the first scan after it has ended.
+    pub fn rolled_back<'t>(&self, target: &'t ScanTarget) -> Option<&'t VerifiedPolicy> {
+        target.rolled_back.as_deref().filter(|_| !self.has_scanned)
+    }
+
     /// Ends a scan that had no reason to list the processes.
     pub fn skip(&mut self, target: &ScanTarget) -> ZoneReport {
-        self.restart(target, &[], None);
+        self.refuse_orders(&[]);
+        if !target.unconfirmed {
+            self.before_trial.clear();
+        }
         self.found.clear();
         let mut report = self.empty_report();
         report.checked = true;
@@ -102,16 +118,29 @@ impl Survey {
         poll: Duration,
     ) -> ZoneReport {
         let (image, root) = (target.image(), pass.system.root());
-        let units = root.as_deref().map(UnitFiles::read).unwrap_or_default();
-        let mut found = stranded::find(&image, pass.processes, pass.next, pass.system);
-        for (_, unit) in found.iter_mut().filter(|(_, it)| it.is_restartable()) {
-            if units.settings(&unit.unit).is_oneshot {
-                unit.obstacle = "that would run its job again".to_owned();
+        let units = pass.unit_files;
+        let mut next = pass.awaiting_restart.clone();
+        let placed_by_trial = match self.rolled_back(target) {
+            Some(trial) => self.placed_by_trial(&trial.image_on(target.snid), pass, &mut next),
+            None => BTreeSet::new(),
+        };
+        self.has_scanned = true;
+        let mut found = stranded::find(&image, pass, &next);
+        for (process, unit) in found.iter().filter(|(_, unit)| unit.is_restartable()) {
+            if placed_by_trial.contains(&process.pid) || self.ordered.contains(&unit.unit) {
+                self.restarts.begin(&unit.unit, open);
             }
         }
-        self.restart(target, &found, Some(open));
+        self.refuse_orders(&found);
+        if !target.unconfirmed {
+            let kept = pass
+                .processes
+                .iter()
+                .filter(|process| process.zone != ScId::DEFAULT || next.contains_key(&process.pid));
+            self.before_trial = kept.map(|process| (key(process), process.zone)).collect();
+        }
         let daemons = &mut self.daemons;
-        found.extend(daemons.outside(&image, &units, pass.processes, pass.next, pass.system));
+        found.extend(daemons.outside(&image, units, pass.processes, pass.next, pass.system));
 
         let mut report = self.empty_report();
         report.units = self.listed(found, poll * LASTING);
@@ -122,7 +151,7 @@ impl Survey {
             let inventory = Inventory {
                 image: &image,
                 root,
-                units: &units,
+                units,
                 processes: pass.processes,
                 contained: pass.contained,
             };
@@ -138,33 +167,44 @@ impl Survey {
         report
     }
 
-    /// Restarts the units that an administrator has named, and those that a rollback has just left in the wrong ScID.
-    fn restart(
-        &mut self,
-        target: &ScanTarget,
-        found: &[(&Process, ZoneUnit)],
-        open: Option<&OpenProcesses>,
-    ) {
-        let is_first = !std::mem::replace(&mut self.has_scanned, true);
-        let undone = target.rolled_back.as_ref().filter(|_| is_first);
-        // What the rolled-back policy did not name was stranded before it, even if this manager has restarted since.
-        let zones = || found.iter().map(|(process, _)| process.zone).collect();
-        let older = undone.map(|policy| stranded::unnamed(&policy.image(), zones()));
-        for (process, unit) in found.iter().filter(|(_, it)| it.is_restartable()) {
-            let is_undone = older.as_ref().is_some_and(|older| {
-                !older.contains(&process.zone) && !self.left.contains(&key(process))
-            });
-            if let Some(open) = open.filter(|_| is_undone || self.ordered.contains(&unit.unit)) {
-                self.restarts.begin(&unit.unit, open);
+    /// The PIDs of the processes that owe their ScID to a policy that was just rolled back. Their units are restarted if
+    /// that ScID is now wrong. Adds to `next` those that only that policy has selected.
+    fn placed_by_trial(
+        &self,
+        trial: &Image<'_>,
+        pass: &Pass<'_>,
+        next: &mut HashMap<u32, ScId>,
+    ) -> BTreeSet<u32> {
+        let selectors = Selectors::new(trial, Vec::new(), pass.unit_files);
+        let selected = selectors
+            .place(pass.processes, pass.contained, pass.system)
+            .zones;
+        // What the trial did not name was stranded before it, even if this manager has restarted since.
+        let zones = pass.processes.iter().map(|process| process.zone);
+        let unnamed = stranded::unnamed(trial, zones.collect());
+        let mut placed = BTreeSet::new();
+        for process in pass.processes {
+            let wanted = selected.get(&process.pid);
+            if unnamed.contains(&process.zone)
+                || self.before_trial.contains(&(key(process), process.zone))
+                || wanted.is_some_and(|zone| *zone != process.zone)
+            {
+                continue;
+            }
+            placed.insert(process.pid);
+            if wanted.is_some() && !pass.selected.contains_key(&process.pid) {
+                next.insert(process.pid, ScId::DEFAULT);
             }
         }
+        placed
+    }
+
+    /// Answers the orders for units whose restart has not begun.
+    fn refuse_orders(&mut self, found: &[(&Process, ZoneUnit)]) {
         for name in std::mem::take(&mut self.ordered) {
             let unit = found.iter().find(|(_, it)| it.unit == name);
             let why = unit.map_or("it is not in the wrong ScID", |(_, it)| &it.obstacle);
             self.restarts.refuse(&name, why);
-        }
-        if !target.unconfirmed {
-            self.left = found.iter().map(|(process, _)| key(process)).collect();
         }
     }
 

@@ -25,6 +25,7 @@ use super::stranded::unnamed;
 use super::survey::{Pass, Survey};
 use crate::containers::{Unselected, is_selected_by_cgroup};
 use crate::supervisor::Service;
+use crate::units::files::UnitFiles;
 
 /// The most passes over the processes in one scan. A later pass catches children that were forked while their parents
 /// were moved into their zones.
@@ -61,7 +62,7 @@ pub(crate) struct ScanTarget {
     pub snid: u32,
     /// Identifies the module instance that enforces the policy.
     pub instance: u64,
-    /// The policy may still be rolled back. A process could not be moved back then, so none is moved.
+    /// The policy may still be rolled back, so only the units that a rollback can restart are moved.
     pub unconfirmed: bool,
     /// The unconfirmed policy that this one has replaced as its rollback policy.
     pub rolled_back: Option<Arc<VerifiedPolicy>>,
@@ -211,11 +212,19 @@ impl Worker {
         let Some(mut system) = (self.open)()? else {
             return Ok(scanned);
         };
-        if !Selectors::exist_in(image) && unnamed(image, system.zones()?).is_empty() {
+        if !Selectors::exist_in(image)
+            && self.survey.rolled_back(subject).is_none()
+            && unnamed(image, system.zones()?).is_empty()
+        {
             *zones = self.survey.skip(subject);
             return Ok(scanned);
         }
-        let selectors = Selectors::new(image, system.aliases());
+        let unit_files = system
+            .root()
+            .as_deref()
+            .map(UnitFiles::read)
+            .unwrap_or_default();
+        let selectors = Selectors::new(image, system.aliases(), &unit_files);
         // A misplaced process is reported only if the scan's previous pass found it too.
         let mut earlier = BTreeSet::new();
         for pass in 1..=PASSES {
@@ -225,9 +234,16 @@ impl Worker {
             let (mut found, mut units) = (BTreeSet::new(), Vec::new());
             let contained = self.containers.find(image, &processes, system.as_ref());
             let mut next = HashMap::new();
-            for mut unit in selectors.misplaced(&processes, &contained, system.as_ref()) {
+            let mut awaiting_restart = HashMap::new();
+            let placement = selectors.place(&processes, &contained, system.as_ref());
+            for mut unit in placement.misplaced {
                 next.extend(unit.misplaced.iter().map(|it| (it.process.pid, it.zone)));
-                let cause = match unit.obstacle(subject.unconfirmed, since, system.as_ref())? {
+                let cause = match unit.obstacle(
+                    subject.unconfirmed,
+                    since,
+                    &unit_files,
+                    system.as_ref(),
+                )? {
                     Some(cause) => cause,
                     None => {
                         scanned.adopted += adopt(&mut unit.misplaced, system.as_mut());
@@ -237,6 +253,13 @@ impl Worker {
                 found.extend(unit.misplaced.iter().map(|it| it.process.pid));
                 unit.misplaced
                     .retain(|it| earlier.contains(&it.process.pid));
+                if !matches!(
+                    cause,
+                    UnconfinedCause::OtherName | UnconfinedCause::AfterExec
+                ) {
+                    let misplaced = unit.misplaced.iter();
+                    awaiting_restart.extend(misplaced.map(|it| (it.process.pid, it.zone)));
+                }
                 units.extend(unit.report(cause));
             }
             let is_settled = scanned.adopted == adopted_before && found.is_subset(&earlier);
@@ -248,6 +271,9 @@ impl Worker {
                     processes: &processes,
                     contained: &contained,
                     next: &next,
+                    selected: &placement.zones,
+                    awaiting_restart: &awaiting_restart,
+                    unit_files: &unit_files,
                     system: system.as_ref(),
                 };
                 self.record_unselected((subject.policy.version(), image), &last);

@@ -44,6 +44,8 @@ pub struct Settings {
     pub slice: String,
     /// The absolute paths of the programs in `ExecStart=`.
     pub programs: Vec<String>,
+    /// `PartOf=`: the units that stop and restart this one.
+    pub part_of: Vec<String>,
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
@@ -131,6 +133,9 @@ impl UnitFiles {
                     "Type" => settings.is_oneshot = value == "oneshot",
                     "User" => value.clone_into(&mut settings.user),
                     "Slice" => value.clone_into(&mut settings.slice),
+                    "PartOf" => settings
+                        .part_of
+                        .extend(value.split_whitespace().map(str::to_owned)),
                     "ExecStart" if value.is_empty() => settings.programs.clear(),
                     "ExecStart" => settings.programs.extend(self.program(value)),
                     _ => {}
@@ -191,6 +196,7 @@ mod tests {
             user: "db".to_owned(),
             slice: String::new(),
             programs: vec!["/usr/sbin/server".to_owned(), "/opt/a".to_owned()],
+            part_of: Vec::new(),
         };
         let units = UnitFiles::read(root.path());
         assert_eq!(units.settings("db@main.service"), expected);

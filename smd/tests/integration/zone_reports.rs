@@ -11,7 +11,7 @@ use smd::containers::Membership;
 use crate::alarms::await_alarm;
 use crate::support::kernel::FakeProcess;
 use crate::support::{ClusterExt as _, Node, bundle, until_in_force};
-use crate::zones::{start, started, zone_of};
+use crate::zones::{reported, start, started, zone_of};
 
 const WEB: &str = r#"<zone name="web" ScID="10"><workload unit="nginx.service"/></zone>"#;
 const DB: &str = r#"<zone name="db" ScID="20"><workload unit="sql.service"/></zone>"#;
@@ -243,6 +243,98 @@ async fn node_that_rolls_back_alone_restarts_only_what_the_rollback_strands() {
     lasting(&cluster, 3, &[8, 9, 11]).await;
     await_alarm(&cluster, "stranded").await;
     assert_eq!(restarted(&node), ["nginx.service"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_restarts_the_services_whose_zone_the_trial_has_changed() {
+    let (cluster, node) = started().await;
+    let mail = r#"<zone name="mail" ScID="30"><workload unit="postfix.service"/></zone>"#;
+    let before = format!("{DB}{mail}");
+    start(&node, 10, "nginx.service", |_| {});
+    start(&node, 11, "replica.service", |_| {});
+    start(&node, 12, "sql.service", |_| {});
+    start(&node, 13, "former.service", in_zone(20));
+    cluster.apply(policy(&cluster, 1, &before)).await.unwrap();
+    let more = r#"<workload unit="replica.service"/><workload unit="former.service"/></zone>"#;
+    let tried = format!("{WEB}{}", DB.replace("</zone>", more));
+    let trial = v1::ApplyPolicyRequest {
+        policy: Some(policy(&cluster, 2, &tried)),
+        way_back: Some(policy(&cluster, 3, &before)),
+        confirm_within_ms: 60 * 60 * 1000,
+        wait: true,
+        ..v1::ApplyPolicyRequest::default()
+    };
+    cluster.request(trial).await.unwrap();
+    assert_eq!([10, 11, 12].map(|pid| zone_of(&node, pid)), [10, 20, 20]);
+    // The trial has no zone for this service, which starts meanwhile.
+    start(&node, 14, "postfix.service", |it| it.connected = true);
+
+    node.advance(Duration::from_secs(2 * 60 * 60));
+    let results = |found: &v1::ZoneFindings| {
+        let report = found
+            .nodes
+            .get("munster")
+            .filter(|report| report.policy_version == 3);
+        report.is_some_and(|report| {
+            !report.restarts.is_empty() && report.restarts.iter().all(|it| it.finished)
+        })
+    };
+    findings(&cluster, 3, results).await;
+    let mut units = restarted(&node);
+    units.sort();
+    assert_eq!(
+        units,
+        ["nginx.service", "postfix.service", "replica.service"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn service_that_cannot_be_moved_restarts_only_on_an_order() {
+    let (cluster, node) = started().await;
+    start(&node, 10, "nginx.service", |it| it.connected = true);
+    start(&node, 11, "sql.service", |it| it.connected = true);
+    let zones = format!("{WEB}{DB}");
+    cluster.apply(policy(&cluster, 1, &zones)).await.unwrap();
+    let report = lasting(&cluster, 1, &[10, 11]).await;
+    let found = report
+        .units
+        .iter()
+        .map(|it| (it.next_scid, it.is_restartable()));
+    assert_eq!(Vec::from_iter(found), [(10, true), (20, true)]);
+
+    let mut request = v1::RestartUnitsRequest::default();
+    let order = request.nodes.entry("munster".to_owned()).or_default();
+    order.policy_version = 1;
+    order.units = vec!["nginx.service".to_owned()];
+    let mut client = ZonesClient::new(cluster.leader().await);
+    client.restart_units(request).await.unwrap();
+    lasting(&cluster, 1, &[11]).await;
+    assert_eq!(restarted(&node), ["nginx.service"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn selected_wrapper_is_reported_while_its_units_run_and_a_stopped_daemon_is_not() {
+    let (cluster, node) = started().await;
+    let units = [
+        ("sql.service", "Type=oneshot"),
+        ("replica.service", "PartOf=sql.service"),
+        ("nginx.service", "Type=forking"),
+    ];
+    let _root = install(&node, &units);
+    start(&node, 10, "replica.service", |_| {});
+    start(&node, 11, "sql@main.service", in_zone(20));
+    start(&node, 12, "nginx@test.service", |_| {});
+    let zones = format!("{WEB}{DB}");
+    cluster.apply(policy(&cluster, 1, &zones)).await.unwrap();
+    let found = reported(&cluster).await.into_iter();
+    let found = found.map(|(_, pid, .., cause)| (pid, cause));
+    let cause = v1::UnconfinedCause::OtherName;
+    assert_eq!(Vec::from_iter(found), [(10, cause), (11, cause)]);
+    let found = findings(&cluster, 1, |it| it.checked == 1).await;
+    assert!(
+        found.nodes.is_empty(),
+        "a restart would not help: {found:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

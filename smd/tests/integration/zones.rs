@@ -58,7 +58,7 @@ pub fn zone_of(node: &Node, pid: u32) -> u32 {
 
 /// The misplaced units that the server knows on the only node, each as: unit, oldest PID, number of processes, zone and
 /// cause.
-async fn reported(cluster: &Cluster) -> Vec<(String, u32, u32, u32, Cause)> {
+pub async fn reported(cluster: &Cluster) -> Vec<(String, u32, u32, u32, Cause)> {
     let scan = cluster
         .nodes()
         .await
@@ -178,9 +178,10 @@ async fn unit_raises_one_alarm_and_is_moved_once_its_connections_have_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_moved_under_a_policy_that_may_be_rolled_back() {
+async fn a_trial_moves_only_what_its_rollback_can_restart() {
     let (cluster, node) = started().await;
     start(&node, 10, "web@a.service", |_| {});
+    start(&node, 11, "job.scope", |it| it.process.user = 70);
     let plain = |version| {
         let source =
             r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" default="allow"><rules/></DSP>"#;
@@ -196,8 +197,9 @@ async fn nothing_is_moved_under_a_policy_that_may_be_rolled_back() {
         ..v1::ApplyPolicyRequest::default()
     };
     cluster.request(trial).await.unwrap();
-    assert_eq!(reported(&cluster).await[0].4, Cause::Unconfirmed);
-    assert_eq!(zone_of(&node, 10), 2);
+    let waiting = ("job.scope".to_owned(), 11, 1, 20, Cause::Unconfirmed);
+    assert_eq!(reported(&cluster).await, [waiting]);
+    assert_eq!([zone_of(&node, 10), zone_of(&node, 11)], [10, 2]);
 
     let confirmation = v1::ApplyPolicyRequest {
         policy: Some(zones(&cluster, 4)),
@@ -207,7 +209,7 @@ async fn nothing_is_moved_under_a_policy_that_may_be_rolled_back() {
     };
     cluster.request(confirmation).await.unwrap();
     assert_eq!(reported(&cluster).await, []);
-    assert_eq!(zone_of(&node, 10), 10);
+    assert_eq!(zone_of(&node, 11), 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
