@@ -251,7 +251,9 @@ fn a_service_gets_what_is_known_of_it_and_no_more() {
     assert!(policy.text.contains("mode=\"permissive\""));
     let yes = |question: &[&str]| policy.answers(0, question);
     let no = |question: &[&str]| policy.answers(1, question);
-    assert!(policy.text.contains("kernel_sockets=\"default\""));
+    for attribute in [" files=", " encryption=", " kernel_sockets="] {
+        assert!(!policy.text.contains(attribute), "{}", policy.text);
+    }
     assert!(policy.selects("webd", "webd.service"));
     for port in ["80", "443"] {
         yes(&["outside", "connect", "webd", "--port", port]);
@@ -421,8 +423,11 @@ fn a_long_form_policy_keeps_its_zones_and_their_labels() {
     assert!(more.text.starts_with(&head));
     assert!(more.selects("newd", "newd.service"));
     assert_eq!(zone(&json, "newd")["scid"], 1002);
-    more.answers(0, &["outside", "connect", "webd", "--port", "443"]);
-    more.answers(1, &["outside", "connect", "webd", "--port", "80"]);
+    more.answers(1, &["outside", "connect", "webd", "--port", "443"]);
+    let notes = json["notes"].to_string();
+    assert!(notes.contains("443") && !notes.contains("80"), "{notes}");
+    assert!(left(&json, "webd.service").contains("no label yet"));
+    assert!(left(&json, "idle.service").contains("no workload of zone idle"));
 
     // A program label without a transition would stop the service, and one on an interpreter would catch other
     // programs.
@@ -649,7 +654,7 @@ fn an_existing_policy_is_extended_and_keeps_its_text() {
     for (code, client, port) in [
         (0, "outside", "80"),
         (1, "default", "80"),
-        (0, "default", "8080"),
+        (1, "default", "8080"),
         (1, "outside", "8080"),
     ] {
         more.answers(code, &[client, "network:connect", "shop", "--port", port]);
@@ -673,17 +678,113 @@ fn an_existing_policy_is_extended_and_keeps_its_text() {
 }
 
 #[test]
-fn a_service_that_did_not_run_gets_its_ports_once_it_does() {
+fn what_the_existing_policy_closes_stays_closed() {
     let system = System::new();
-    system.service("webd", "");
+    system.service("webd", "StateDirectory=webd\n");
+    system.process(321, "webd.service", &[11, 12]);
+    system.sockets("tcp", &[(ANY, 80, "0A", 11), (ANY, 443, "0A", 12)]);
     let first = system.document();
-    first.answers(1, &["default", "network:connect", "webd"]);
-    system.process(321, "webd.service", &[11]);
-    system.sockets("tcp", &[(ANY, 80, "0A", 11)]);
-    let more = Document::of(system.infer(&["--existing", first.arg()]).ends(0).stdout);
-    more.answers(0, &["default", "network:connect", "webd", "--port", "80"]);
-    more.answers(0, &["outside", "connect", "webd", "--port", "80"]);
-    more.answers(1, &["outside", "connect", "webd", "--port", "81"]);
+    first.answers(0, &["outside", "connect", "webd", "--port", "80"]);
+    let without = |text: &str, part: &str| {
+        let lines: Vec<&str> = text.lines().filter(|line| !line.contains(part)).collect();
+        lines.join("\n")
+    };
+    let again = |text: &str| {
+        let policy = Document::of(text.to_owned());
+        system.infer(&["--existing", policy.arg()]).ends(0)
+    };
+
+    let no_rule = without(&first.text, "tcp=");
+    let run = again(&no_rule);
+    assert_eq!(run.stdout, no_rule);
+    let note = r#"webd: left out <allow from="default outside" to="webd" tcp="80 443"/>"#;
+    assert!(run.stderr.contains(note), "{run:?}");
+
+    let no_paths = first
+        .text
+        .replace(r#"<files private="/var/lib/webd"/>"#, "");
+    let no_paths = no_paths.replace(r#" mode="permissive" "#, r#" mode="enforcing" "#);
+    let run = again(&no_paths);
+    assert_eq!(run.stdout, no_paths);
+    assert!(run.stderr.contains("webd: left out its paths"), "{run:?}");
+
+    // A new zone is open to outside only where the service was in `default`.
+    let no_zone = without(&first.text, "webd");
+    let narrowed = no_zone.replace(
+        r#""outside" to="default""#,
+        r#""outside" to="default" tcp="443""#,
+    );
+    for (existing, code) in [(no_zone, 0), (narrowed, 1)] {
+        let more = Document::of(again(&existing).stdout);
+        more.answers(code, &["outside", "connect", "webd", "--port", "80"]);
+        more.answers(0, &["outside", "connect", "webd", "--port", "443"]);
+        more.answers(0, &["default", "network:connect", "webd", "--port", "80"]);
+    }
+}
+
+#[test]
+fn an_instance_gets_its_own_zone_and_stands_for_no_other() {
+    let system = System::new();
+    system.service("fpm@", "StateDirectory=fpm-%i shared\n");
+    system.write(
+        "etc/systemd/system/fpm@gamma.service.d/logs.conf",
+        "[Service]\nLogsDirectory=third\n",
+    );
+    system.process(321, "system-fpm.slice/fpm@alpha.service", &[11]);
+    system.process(322, "system-fpm.slice/fpm@beta.service", &[12]);
+    system.sockets("tcp", &[(ANY, 9001, "0A", 11), (ANY, 9002, "0A", 12)]);
+    let first = Document::of(system.infer(&["--unit", "fpm@alpha"]).ends(0).stdout);
+    assert!(first.selects("fpm-alpha", "fpm@alpha.service"));
+    assert!(
+        !first.text.contains("beta") && !first.text.contains("@*"),
+        "{}",
+        first.text
+    );
+    first.answers(0, &["outside", "connect", "fpm-alpha", "--port", "9001"]);
+    first.answers(1, &["outside", "connect", "fpm-alpha", "--port", "9002"]);
+
+    let run = system.infer(&["--existing", first.arg(), "--unit", "fpm@gamma"]);
+    let second = Document::of(run.ends(0).stdout);
+    assert!(second.selects("fpm-gamma", "fpm@gamma.service"));
+    for (code, path) in [
+        (0, "/var/lib/fpm-gamma/a"),
+        (0, "/var/lib/shared/a"),
+        (0, "/var/log/third/a"),
+        (1, "/var/lib/fpm-alpha/a"),
+    ] {
+        second.answers(code, &["fpm-gamma", "write", path]);
+    }
+
+    let json = system.infer(&["--json", "--existing", second.arg()]);
+    let json = json.ends(0).json();
+    assert_eq!(json["added_zones"], 1);
+    assert_eq!(zone(&json, "fpm-beta")["units"][0], "fpm@beta.service");
+    assert!(left(&json, "fpm@.service").contains("one by one"));
+
+    // A pattern does cover every instance.
+    let all = system.document();
+    let run = system.infer(&["--existing", all.arg(), "--unit", "fpm@gamma"]);
+    assert_eq!(run.ends(0).stdout, all.text);
+}
+
+#[test]
+fn a_workload_with_another_user_slice_or_program_does_not_cover_a_service() {
+    let system = System::new();
+    system.service("shop", "");
+    for (workload, added) in [
+        (r#"unit="shop.service" user="0""#, 0),
+        (r#"cgroup="/system.slice/shop.service""#, 0),
+        (r#"unit="shop.service" user="900""#, 1),
+        (r#"path="/usr/sbin/shop" user="900""#, 1),
+        (r#"cgroup="/other.slice/shop.service""#, 1),
+        (r#"unit="shop.service" path="/opt/missing""#, 1),
+    ] {
+        let mine = Document::of(format!(
+            r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive"><zone name="mine" ScID="10"><workload {workload}/></zone></DSP>"#
+        ));
+        let json = system.infer(&["--json", "--existing", mine.arg()]);
+        assert_eq!(json.ends(0).json()["added_zones"], added, "{workload}");
+    }
 }
 
 #[test]

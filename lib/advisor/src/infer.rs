@@ -14,6 +14,7 @@
 //! Inference only reads, and uses neither the service manager nor the network. The same installation gives the same
 //! text: versions, process IDs and ephemeral ports are left out.
 
+mod closed;
 mod containers;
 mod document;
 mod error;
@@ -36,7 +37,10 @@ mod sctp;
 mod system_pods;
 mod units;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use dsi_engine::{ScId, files::FileMode};
 use dsp_schema::analysis::Compiled;
@@ -48,7 +52,7 @@ use crate::text::replace_unprintable;
 
 pub use self::{
     containers::Describe,
-    document::{Written, written},
+    document::Written,
     error::InferError,
     files::FileProposal,
     labels::labels,
@@ -74,44 +78,12 @@ pub struct Inference {
     mode: FileMode,
 }
 
-/// Proposes zones and rules for the system under a root directory, as additions to an existing policy if there is
-/// one. New zones get ScIDs from `base` on. `label_of` reads a file's label.
-pub fn infer(
-    root: &Path,
-    existing: Option<&Compiled>,
-    base: u32,
-    label_of: fn(&Path) -> Option<ScId>,
-) -> Result<Proposal, InferError> {
-    infer_with_containers(root, existing, base, label_of, &|_, _| None)
-}
-
-/// The same as [`infer`], with zones for the running containers that `describe` finds.
-pub fn infer_with_containers(
-    root: &Path,
-    existing: Option<&Compiled>,
-    base: u32,
-    label_of: fn(&Path) -> Option<ScId>,
-    describe: Describe<'_>,
-) -> Result<Proposal, InferError> {
-    inspect(root, existing, base, label_of, describe, &[]).map(|it| it.proposal)
-}
-
-/// The same as [`infer_with_containers`], with file rules and notes. If `chosen` names units, it proposes zones only
-/// for those, and none for containers.
+/// Proposes zones and rules for the system under a root directory, as additions to an existing policy if there is one.
+///
+/// With `is_strict`, new zones are strict, unless they inherit `confined` or a stricter mode from the existing policy. They
+/// get ScIDs from `base` on. `label_of` reads a file's label, and `describe` finds a process's container. If `chosen` names
+/// units, only those get zones, and no container does.
 pub fn inspect(
-    root: &Path,
-    existing: Option<&Compiled>,
-    base: u32,
-    label_of: fn(&Path) -> Option<ScId>,
-    describe: Describe<'_>,
-    chosen: &[String],
-) -> Result<Inference, InferError> {
-    inspect_for(false, root, existing, base, label_of, describe, chosen)
-}
-
-/// The same as [`inspect`]. With `is_strict`, new zones are strict, unless they inherit `confined` or a stricter mode from
-/// the existing policy.
-pub fn inspect_for(
     is_strict: bool,
     root: &Path,
     existing: Option<&Compiled>,
@@ -127,7 +99,10 @@ pub fn inspect_for(
     };
     let root = Root::open(root)?;
     let packages = Packages::read(&root)?;
-    let installed = units::services(&root, &packages, chosen)?;
+    let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
+    let existing = existing.as_ref();
+    let instances = separate_instances(&root, chosen, existing)?;
+    let installed = units::services(&root, &packages, chosen, &instances)?;
     let names = |name: &str, service: &Service| units::is_called(&service.unit, name);
     let is_chosen = |it: &&Service| chosen.is_empty() || chosen.iter().any(|name| names(name, it));
     let services: Vec<&Service> = installed.iter().filter(is_chosen).collect();
@@ -135,17 +110,18 @@ pub fn inspect_for(
         .iter()
         .find(|name| !services.iter().any(|it| names(name, it)));
     let listening = ports::listening(&root);
-    let existing = existing.map(|policy| Existing::new(policy, &root, label_of));
-    let existing = existing.as_ref();
     let mut needs = files::of_services(&root, &packages, &services, &listening, existing)?;
     let mut proposal = propose::propose(&services, &listening, existing, base)?;
     let (extras, shared) = recipe_rules::apply(&mut proposal, &installed, existing, &root);
     sctp::connect(&mut proposal.zones, &listening, existing);
-    let notes = notes(&proposal, &services, !chosen.is_empty());
+    let mut notes = notes(&proposal, &services, !chosen.is_empty());
     if chosen.is_empty() {
         let running = containers::running(&root, describe);
         needs.extend(running.iter().map(|it| it.mounts(&root)));
         containers::propose(&mut proposal, running, existing, base)?;
+    }
+    if let Some(existing) = existing {
+        notes.extend(closed::keep_closed(&mut proposal.zones, existing));
     }
     Ok(Inference {
         files: files::propose(&proposal, &needs, &shared, existing, mode),
@@ -155,6 +131,23 @@ pub fn inspect_for(
         extras,
         mode,
     })
+}
+
+/// The instances of templates that count as services of their own: those that are chosen by name, and the running or
+/// enabled ones of a template whose instances the existing policy tells apart.
+fn separate_instances(
+    root: &Root,
+    chosen: &[String],
+    existing: Option<&Existing<'_>>,
+) -> Result<BTreeSet<String>, InferError> {
+    let mut names: BTreeSet<String> = chosen.iter().map(|name| units::full_name(name)).collect();
+    if let Some(existing) = existing {
+        let running = in_use::processes(root).into_iter().map(|(unit, _)| unit);
+        let found = units::enabled(root)?.into_iter().chain(running);
+        names.extend(found.filter(|unit| existing.names_instances_of(unit)));
+    }
+    names.retain(|name| units::instance_of(name).is_some());
+    Ok(names)
 }
 
 /// Names the services that unexpectedly get no zone, and those whose zone may be a mistake.
@@ -167,6 +160,7 @@ fn notes(proposal: &Proposal, services: &[&Service], are_chosen: bool) -> Vec<St
     let is_unexpected = |it: &&Left| {
         are_chosen
             || it.reason == units::OWN_UNIT
+            || it.reason == propose::OTHER_INSTANCES
             || (it.reason == units::LOGIN && !is_systemds(&it.unit))
     };
     let left = proposal.left.iter().filter(is_unexpected);

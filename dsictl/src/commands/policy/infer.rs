@@ -42,7 +42,7 @@ pub struct PolicyInfer {
     /// Propose no zones for running containers
     #[arg(long)]
     pub no_containers: bool,
-    /// Propose zones only for these services, and none for containers
+    /// Propose zones only for these services, and none for containers. An instance, such as fpm@shop, gets its own zone
     #[arg(long, value_name = "NAME", num_args = 1..)]
     pub unit: Vec<String>,
     /// The value of `files` for new zones, unless the existing policy confines them already. With `confined`, no path
@@ -127,7 +127,7 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     let is_this_machine = root.canonicalize().is_ok_and(|it| it == Path::new("/"));
     let reads_containers = is_this_machine && !arguments.no_containers;
     let describe = |pid, cgroup: &str| reads_containers.then(|| container(pid, cgroup)).flatten();
-    let mut inference = infer::inspect_for(
+    let mut inference = infer::inspect(
         arguments.files == "strict",
         root,
         policy,
@@ -175,8 +175,13 @@ pub fn infer(arguments: &PolicyInfer, output: &Output) -> Result<(), Failure> {
     if let Some(note) = proposal.container_note() {
         output.note(note);
     }
+    let scope = if arguments.unit.is_empty() {
+        ""
+    } else {
+        "of the named "
+    };
     output.note(&format!(
-        "added {} zones and {} rules; {} services stay in the default zone (--json lists them with the reason)",
+        "added {} zones and {} rules; {} {scope}services stay in the default zone (--json lists them with the reason)",
         written.zones,
         written.rules,
         proposal.left.len(),

@@ -71,7 +71,7 @@ fn packages_users_and_tmpfiles_give_only_the_services_own_directories() {
     assert_eq!(system.json()["files"], json!({ "webd": rule }));
     let text = system.document().text;
     assert!(
-        text.contains(" files=\"strict\">\n") && text.contains(&format!("{rule}</zone>\n")),
+        !text.contains(" files=") && text.contains(&format!("{rule}</zone>\n")),
         "{text}"
     );
 }

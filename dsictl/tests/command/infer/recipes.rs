@@ -195,7 +195,7 @@ fn a_one_shot_unit_gets_a_zone_only_if_it_is_named() {
     let document = Document::of(run.stdout);
     for (zone, unit) in [
         ("report", "report"),
-        ("dump", "dump@*"),
+        ("dump-daily", "dump@daily"),
         ("setup", "setup"),
         ("backup", "backup"),
     ] {
@@ -215,7 +215,7 @@ fn chosen_units_get_a_zone_or_a_reason() {
     system.service("db", "Type=oneshot\nExecStart=\nExecStart=/bin/true\n");
     system.service("db@", "");
     system.service("other", "");
-    for name in ["db", "db.service", "db@main", "db@*.service"] {
+    for name in ["db", "db.service", "db@", "db@*.service"] {
         let run = system.infer(&["--unit", name]).ends(0);
         assert!(
             run.stdout.contains("db@*.service") && !run.stdout.contains("other"),

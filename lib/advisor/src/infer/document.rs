@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path};
 
+use dsi_engine::files::FileMode;
 use dsp_schema::{NAMESPACE, analysis::with_files};
 use roxmltree::{Document, Node};
 
@@ -37,23 +38,15 @@ const DEFAULT_ZONE: &str = "  <!-- Everything else stays in `default` and works 
   <allow from=\"outside\" to=\"default\"/>
 ";
 
-/// Writes a proposal as a document. `existing` is the name and text of the document to extend.
-pub fn written(
-    proposal: &Proposal,
-    existing: Option<(&Path, &str)>,
-) -> Result<Written, InferError> {
-    write(proposal, &BTreeMap::new(), existing, "")
-}
-
 impl Inference {
-    /// The same as [`written`], with file rules and all that recipes add. A new document confines its zones.
+    /// Writes the proposal as a document. `existing` is the name and text of the document to extend.
     pub fn written(&mut self, existing: Option<(&Path, &str)>) -> Result<Written, InferError> {
-        let mut written = write(
-            &self.proposal,
-            &self.extras,
-            existing,
-            &format!(" files=\"{}\"", self.mode.name()),
-        )?;
+        let files = if self.mode == FileMode::Strict {
+            String::new()
+        } else {
+            format!(" files=\"{}\"", self.mode.name())
+        };
+        let mut written = write(&self.proposal, &self.extras, existing, &files)?;
         written.rules += self.files.keep_zones_of(&written.text);
         written.text = with_files(&written.text, &self.files.additions).unwrap_or(written.text);
         Ok(written)
@@ -98,7 +91,7 @@ fn write(
     let text = match existing {
         Some((file, text)) => added(file, text, &short, &long)?,
         None => format!(
-            "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\" kernel_sockets=\"default\"{more}>\n\
+            "{HEADER}<DSP xmlns=\"{NAMESPACE}\" mode=\"permissive\" default=\"deny\"{more}>\n\
              {DEFAULT_ZONE}{short}{}</DSP>\n",
             rules_section(&long)
         ),
@@ -210,7 +203,8 @@ fn declaration(zone: &Zone, extras: &Extras) -> String {
     )
 }
 
-fn allow(rule: &Allow) -> String {
+/// A rule as a line of the document.
+pub(super) fn allow(rule: &Allow) -> String {
     let ports = |protocol: &str| -> Vec<String> {
         let ports = rule.ports.iter().filter(|port| port.protocol == protocol);
         ports.map(|port| port.number.to_string()).collect()

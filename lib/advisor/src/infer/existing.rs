@@ -9,14 +9,14 @@ use dsi_engine::{
     protocols::SCTP,
 };
 use dsp_schema::{
-    analysis::{Compiled, End, Operation, Question, When, Within},
+    analysis::{Answer, Compiled, End, Operation, Question, When, Within},
     policy::{Body, Class, Rule, Selector},
 };
 
 use super::{
     ports::{Port, template},
     root::Root,
-    units::Service,
+    units::{Service, instance_of},
 };
 
 /// Programs that run other programs, named without version numbers. A label on such a program would apply to all that it runs.
@@ -39,8 +39,6 @@ pub struct Known {
 pub enum Entered {
     /// A workload selects the service.
     ByWorkload,
-    /// A workload selects one instance of the service's systemd template unit. Other instances may be in other zones.
-    ByInstance,
     /// The service's program needs a label, for which there is a transition.
     ByLabel,
     /// Nothing puts the service into the zone.
@@ -85,9 +83,12 @@ impl<'a> Existing<'a> {
     /// The zone whose workload names the unit or the program of a service, or else the service's slice or user.
     pub fn selects(&self, service: &Service) -> Option<Known> {
         let matches = self.rules().filter_map(|rule| match rule {
-            // As in the module, a unit takes precedence over a path.
+            // As in the module, a unit takes precedence over a path, and a name over a pattern.
             Body::Workload { zone, selector, .. } => Some((
-                selector.whose.name.is_empty(),
+                (
+                    selector.whose.name.is_empty(),
+                    selector.whose.name.contains('*'),
+                ),
                 self.how(selector, service)?,
                 *zone,
             )),
@@ -112,13 +113,35 @@ impl<'a> Existing<'a> {
     }
 
     fn how(&self, selector: &Selector, service: &Service) -> Option<Entered> {
-        let path = Path::new(&selector.path);
-        let is_program = || matches!(self.root.real(path), Ok(Some(it)) if it == service.program);
-        match selector.whose.name.rsplit('/').next().unwrap_or_default() {
-            "" => (!selector.path.is_empty() && is_program()).then_some(Entered::ByWorkload),
-            unit if unit.replace("@*", "@") == service.unit => Some(Entered::ByWorkload),
-            unit => (template(unit) == service.unit).then_some(Entered::ByInstance),
-        }
+        let whose = &selector.whose;
+        let (slice, unit) = whose.name.rsplit_once('/').unwrap_or(("", &whose.name));
+        let program = || self.root.real(Path::new(&selector.path)).ok().flatten();
+        let is_named = if unit.is_empty() {
+            !selector.path.is_empty() && program().as_ref() == Some(&service.program)
+        } else {
+            // With a unit, the path may name a program that the unit's first one executes.
+            (unit == service.unit || unit.replace("@*", "@") == template(&service.unit))
+                && service.cgroup.starts_with(slice)
+                && (selector.path.is_empty() || program().is_some())
+        };
+        let has_user = whose.user == ANY_USER || service.user == Some(whose.user);
+        (is_named && has_user).then_some(Entered::ByWorkload)
+    }
+
+    /// Whether a workload names only some instances of a unit's template.
+    pub fn names_instances_of(&self, unit: &str) -> bool {
+        self.rules().any(|rule| {
+            let Body::Workload { selector, .. } = rule else {
+                return false;
+            };
+            let name = selector.whose.name.rsplit('/').next().unwrap_or_default();
+            instance_of(&name.replace('*', "")).is_some() && template(name) == template(unit)
+        })
+    }
+
+    /// Whether a service's program has the label of a zone.
+    pub fn is_labelled(&self, service: &Service, zone: ScId) -> bool {
+        (self.label_of)(&self.root.outer(&service.program)) == Some(zone)
     }
 
     /// The zone that the label of a service's program names, or else the zone with the name of the service or its program.
@@ -215,6 +238,18 @@ impl<'a> Existing<'a> {
 
     /// Whether a rule allows or denies a client access to a port of a zone.
     pub fn decides(&self, client: ScId, zone: ScId, port: Port) -> bool {
+        let answer = self.answer(client, zone, port);
+        // Only the last finding of each case is about the permission; the earlier ones are about hosting rules.
+        let mut findings = answer.cases.iter().filter_map(|case| case.findings.last());
+        findings.any(|finding| finding.rule != 0)
+    }
+
+    /// Whether a client reaches a port of a zone from everywhere.
+    pub fn allows(&self, client: ScId, zone: ScId, port: Port) -> bool {
+        self.answer(client, zone, port).goes_ahead()
+    }
+
+    fn answer(&self, client: ScId, zone: ScId, port: Port) -> Answer {
         let is_sctp = port.ip_protocol() == SCTP;
         let question = Question::Permission {
             deed: if port.is_tcp() || is_sctp {
@@ -229,15 +264,12 @@ impl<'a> Existing<'a> {
                 ..End::of(zone, SnId::NONE)
             },
         };
-        let answer = match is_sctp {
+        match is_sctp {
             true => {
                 (self.policy).answer_association(&question, &When::default(), &Within::default())
             }
             false => self.policy.answer(&question),
-        };
-        // Only the last finding of each case is about the permission; the earlier ones are about hosting rules.
-        let mut findings = answer.cases.iter().filter_map(|case| case.findings.last());
-        findings.any(|finding| finding.rule != 0)
+        }
     }
 
     /// Whether a rule lists an AF_UNIX socket of a zone for any client, or allows or denies it to `default`.

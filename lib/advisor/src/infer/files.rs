@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_engine::{
-    ScId,
+    Mode, ScId,
     files::{Area, FileMode},
     image::FileRole,
 };
@@ -15,7 +15,7 @@ use dsp_schema::{
 
 use super::{
     error::InferError,
-    existing::{Entered, Existing},
+    existing::Existing,
     in_use,
     installed::Installed,
     links::{self, Link},
@@ -101,16 +101,18 @@ pub fn of_services(
     let (installed, processes) = (Installed::read(root, packages)?, in_use::processes(root));
     let mut known: BTreeSet<String> = units::enabled(root)?.into_iter().collect();
     known.extend(processes.iter().map(|(unit, _)| unit.clone()));
+    let named = services
+        .iter()
+        .filter(|service| units::instance_of(&service.unit).is_some());
+    known.extend(named.map(|service| service.unit.clone()));
     let homes = installed.users_homes();
     let (mut all, scan) = (BTreeMap::new(), FileScan::new(root.path()));
     for service in services {
-        match existing.and_then(|policy| policy.selects(service)) {
-            // The zone has one instance of a template, and must not take the directories of the others.
-            Some(zone) if zone.entered == Entered::ByInstance => continue,
-            None if service.stays.is_some() => continue,
-            _ => {}
+        let is_selected = existing.is_some_and(|policy| policy.selects(service).is_some());
+        if service.stays.is_some() && !is_selected {
+            continue;
         }
-        let is_own = |unit: &str| template(unit) == service.unit;
+        let is_own = |unit: &str| unit == service.unit || template(unit) == service.unit;
         let instances = known.iter().filter(|unit| is_own(unit));
         let instances = instances.filter_map(|unit| unit.strip_suffix(".service")?.split_once('@'));
         let instances: Vec<&str> = instances.map(|(_, instance)| instance).collect();
@@ -146,6 +148,14 @@ pub fn of_services(
             let (written, read): (Vec<_>, _) = paths.partition(|(_, role)| role.grants_write());
             needs.paths.extend(written);
             needs.reads = read;
+        }
+        // An instance must not take the directories that it shares with the template's other instances.
+        if let Some(instance) = units::instance_of(&service.unit) {
+            for (path, role) in &mut needs.paths {
+                if *role == FileRole::Private && !file_name(path).contains(instance) {
+                    *role = FileRole::Write;
+                }
+            }
         }
         reads::find((root, &scan), &installed, service, code, &mut needs);
         links::find(&scan, &installed, service, &mut needs);
@@ -186,6 +196,25 @@ pub fn propose(
         };
         // What the administrator has listed for a zone is not second-guessed, neither for writing nor for reading.
         let own = || listed.iter().filter(|it| it.1 == scid).map(|it| it.2);
+        let is_enforced = policy.is_some_and(|policy| policy.mode() == Mode::Enforcing)
+            && matches!(own_mode, FileMode::Confined | FileMode::Strict);
+        // A path that such a zone lacks may have been deleted on purpose.
+        if zone.known
+            && own_mode != FileMode::StrictAudit
+            && (is_enforced || own().next().is_some())
+        {
+            let has_needs = |member: &&String| {
+                needs
+                    .get(*member)
+                    .is_some_and(|needs| !needs.paths.is_empty())
+            };
+            if own().next().is_none() && members.iter().any(has_needs) {
+                notes.insert(format!(
+                    "{name}: left out its paths, which the existing policy denies; with files=\"strict-audit\" on the zone, they are added"
+                ));
+            }
+            continue;
+        }
         if own_mode.is_strict() && own().all(|it| it.role.grants_write()) {
             let reads = members
                 .iter()

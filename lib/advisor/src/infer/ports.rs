@@ -115,7 +115,7 @@ pub fn is_foreign(root: &Root) -> bool {
     root.path() != Path::new("/") && root.is_procfs(Path::new("/proc"))
 }
 
-/// What each running unit listens on.
+/// What each running unit listens on. A template has the sockets of all its instances.
 pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
     let mut units: BTreeMap<String, Listeners> = BTreeMap::new();
     let proc = Path::new("/proc");
@@ -130,7 +130,7 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
             continue;
         }
         let process = proc.join(process);
-        let Some(unit) = unit_of(root, &process).map(|unit| template(&unit)) else {
+        let Some(unit) = unit_of(root, &process) else {
             continue;
         };
         for inode in socket_inodes(root, &process) {
@@ -146,6 +146,11 @@ pub fn listening(root: &Root) -> BTreeMap<String, Listeners> {
                 listeners.add_unix(&path);
             }
         }
+    }
+    for (unit, listeners) in units.clone() {
+        let all = units.entry(template(&unit)).or_default();
+        all.extend(&listeners);
+        all.sctp_servers.extend(listeners.sctp_servers);
     }
     units
 }

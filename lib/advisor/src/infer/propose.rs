@@ -14,12 +14,16 @@ use super::{
     error::InferError,
     existing::{Entered, Existing, Known},
     ports::{Listeners, Port},
-    units::Service,
+    units::{Service, instance_of},
 };
 use crate::system_units::stem;
 
 /// The longest zone name that is proposed, which leaves room for a suffix.
 const MAX_NAME: usize = 40;
+
+/// Why a template stays in `default`, although some of its instances have zones.
+pub const OTHER_INSTANCES: &str =
+    "the policy selects its instances one by one; name each further one with --unit";
 
 /// The result of the inference.
 #[derive(Debug)]
@@ -46,7 +50,7 @@ pub struct Zone {
     pub scid: u32,
     /// The zone's name in the policy.
     pub name: String,
-    /// Whether the existing policy has the zone. Then only new ports and sockets are proposed.
+    /// Whether the existing policy has the zone. Then it gets no `<allow>` rules.
     pub known: bool,
     /// The units of the zone's services.
     pub units: Vec<String>,
@@ -106,18 +110,31 @@ pub fn propose(
     base: u32,
 ) -> Result<Proposal, InferError> {
     let mut left = Vec::new();
-    let mut groups: BTreeMap<(String, bool), Group<'_>> = BTreeMap::new();
+    let mut groups: BTreeMap<(String, bool, Option<&str>), Group<'_>> = BTreeMap::new();
     for &service in services {
         let own_name = zone_name(&service.unit);
-        // The units of a recipe share a zone, unless their names have a version.
-        let recipe = service.recipe.as_ref().filter(|it| it.version.is_empty());
+        let instance = instance_of(&service.unit);
+        // The units of a recipe share a zone, unless their names have a version or an instance.
+        let recipe = service
+            .recipe
+            .as_ref()
+            .filter(|it| it.version.is_empty() && instance.is_none());
         let name = recipe.map_or(&*own_name, |it| it.recipe.name).to_owned();
         let selected = existing.and_then(|policy| policy.selects(service));
-        if let (None, Some(reason)) = (&selected, &service.stays) {
+        let mut leave = |reason: &str| {
             left.push(Left {
                 unit: service.unit.clone(),
-                reason: reason.clone(),
+                reason: reason.to_owned(),
             });
+        };
+        let is_split = instance.is_none()
+            && existing.is_some_and(|policy| policy.names_instances_of(&service.unit));
+        let stays = service
+            .stays
+            .as_deref()
+            .or(is_split.then_some(OTHER_INSTANCES));
+        if let (None, Some(reason)) = (&selected, stays) {
+            leave(reason);
             continue;
         }
         let declared = |name| existing?.declares(service, name);
@@ -130,15 +147,25 @@ pub fn propose(
         let is_out = known
             .as_ref()
             .is_some_and(|it| it.entered == Entered::Never);
-        let (zone, members) = groups.entry((name, is_out)).or_default();
+        let lacks_label = known.as_ref().zip(existing).is_some_and(|(known, policy)| {
+            known.entered == Entered::ByLabel && !policy.is_labelled(service, known.scid)
+        });
+        if is_out {
+            leave(&format!("no workload of zone {name} selects it"));
+        } else if lacks_label {
+            leave("its program has no label yet; --labels writes a script that sets it");
+        }
+        // Instances never share a new zone, even if their names give the same zone name.
+        let separate = instance.and(known.is_none().then_some(service.unit.as_str()));
+        let (zone, members) = groups.entry((name, is_out, separate)).or_default();
         *zone = zone.take().into_iter().chain(known).min();
         members.push(service);
     }
 
-    let mut zones = Vec::new();
-    let mut names: BTreeSet<String> = groups.keys().map(|(name, _)| name.clone()).collect();
+    let mut zones: Vec<Zone> = Vec::new();
+    let mut names: BTreeSet<String> = groups.keys().map(|(name, ..)| name.clone()).collect();
     let mut next = base;
-    for ((mut name, _), (known, services)) in groups {
+    for ((mut name, ..), (known, services)) in groups {
         let scid = match &known {
             Some(known) => known.scid,
             None => {
@@ -147,7 +174,10 @@ pub fn propose(
                     return Err(InferError::NoScid { base });
                 }
                 next = scid + 1;
-                let is_taken = |name: &str| existing.is_some_and(|policy| policy.has_name(name));
+                let is_taken = |name: &str| {
+                    existing.is_some_and(|policy| policy.has_name(name))
+                        || zones.iter().any(|zone| zone.name == name)
+                };
                 if is_taken(&name) {
                     while is_taken(&name) || !names.insert(name.clone()) {
                         name.push('_');
@@ -231,7 +261,7 @@ fn description(service: &Service) -> String {
     format!("REVIEW: local unit \"{about}\", runs as {user}")
 }
 
-/// Gives a zone of the existing policy the ports and sockets that no rule mentions.
+/// Finds the ports and sockets of a zone of the existing policy that no rule mentions. Their rules become notes.
 pub fn extend_known(
     zone: &mut Zone,
     known: Known,
@@ -241,8 +271,6 @@ pub fn extend_known(
     zone.known = true;
     match known.entered {
         Entered::ByWorkload => {}
-        // The zone has only one instance of a template unit, and the ports are known only for all instances together.
-        Entered::ByInstance => return,
         Entered::ByLabel => zone.labelled = true,
         Entered::Never => {
             zone.held_back = Some(format!(
@@ -302,7 +330,10 @@ pub fn selector(unit: &str) -> String {
 
 /// A valid zone name from the name of a unit.
 fn zone_name(unit: &str) -> String {
-    valid_name(stem(unit))
+    match instance_of(unit) {
+        Some(instance) => valid_name(&format!("{}-{instance}", stem(unit))),
+        None => valid_name(stem(unit)),
+    }
 }
 
 /// A valid zone name from any text.
@@ -343,6 +374,7 @@ mod tests {
     fn every_unit_gives_a_valid_zone_name() {
         for (unit, name) in [
             ("postgresql@.service", "postgresql"),
+            ("fpm@alpha.service", "fpm-alpha"),
             ("php8.4-fpm.service", "php8.4-fpm"),
             ("3proxy.service", "_3proxy"),
             ("a\\x2db.service", "a_x2db"),

@@ -157,7 +157,7 @@ impl Unit {
 /// A service that is installed.
 #[derive(Debug)]
 pub struct Service {
-    /// The name of the service's unit file.
+    /// The name of the service's unit file, or of one instance of a template.
     pub unit: String,
     /// The package that installs the service; `None` if the administrator wrote the unit.
     pub package: Option<String>,
@@ -188,18 +188,31 @@ impl Service {
     }
 }
 
-/// Whether a name is that of a service's unit, with or without its suffix, or of an instance of it.
-pub fn is_called(unit: &str, name: &str) -> bool {
-    let name = format!("{}.service", name.trim_end_matches(".service"));
-    // `postgresql.service` only starts the instances of `postgresql@.service`.
-    template(&name) == unit || name == format!("{}.service", stem(unit))
+/// A service's name with its suffix.
+pub fn full_name(name: &str) -> String {
+    format!("{}.service", name.trim_end_matches(".service"))
 }
 
-/// All services, by the name of their units. A one-shot service can have a zone only if it is among the `chosen`.
+/// The instance in the name of a service: `b` of `a@b.service`. A template and a pattern have none.
+pub fn instance_of(unit: &str) -> Option<&str> {
+    let (_, instance) = unit.strip_suffix(".service")?.split_once('@')?;
+    (!instance.is_empty() && !instance.contains(['*', '/'])).then_some(instance)
+}
+
+/// Whether a name, with or without its suffix, is that of a service. The name of a template covers its instances.
+pub fn is_called(unit: &str, name: &str) -> bool {
+    let name = full_name(name).replace("@*.", "@.");
+    // `postgresql.service` only starts the instances of `postgresql@.service`.
+    name == unit || name == template(unit) || name == full_name(stem(unit))
+}
+
+/// All services, by the name of their units, with those of the `instances` whose templates are installed. A one-shot
+/// service can have a zone only if it is among the `chosen`.
 pub fn services(
     root: &Root,
     packages: &Packages,
     chosen: &[String],
+    instances: &BTreeSet<String>,
 ) -> Result<Vec<Service>, InferError> {
     let mut named: BTreeMap<String, Option<&Package>> = BTreeMap::new();
     for package in packages.iter() {
@@ -216,6 +229,11 @@ pub fn services(
         // Skip symbolic links: a link only aliases or enables a unit.
         if root.link(&path)?.is_none() && root.head(&path, 1)?.is_some() {
             named.entry(name).or_insert(None);
+        }
+    }
+    for instance in instances {
+        if let Some(&package) = named.get(&template(instance)) {
+            named.entry(instance.clone()).or_insert(package);
         }
     }
     let sockets = sockets(root, named.keys().filter(|name| name.ends_with(".socket")))?;
@@ -238,8 +256,8 @@ pub fn services(
             }
             other => other.clone().err(),
         };
-        let reason = reason.or_else(|| (own.as_ref() == Some(name)).then(|| OWN_UNIT.to_owned()));
-        let recipe = Match::of(name, packages.database);
+        let reason = reason.or_else(|| (own == Some(template(name))).then(|| OWN_UNIT.to_owned()));
+        let recipe = Match::of(&template(name), packages.database);
         let has_template = named.contains_key(&format!("{}@.service", stem(name)));
         let one_shot = match is_one_shot(&unit, package.is_some()) {
             true if has_template && !name.contains('@') && does_nothing(&unit) => Some(UMBRELLA),
@@ -297,12 +315,17 @@ fn user(unit: &Unit, passwd: &str) -> Option<u32> {
 
 /// A unit with its drop-ins applied; `None` if the unit is masked, an alias of another unit, or missing.
 fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
+    // An instance is made from its template, unless it has a file of its own.
+    let mut names = vec![name.to_owned(), template(name)];
+    names.dedup();
+    let paths = names
+        .iter()
+        .flat_map(|name| DIRECTORIES.map(|directory| Path::new(directory).join(name)));
     let mut found = None;
-    for directory in DIRECTORIES {
-        let path = Path::new(directory).join(name);
+    for path in paths {
         // A link to a different name is an alias, and a link to /dev/null masks the unit.
         if let Some(target) = root.link(&path)?
-            && target.file_name() != path.file_name()
+            && !names.iter().any(|name| target.ends_with(name))
         {
             return Ok(None);
         }
@@ -320,9 +343,9 @@ fn effective(root: &Root, name: &str) -> Result<Option<Unit>, InferError> {
     let kind = name.rsplit_once('.').map_or("", |(_, kind)| kind);
     let mut dropped: BTreeMap<String, PathBuf> = BTreeMap::new();
     // The unit's own drop-ins take precedence over those for its whole type, and earlier directories over later ones.
-    for of in [format!("{name}.d"), format!("{kind}.d")] {
+    for of in names.iter().map(String::as_str).chain([kind]) {
         for directory in DIRECTORIES {
-            let path = Path::new(directory).join(&of);
+            let path = Path::new(directory).join(format!("{of}.d"));
             for file in root.names(&path)? {
                 if file.ends_with(".conf") {
                     dropped

@@ -8,7 +8,7 @@ use dsp_schema::analysis::Compiled;
 use super::*;
 use crate::container::COMPOSE_LABELS;
 use crate::container::tests::{container, pod};
-use crate::infer::{infer_with_containers, inspect, written};
+use crate::infer::inspect;
 
 const ANY: &str = "00000000";
 const LOOPBACK: &str = "0100007F";
@@ -57,10 +57,21 @@ fn inferred(servers: &[Server], existing: Option<&str>) -> (String, Proposal) {
     }
     let describe = |pid: u32, _: &str| Some(servers.get(pid.checked_sub(100)? as usize)?.0.clone());
     let policy = existing.map(compile);
-    let proposal = infer_with_containers(root.path(), policy.as_ref(), 1000, |_| None, &describe);
-    let proposal = proposal.unwrap();
+    let inference = inspect(
+        true,
+        root.path(),
+        policy.as_ref(),
+        1000,
+        |_| None,
+        &describe,
+        &[],
+    );
+    let mut inference = inference.unwrap();
     let existing = existing.map(|text| (Path::new("old.xml"), text));
-    (written(&proposal, existing).unwrap().text, proposal)
+    (
+        inference.written(existing).unwrap().text,
+        inference.proposal,
+    )
 }
 
 #[test]
@@ -183,12 +194,13 @@ fn existing_policy_keeps_its_containers_and_gets_their_new_ports() {
     let (text, _) = inferred(&servers, Some(existing));
     let expected = ["front", "front-2", "Unselected"];
     assert_eq!(zones(&text, &servers), expected, "{text}");
-    for part in [
-        r#"to="front" tcp="443""#,
-        r#"to="batch" tcp="81""#,
-        r#"name="front-2" ScID="1002""#,
-    ] {
-        assert!(text.contains(part), "{part}: {text}");
+    assert!(text.contains(r#"name="front-2" ScID="1002""#), "{text}");
+    assert!(
+        text.contains(r#"from="default" to="front-2" tcp="80""#),
+        "{text}"
+    );
+    for known in [r#"to="front" "#, r#"to="batch""#] {
+        assert!(!text.contains(known), "{known}: {text}");
     }
 }
 
