@@ -54,6 +54,8 @@ Exit codes:
   3  no server is reachable, or the kernel module is unavailable
   4  invalid policy
   5  permission denied
+  6  the policy, quarantine or removal is stored, but not in force everywhere
+  7  the policy needs more signatures, and was only written to a file
 `policy can`, `policy test` and `policy diff` answer with exit code 0 or 1. Code 1 means that the access is denied, an expectation is not met, or a decision differs. Codes of 2 and above mean that there is no answer.
 `dsictl run` exits with its command's code, with 126 if the command cannot be executed, or with 127 if it is not found.
 

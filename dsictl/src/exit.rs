@@ -18,6 +18,10 @@ pub enum Exit {
     InvalidPolicy = 4,
     /// The caller lacks the permission.
     NotPermitted = 5,
+    /// The change is stored, but it is not in force everywhere, or that could not be checked.
+    NotInForce = 6,
+    /// The change is not stored yet, because it needs more signatures.
+    NeedsSignatures = 7,
     /// `run`: the command was found but could not be executed.
     CannotExecute = 126,
     /// `run`: the command was not found.

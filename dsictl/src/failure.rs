@@ -101,7 +101,7 @@ pub enum Failure {
         /// The names of the cluster's signers.
         known: Vec<String>,
     },
-    /// A policy lacks signatures, and `--require-applied` was given.
+    /// A policy lacks signatures, and was only written to a file.
     #[error("policy {version} was not applied, because it needs more signatures")]
     NeedsSignatures { version: u64 },
     /// The last signer lacks the administrator role to submit the policy or signer change that they signed.
@@ -321,6 +321,27 @@ pub enum Failure {
         /// Each unit with its node.
         units: Vec<String>,
     },
+    /// A policy is active, but processes that it selects run outside their zones.
+    #[error("policy {version} is active, but does not confine {}", .units.join(", "))]
+    NotConfined {
+        version: u64,
+        /// Each unit with its node.
+        units: Vec<String>,
+    },
+    /// A policy awaits confirmation, and services that it selects still run in `default`.
+    #[error("policy {version} was not confirmed, because it has not been tried on {}", .units.join(", "))]
+    NotTried {
+        version: u64,
+        /// Each unit with its node.
+        units: Vec<String>,
+    },
+    /// A command failed after the server had stored its change.
+    #[error("{change}, but a later step failed: {cause}")]
+    AfterStoring {
+        /// The change in words, such as "policy 7 is stored".
+        change: String,
+        cause: Box<Failure>,
+    },
     /// A policy would cut off fail-safe ports.
     #[error(
         "{policy} would cut off a fail-safe port of the cluster:\n  {}",
@@ -406,7 +427,7 @@ pub enum Failure {
         /// The nodes that are ahead of the server, each with its policy version.
         nodes: Vec<String>,
     },
-    /// Not every connected node has the policy.
+    /// Not every node has the policy.
     #[error("policy {version} is not active on {}", .nodes.join(", "))]
     NotInForce {
         version: u64,
@@ -424,16 +445,26 @@ pub enum Failure {
         /// The number of nodes that have the policy.
         found: usize,
     },
-    /// Some connected nodes have not confirmed that a node was removed, quarantined or restored.
-    #[error("`{name}` {standing} by {}", .nodes.join(", "))]
-    NodesPending {
-        /// The name of the affected node.
-        name: String,
-        /// The node's state in words, such as "is removed, but not yet rejected".
-        standing: &'static str,
-        /// The nodes that have not confirmed the removal, quarantine or restoration.
+    /// Some nodes have not confirmed that a node was removed or quarantined.
+    #[error("{change}, but not yet rejected by {}", .nodes.join(", "))]
+    NotRejected {
+        /// The change in words, such as "`colby` is removed".
+        change: String,
         nodes: Vec<String>,
     },
+    /// Fewer nodes reject a removed or quarantined node than the quorum requires.
+    #[error(
+        "{change}, but rejected by only {found} of the {needed} nodes that the quorum requires"
+    )]
+    RejectedByTooFew {
+        /// The change in words.
+        change: String,
+        needed: usize,
+        found: usize,
+    },
+    /// Some connected nodes have not confirmed that a node was restored.
+    #[error("`{name}` is restored, but still rejected by {}", .nodes.join(", "))]
+    StillRejected { name: String, nodes: Vec<String> },
     /// Some nodes have not confirmed the new phase.
     #[error("not yet in phase {phase}: {}", .nodes.join(", "))]
     NotInPhaseYet { phase: String, nodes: Vec<String> },
@@ -532,6 +563,17 @@ impl Failure {
     /// The error for a key in a PKCS #11 token that cannot be used.
     pub fn token(error: TokenError) -> Self {
         Self::Token(Box::new(error))
+    }
+
+    /// Makes an error say that `change` is stored, unless it does already.
+    pub fn after_storing(change: &str) -> impl FnOnce(Self) -> Self {
+        move |cause| match cause.exit() {
+            Exit::NotInForce => cause,
+            _ => Self::AfterStoring {
+                change: change.to_owned(),
+                cause: Box::new(cause),
+            },
+        }
     }
 
     /// Converts the server's refusal of `action`.

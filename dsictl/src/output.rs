@@ -5,7 +5,7 @@
 pub mod terminal;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     io::{self, BufWriter, IsTerminal, Write},
 };
 
@@ -29,6 +29,10 @@ pub struct Output {
     pending: RefCell<Vec<Warning>>,
     /// Other keys that the next JSON line will carry.
     attached: RefCell<Map<String, Value>>,
+    /// Whether the command goes on if standard output cannot be written.
+    is_optional: Cell<bool>,
+    /// Whether a write has failed, and the command has gone on.
+    is_lost: Cell<bool>,
 }
 
 #[derive(Serialize)]
@@ -66,7 +70,15 @@ impl Output {
             json,
             pending: RefCell::default(),
             attached: RefCell::default(),
+            is_optional: Cell::new(false),
+            is_lost: Cell::new(false),
         }
+    }
+
+    /// Lets a command that changes the cluster go on if standard output is full or closed. Its exit code then still
+    /// describes the change.
+    pub fn make_optional(&self) {
+        self.is_optional.set(true);
     }
 
     /// Whether the output is JSON.
@@ -134,6 +146,12 @@ impl Output {
     fn write(&self, print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Failure> {
         let mut out = BufWriter::new(io::stdout().lock());
         match print(&mut out).and_then(|()| out.flush()) {
+            Err(error) if self.is_optional.get() => {
+                if !self.is_lost.replace(true) && error.kind() != io::ErrorKind::BrokenPipe {
+                    self.note(&format!("cannot write to standard output: {error}"));
+                }
+                Ok(())
+            }
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             written => written.map_err(|source| Failure::System {
                 action: "writing the result",

@@ -196,7 +196,8 @@ pub enum PolicyCommand {
     ///
     /// Prints a permissive policy with a zone for each systemd service, and rules for the ports and sockets that the
     /// service listens on. A well-known service also gets the rules of its recipe. Run it as root while the services
-    /// are running. With --existing, prints that policy, unchanged except for new zones and new ports. Nothing is applied.
+    /// are running. With --existing, prints that policy with the new zones, and opens no port that it closes. Nothing is
+    /// applied.
     #[command(
         after_help = "Examples:\n  dsictl policy infer > policy.xml\n  dsictl policy infer --existing policy.xml > more.xml\n  dsictl policy infer --unit nginx php8.4-fpm > site.xml\n  dsictl policy infer --recipe postfix\n  dsictl policy infer --root /srv/image > image.xml\n  dsictl --json policy infer | jq '.left'"
     )]
@@ -233,8 +234,23 @@ pub enum PolicyCommand {
     Retention(PolicyRetention),
 }
 
+impl PolicyCommand {
+    /// Whether the command changes the cluster's policy.
+    fn is_change(&self) -> bool {
+        match self {
+            Self::Apply(arguments) => !arguments.dry_run,
+            Self::Sign(arguments) => !arguments.show,
+            Self::Confirm(_) | Self::Promote(_) | Self::Abandon(_) | Self::Rollback(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Runs a `dsictl policy` command.
 pub fn run(command: PolicyCommand, profile: &Path, output: &Output) -> Result<Exit, Failure> {
+    if command.is_change() {
+        output.make_optional();
+    }
     // `policy can`, `test`, `diff` and `drift` exit with 1 for a negative answer, so their failures need another exit code.
     let unanswered = |failure| Failure::Unanswered(Box::new(failure));
     match command {

@@ -9,6 +9,7 @@ pub mod join_token;
 pub mod network;
 pub mod nodes;
 pub mod public_file;
+pub mod quorum;
 pub mod secrets;
 pub mod unconfined;
 pub mod zones;

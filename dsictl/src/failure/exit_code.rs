@@ -75,6 +75,14 @@ impl Failure {
             }
             Self::UnknownSigner { .. } | Self::SignerNamed { .. } => Exit::Usage,
             Self::NotASigner { .. } | Self::NotSubmitted { .. } => Exit::NotPermitted,
+            Self::NotInForce { .. }
+            | Self::NoQuorum { .. }
+            | Self::NotConfined { .. }
+            | Self::NotRestarted { .. }
+            | Self::NotRejected { .. }
+            | Self::RejectedByTooFew { .. }
+            | Self::AfterStoring { .. } => Exit::NotInForce,
+            Self::NeedsSignatures { .. } => Exit::NeedsSignatures,
             Self::Profile { .. }
             | Self::NoLogin { .. }
             | Self::Provider(_)
@@ -84,7 +92,6 @@ impl Failure {
             | Self::SignersUntrusted { .. }
             | Self::Signers(_)
             | Self::NothingToSign { .. }
-            | Self::NeedsSignatures { .. }
             | Self::SignersNotKnown { .. }
             | Self::Untrusted { .. }
             | Self::NothingEarlier { .. }
@@ -96,7 +103,7 @@ impl Failure {
             | Self::ConfinesLogin { .. }
             | Self::LocksOutApplier { .. }
             | Self::ReusesScId { .. }
-            | Self::NotRestarted { .. }
+            | Self::NotTried { .. }
             | Self::Unconfirmed { .. }
             | Self::TakenBack { .. }
             | Self::NothingToConfirm { .. }
@@ -111,9 +118,7 @@ impl Failure {
             | Self::Signing(_)
             | Self::InTheWay { .. }
             | Self::NodesAhead { .. }
-            | Self::NotInForce { .. }
-            | Self::NoQuorum { .. }
-            | Self::NodesPending { .. }
+            | Self::StillRejected { .. }
             | Self::NotInPhaseYet { .. }
             | Self::NotAppliedYet { .. }
             | Self::PathsFailed { .. }

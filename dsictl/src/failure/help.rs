@@ -197,10 +197,22 @@ impl Failure {
                 "nothing was applied; the server's data is older than the nodes', for example after restoring an old \
                  backup: restore a newer one, or use --force to continue from the nodes' version with policy {next}"
             ),
-            Self::NotInForce { .. } | Self::NoQuorum { .. } => {
-                "`dsictl status` shows each node's state; an offline node gets the policy when it reconnects".to_owned()
+            Self::NotInForce { .. } | Self::NotRejected { .. } => {
+                "the change is stored, and an offline node gets it when it reconnects; `dsictl status` shows each \
+                 node's state; --quorum accepts fewer nodes"
+                    .to_owned()
             }
-            Self::NodesPending { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
+            Self::NoQuorum { .. } | Self::RejectedByTooFew { .. } => {
+                "an offline node gets the change when it reconnects; `dsictl status` shows each node's state".to_owned()
+            }
+            Self::NotConfined { .. } => {
+                "`dsictl status` shows the fix for each; --restart restarts the system services that only need a restart".to_owned()
+            }
+            Self::NotTried { .. } => {
+                "they still run in `default`; `dsictl status` shows the fix for each, and --force confirms the policy anyway".to_owned()
+            }
+            Self::AfterStoring { .. } => "do not repeat the change; `dsictl status` shows each node's state".to_owned(),
+            Self::StillRejected { .. } | Self::NotInPhaseYet { .. } | Self::NotAppliedYet { .. } => {
                 "the server keeps trying; `dsictl node list` shows each node's last error".to_owned()
             }
             Self::PathsFailed { .. } => {

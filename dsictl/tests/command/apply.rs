@@ -65,7 +65,7 @@ fn a_policy_goes_to_every_node_and_its_history_is_kept() {
             "apply",
             &example("two-operators-permissive.xml"),
         ])
-        .ends(0);
+        .ends(6);
     let steps: Vec<serde_json::Value> = applied
         .stdout
         .lines()
@@ -229,7 +229,7 @@ fn newer_policy_on_a_node_requires_force_and_a_false_version_does_not_count_as_a
     // enforcing.
     let munster = world.join("munster", 2, Temper::Silent);
     munster.has_policy(&world, u64::MAX);
-    let run = world.dsictl(&apply).ends(1);
+    let run = world.dsictl(&apply).ends(6);
     let one = "policy 12 is active on 1 of 2 connected nodes";
     assert!(run.stdout.contains(one), "{run:?}");
     assert!(run.stderr.contains("not active on munster"), "{run:?}");
@@ -241,7 +241,7 @@ fn a_node_that_refuses_or_is_silent_is_named() {
     let _colby = world.join("colby", 1, Temper::Willing);
     let _munster = world.join("munster", 2, Temper::Refusing);
     let file = example("two-operators.xml");
-    let run = world.dsictl(&["policy", "apply", &file]).ends(1);
+    let run = world.dsictl(&["policy", "apply", &file]).ends(6);
     assert!(
         run.stdout
             .contains("munster: rejected: policy-commit: the kernel has no memory"),
@@ -262,7 +262,7 @@ fn a_node_that_refuses_or_is_silent_is_named() {
     let _limerick = world.join("limerick", 3, Temper::Silent);
     let run = world
         .dsictl(&["policy", "apply", &file, "--timeout", "1ms"])
-        .ends(1);
+        .ends(6);
     assert!(
         run.stderr.contains("limerick (still at policy 0)"),
         "{run:?}"

@@ -23,6 +23,7 @@ mod hostile;
 mod hosts;
 mod identity;
 mod import;
+mod in_force;
 mod infer;
 mod inspection;
 mod journal;

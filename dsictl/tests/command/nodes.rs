@@ -130,7 +130,7 @@ fn a_removed_node_is_rejected_by_all_nodes_that_confirm() {
     world.poll(&["--json", "status"], |run| run.json()["connected"] == 1);
     let run = world
         .dsictl(&["--json", "node", "remove", "dublin"])
-        .ends(0);
+        .ends(6);
     let expected = serde_json::json!({
         "name": "dublin", "snid": 5, "refused_by": ["colby"], "waiting": [], "away": ["limerick"],
     });
@@ -142,7 +142,7 @@ fn a_removed_node_is_rejected_by_all_nodes_that_confirm() {
     let _cork = world.join("cork", 4, Temper::Silent);
     let run = world
         .dsictl(&["--json", "node", "remove", "colby", "--timeout", "1ms"])
-        .ends(1);
+        .ends(6);
     let expected = serde_json::json!({
         "name": "colby", "snid": 1, "refused_by": [], "waiting": ["cork"], "away": ["limerick"],
     });

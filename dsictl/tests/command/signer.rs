@@ -158,7 +158,7 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
 
     let run = anna
         .dsictl(&["policy", "apply", &file, "--comment", "ticket 4711"])
-        .ends(0);
+        .ends(7);
     says(&run, "needs 2 signatures, so it is not applied yet");
     assert_eq!(in_force(&anna), 1);
     let strict = anna.dsictl(&[
@@ -167,11 +167,14 @@ fn a_policy_that_needs_two_signatures_is_applied_with_the_second() {
         &file,
         "--comment",
         "ticket 4711",
+        "--no-wait",
         "--require-applied",
     ]);
-    says(&strict.ends(1), "policy 2 was not applied");
+    says(&strict.ends(7), "policy 2 was not applied");
     let policy = anna.file("policy-2.unsigned");
-    let again = anna.dsictl(&["policy", "sign", &policy]).ends(0);
+    anna.dsictl(&["policy", "sign", &policy, "--no-wait"])
+        .ends(0);
+    let again = anna.dsictl(&["policy", "sign", &policy]).ends(7);
     says(&again, "needs 2 signatures, so it is not applied yet");
     let run = bert
         .dsictl(&["policy", "sign", &policy, "--require-applied"])

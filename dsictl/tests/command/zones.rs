@@ -260,7 +260,6 @@ fn apply_and_rollback_name_the_units_that_they_strand() {
         "\n  colby: nginx.service, whose zone www is removed\nhelp: --restart restarts",
     ];
     says(&run.stderr, &parts);
-    assert!(!run.stderr.contains("a rollback may"), "{run:?}");
     apply(&world, &format!("{WEB}{DB}"), &[]).ends(0);
     let run = world.dsictl(&["policy", "rollback"]).ends(0);
     says(
@@ -293,7 +292,6 @@ fn the_scid_of_running_processes_goes_to_another_zone_only_with_force() {
         &forced.stderr,
         &["policy 2 strands", "zone mail gets its ScID"],
     );
-    says(&forced.stderr, &["a rollback may leave a service"]);
     world.dsictl(&["policy", "confirm", "2"]).ends(0);
     colby.processes.send_replace(Vec::new());
     apply(&world, &format!("{WEB}{DB}"), &[]).ends(0);
@@ -340,7 +338,7 @@ fn restart_is_ordered_journalled_and_awaited() {
 
     let renumbered = format!("{}{DB}", WEB.replace("10", "11"));
     let renumber = |world: &World| apply(world, &renumbered, &["--restart"]);
-    let run = restart(renumber, 11, "Job failed").1.ends(1);
+    let run = restart(renumber, 11, "Job failed").1.ends(6);
     says(
         &run.stdout,
         &["colby: did not restart nginx.service: Job failed"],
@@ -360,7 +358,7 @@ fn restart_waits_for_a_slow_report_and_fails_without_one() {
     let (_world, slow) = restart_after(Duration::from_secs(7), run, 0, "");
     says(&slow.ends(0).stdout, &["colby: restarted nginx.service\n"]);
     let (world, _colby) = serving();
-    let silent = run(&world).ends(1);
+    let silent = run(&world).ends(6);
     says(&silent.stdout, &["its node's report is missing"]);
     says(&silent.stderr, &["did not restart: nginx.service on colby"]);
 }
@@ -411,6 +409,103 @@ fn restart_does_not_free_a_service_whose_zone_still_exists() {
         &["did not restart nginx.service: its zone still exists"],
     );
     assert!(!order.is_finished());
+}
+
+/// Reports the node's process scan under a policy, with nginx in `default` or without findings.
+fn scan(world: &World, manager: &Manager, policy_version: u64, is_unconfined: bool) {
+    let nginx = v1::UnconfinedUnit {
+        unit: "nginx.service".to_owned(),
+        pid: 42,
+        scid: 10,
+        current_scid: 2,
+        processes: 1,
+        cause: v1::UnconfinedCause::Connected.into(),
+        ..v1::UnconfinedUnit::default()
+    };
+    let scan = v1::ProcessScan {
+        policy_version,
+        processes: is_unconfined.into(),
+        units: Vec::from_iter(is_unconfined.then_some(nginx)),
+        error: String::new(),
+    };
+    let state = v1::State {
+        policy_version,
+        scan: Some(scan),
+        ..v1::State::default()
+    };
+    manager.send(world, v1::from_manager::Body::State(state));
+    world.poll(&["--json", "status"], |run| {
+        let status = run.json();
+        status["nodes"][0]["policy_version"] == policy_version
+            && status.get("unconfined").is_some() == is_unconfined
+    });
+}
+
+/// Applies a policy that gets this version. The node activates it, and cannot move nginx. Then `more` runs.
+fn apply_to_busy_node(
+    world: &World,
+    manager: &Manager,
+    version: u64,
+    options: &[&str],
+    more: impl FnOnce() + Send,
+) -> Run {
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            world.poll(&["--json", "status"], |run| {
+                run.json()["policy_version"] == version
+            });
+            scan(world, manager, version, true);
+            more();
+        });
+        apply(world, WEB, options)
+    })
+}
+
+#[test]
+fn a_service_that_stays_in_default_fails_apply_until_it_restarts() {
+    let world = World::start();
+    let colby = world.join("colby", 1, Temper::Silent);
+    let named = ["policy 1 is active, but does not confine nginx.service on colby"];
+    let run = apply_to_busy_node(&world, &colby, 1, &[], || ()).ends(6);
+    says(&run.stderr, &named);
+    says(&run.stdout, &["colby: UNCONFINED: nginx.service"]);
+    says(
+        &apply(&world, WEB, &["--if-changed"]).ends(6).stderr,
+        &named,
+    );
+    apply(&world, WEB, &["--if-changed", "--dry-run"]).ends(0);
+
+    // Makes the server expect a report under the next policy.
+    report(&world, &colby, (1, 1), |_| {});
+    let restart = || {
+        let mut busy = unit(ZoneUnitKind::OtherZone, "nginx.service", 2);
+        busy.next_scid = 10;
+        let order = report(&world, &colby, (2, 2), |it| it.units = vec![busy]);
+        assert_eq!(order.units, ["nginx.service"]);
+        let mut result = v1::RestartResult::default();
+        (result.unit, result.finished) = ("nginx.service".to_owned(), true);
+        report(&world, &colby, (2, 3), |it| it.restarts = vec![result]);
+        scan(&world, &colby, 2, false);
+    };
+    let run = apply_to_busy_node(&world, &colby, 2, &["--restart"], restart).ends(0);
+    says(&run.stdout, &["colby: restarted nginx.service\n"]);
+    apply(&world, WEB, &["--if-changed"]).ends(0);
+}
+
+#[test]
+fn a_policy_is_confirmed_only_after_it_has_confined_its_services() {
+    let world = World::start();
+    apply(&world, DB, &[]).ends(0);
+    let colby = world.join("colby", 1, Temper::Silent);
+    apply_to_busy_node(&world, &colby, 2, &["--confirm-within", "1h"], || ()).ends(6);
+    let confirm = ["policy", "confirm", "2", "--no-wait"];
+    let refused = world.dsictl(&confirm).ends(1);
+    says(
+        &refused.stderr,
+        &["has not been tried on nginx.service on colby"],
+    );
+    scan(&world, &colby, 2, false);
+    world.dsictl(&confirm).ends(0);
 }
 
 #[test]

@@ -12,16 +12,122 @@ use dsi_api::v1;
 use dsi_storage::files::AtomicFile;
 use serde::Serialize;
 use tokio::time::Instant;
+use tonic::{Response, Streaming};
 
 use super::{
     blocked,
     release::{self, Released},
 };
 use crate::{
-    client::session::{self, Session},
+    client::{
+        nodes,
+        session::{self, Client, Session},
+    },
+    commands::shared::quorum::{Quorum, missed},
     failure::Failure,
     output::{Output, Report},
 };
+
+/// How error messages name the action of `node quarantine` and `node restore`.
+const CHANGING_QUARANTINE: &str = "changing the node's quarantine state";
+
+/// How long `node remove` and `node quarantine` wait, and for how many nodes.
+#[derive(Debug, Args)]
+pub struct Rejection {
+    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+    /// Succeed as soon as this many of the other nodes deny its traffic, and exit with 6 with fewer. A percentage such as
+    /// 95% includes offline nodes. Default: all, apart from offline members of pools
+    #[arg(long, value_name = "N|N%")]
+    pub quorum: Option<Quorum>,
+}
+
+/// The names of the other nodes, by whether they reject a node.
+struct Peers<'a> {
+    rejecting: &'a [String],
+    /// Those that are connected, and have not confirmed it yet.
+    waiting: &'a [String],
+    offline: &'a [String],
+}
+
+impl<'a> Peers<'a> {
+    fn of_removal(progress: &'a v1::RemoveNodeProgress) -> Self {
+        Self {
+            rejecting: &progress.refusing,
+            waiting: &progress.waiting,
+            offline: &progress.away,
+        }
+    }
+
+    fn of_quarantine(progress: &'a v1::SetQuarantineProgress) -> Self {
+        Self {
+            rejecting: &progress.done,
+            waiting: &progress.waiting,
+            offline: &progress.away,
+        }
+    }
+
+    fn needed(&self, quorum: Quorum) -> usize {
+        quorum.of(self.rejecting.len() + self.waiting.len() + self.offline.len())
+    }
+}
+
+impl Rejection {
+    /// Follows a stored change, and returns the last report.
+    async fn follow<M>(
+        &self,
+        change: &str,
+        stream: Response<Streaming<M>>,
+        peers: impl Fn(&M) -> Peers<'_>,
+    ) -> Result<M, Failure> {
+        let is_done = |progress: &M| {
+            let peers = peers(progress);
+            let has_quorum = |quorum| peers.rejecting.len() >= peers.needed(quorum);
+            peers.waiting.is_empty() || self.quorum.is_some_and(has_quorum)
+        };
+        let deadline = Instant::now() + self.timeout;
+        let last = session::last("waiting for the nodes", Ok(stream), deadline, is_done).await;
+        last.map_err(Failure::after_storing(change))
+    }
+
+    /// Fails unless the quorum rejects the node, or else every node that must.
+    async fn require(
+        &self,
+        change: &str,
+        peers: Peers<'_>,
+        session: &Session,
+        client: &mut Client,
+    ) -> Result<(), Failure> {
+        let change = change.to_owned();
+        if let Some(quorum) = self.quorum {
+            let needed = peers.needed(quorum);
+            let found = peers.rejecting.len();
+            if found < needed {
+                return Err(Failure::RejectedByTooFew {
+                    change,
+                    needed,
+                    found,
+                });
+            }
+            return Ok(());
+        }
+        let mut nodes = peers.waiting.to_vec();
+        if !peers.offline.is_empty() {
+            let listing = async {
+                let all = nodes::list(client).await?.nodes;
+                let offline = all.iter().filter(|node| peers.offline.contains(&node.name));
+                missed(session, &Vec::from_iter(offline)).await
+            };
+            let offline = listing.await.map_err(Failure::after_storing(&change))?;
+            nodes.extend(offline.iter().map(|name| format!("{name} (offline)")));
+        }
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::NotRejected { change, nodes })
+    }
+}
 
 /// `dsictl node remove`
 #[derive(Debug, Args)]
@@ -31,13 +137,14 @@ pub struct RemoveNode {
     /// Also sign a release, with which `smd leave` returns the node to an ordinary machine, and write it to this file
     #[arg(long, value_name = "FILE")]
     pub release: Option<PathBuf>,
-    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
-    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
-    pub timeout: Duration,
+    /// How long to wait for the other nodes
+    #[command(flatten)]
+    pub rejection: Rejection,
 }
 
 /// `dsictl node remove`
 pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result<(), Failure> {
+    output.make_optional();
     let request = v1::RemoveNodeRequest {
         name: arguments.name.clone(),
         released: arguments.release.is_some(),
@@ -50,10 +157,19 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
         Ok::<_, Failure>((release::signer_among(&session, Some(signers))?, file))
     });
     let signing = signing.transpose()?;
-    let removed = session.with_leader(async |mut client| {
-        let deadline = Instant::now() + arguments.timeout;
+    let change = format!("`{}` is removed", arguments.name);
+    let rejection = &arguments.rejection;
+    let (removed, rejected) = session.with_leader(async |mut client| {
         let answer = client.remove_node(request).await;
-        session::last("removing the node", answer, deadline, |m| m.done).await
+        let stream = answer.map_err(Failure::server("removing the node"))?;
+        let progress = rejection
+            .follow(&change, stream, |progress| Peers::of_removal(progress))
+            .await?;
+        let peers = Peers::of_removal(&progress);
+        let rejected = rejection
+            .require(&change, peers, &session, &mut client)
+            .await;
+        Ok((progress, rejected))
     })?;
     if removed.left_open {
         output.warn(blocked::left_open(&arguments.name));
@@ -64,12 +180,8 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
     // The removal is reported even if its release has failed, because `node release` needs the SnID.
     let released = released.transpose().map(|it| removed.release = it);
     output.report(&removed)?;
-    released?;
-    require_confirmed(
-        removed.name,
-        "is removed, but not yet rejected",
-        removed.waiting,
-    )
+    released.map_err(Failure::after_storing(&change))?;
+    rejected
 }
 
 #[derive(Serialize)]
@@ -122,19 +234,34 @@ pub struct Quarantine {
     /// Reason for the quarantine, shown by `dsictl node list`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub reason: String,
-    /// How long to wait until the other nodes deny its traffic. The server continues to update them after a timeout
-    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
-    pub timeout: Duration,
+    /// How long to wait for the other nodes
+    #[command(flatten)]
+    pub rejection: Rejection,
 }
 
 /// `dsictl node quarantine`
 pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Result<(), Failure> {
+    output.make_optional();
     let request = v1::SetQuarantineRequest {
         name: arguments.name.clone(),
         held: true,
         reason: arguments.reason.clone(),
     };
-    let progress = set_quarantine(request, arguments.timeout, profile)?;
+    let change = format!("`{}` is quarantined", arguments.name);
+    let rejection = &arguments.rejection;
+    let session = Session::open(profile)?;
+    let (progress, rejected) = session.with_leader(async |mut client| {
+        let answer = client.set_quarantine(request).await;
+        let stream = answer.map_err(Failure::server(CHANGING_QUARANTINE))?;
+        let progress = rejection
+            .follow(&change, stream, |progress| Peers::of_quarantine(progress))
+            .await?;
+        let peers = Peers::of_quarantine(&progress);
+        let rejected = rejection
+            .require(&change, peers, &session, &mut client)
+            .await;
+        Ok((progress, rejected))
+    })?;
     let node = progress.node.unwrap_or_default();
     let held = Held {
         name: node.name,
@@ -144,11 +271,7 @@ pub fn quarantine(arguments: &Quarantine, profile: &Path, output: &Output) -> Re
         away: progress.away,
     };
     output.report(&held)?;
-    require_confirmed(
-        held.name,
-        "is quarantined, but not yet rejected",
-        held.waiting,
-    )
+    rejected
 }
 
 /// `dsictl node restore`
@@ -163,11 +286,16 @@ pub struct Restore {
 
 /// `dsictl node restore`
 pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(), Failure> {
+    output.make_optional();
     let request = v1::SetQuarantineRequest {
         name: arguments.name.clone(),
         ..v1::SetQuarantineRequest::default()
     };
-    let progress = set_quarantine(request, arguments.timeout, profile)?;
+    let progress = Session::open(profile)?.with_leader(async |mut client| {
+        let deadline = Instant::now() + arguments.timeout;
+        let answer = client.set_quarantine(request).await;
+        session::last(CHANGING_QUARANTINE, answer, deadline, |m| m.finished).await
+    })?;
     let node = progress.node.unwrap_or_default();
     let restored = Restored {
         name: node.name,
@@ -177,44 +305,12 @@ pub fn restore(arguments: &Restore, profile: &Path, output: &Output) -> Result<(
         away: progress.away,
     };
     output.report(&restored)?;
-    require_confirmed(
-        restored.name,
-        "is restored, but still rejected",
-        restored.waiting,
-    )
-}
-
-fn set_quarantine(
-    request: v1::SetQuarantineRequest,
-    timeout: Duration,
-    profile: &Path,
-) -> Result<v1::SetQuarantineProgress, Failure> {
-    Session::open(profile)?.with_leader(async |mut client| {
-        let deadline = Instant::now() + timeout;
-        let answer = client.set_quarantine(request).await;
-        session::last(
-            "changing the node's quarantine state",
-            answer,
-            deadline,
-            |m| m.finished,
-        )
-        .await
-    })
-}
-
-/// Fails if some connected nodes have not yet confirmed a node's removal, quarantine or restoration.
-fn require_confirmed(
-    name: String,
-    standing: &'static str,
-    nodes: Vec<String>,
-) -> Result<(), Failure> {
-    if nodes.is_empty() {
+    if restored.waiting.is_empty() {
         return Ok(());
     }
-    Err(Failure::NodesPending {
-        name,
-        standing,
-        nodes,
+    Err(Failure::StillRejected {
+        name: restored.name,
+        nodes: restored.waiting,
     })
 }
 

@@ -9,7 +9,9 @@ use dsp_schema::{Defaults, Policy};
 
 use super::{
     defaults::{NewDefaults, Transition, ask_consent},
-    delivery::{ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version},
+    delivery::{
+        ConfirmOption, Confirmation, Content, Delivery, Step, Waiting, next_version, verify,
+    },
     live, lockout,
     validate::warn,
 };
@@ -36,7 +38,7 @@ pub struct PolicyApply {
     /// version above theirs
     #[arg(long)]
     pub force: bool,
-    /// Do nothing if the active policy has the same files, byte for byte. That check needs no signing key
+    /// If the active policy has the same files, byte for byte, only check that it is in force. That needs no signing key
     #[arg(long)]
     pub if_changed: bool,
     /// Validate the policy and check it for lockouts and live flows, but neither sign nor send it
@@ -104,7 +106,11 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
                     .into_iter()
                     .for_each(|warning| output.warn(warning));
                 let version = active.version();
-                return output.line(&Step::Unchanged { version });
+                output.line(&Step::Unchanged { version })?;
+                if arguments.dry_run {
+                    return Ok(());
+                }
+                return verify(&session, &mut client, version, &arguments.waiting, output).await;
             }
         }
         let defaults = transition.defaults(is_accepted);

@@ -10,10 +10,11 @@ use std::{
 use clap::Args;
 use dsi_advisor::{text::replace_unprintable, time::moment_ms};
 use dsi_api::v1;
+use dsi_engine::ScId;
 use serde::Serialize;
 
 use super::{
-    delivery::{Content, Delivery, Waiting, applied_in_words, next_version},
+    delivery::{Content, Delivery, Waiting, applied_in_words, first_few, next_version},
     diff::{Summary, summary},
     lockout,
     rollback::{commented, taken_back},
@@ -23,6 +24,7 @@ use crate::{
         policies::{fetch_from, list, status},
         session::{Client, Session},
     },
+    commands::shared::unconfined::unit_on_node,
     failure::Failure,
     load_policy,
     output::{Output, Report},
@@ -34,7 +36,8 @@ pub struct PolicyConfirm {
     /// Confirm only this version. Default: the version that awaits confirmation
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub version: Option<u64>,
-    /// Confirm the policy even if it would cut off a fail-safe port or, for a canary, this SSH session
+    /// Confirm the policy even if services that it selects still run in `default`, or if it would cut off a fail-safe
+    /// port or, for a canary, this SSH session
     #[arg(long)]
     pub force: bool,
     /// Comment for the policy history
@@ -85,6 +88,9 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             (Some(pending), Some(version)) if pending.version == version => (version, None),
             (_, version) => return Err(too_late(&mut client, version, status).await?),
         };
+        if !arguments.force {
+            require_tried(&status.nodes, version)?;
+        }
         let (info, policy) = fetch_from(&session, &mut client, Some(version)).await?;
         // An administrator who names the version to confirm already knows that policy and may be short of time, so the
         // changes are not shown.
@@ -123,6 +129,29 @@ pub fn confirm(arguments: &PolicyConfirm, profile: &Path, output: &Output) -> Re
             output,
         };
         delivery.run(&session, &mut client).await
+    })
+}
+
+/// Fails if services that the unconfirmed policy selects still run in `default`. They would be confined only once
+/// there is no rollback any more.
+fn require_tried(nodes: &[v1::Node], version: u64) -> Result<(), Failure> {
+    let mut units = Vec::new();
+    for node in nodes {
+        let scan = node
+            .scan
+            .iter()
+            .filter(|scan| scan.policy_version == version);
+        let untried = scan
+            .flat_map(|scan| &scan.units)
+            .filter(|unit| unit.current_scid == ScId::DEFAULT.0);
+        units.extend(untried.map(|unit| unit_on_node(unit, node)));
+    }
+    if units.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::NotTried {
+        version,
+        units: first_few(units),
     })
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Moves a cluster from the former defaults to the safe ones: only when all of it is upgraded, and only with consent.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
 use dsi_advisor::{lockout::Warning, policy::NamedPolicy};
 use dsi_api::v1;
@@ -10,7 +10,7 @@ use dsp_schema::{Defaults, Policy};
 use serde::Serialize;
 
 use super::{
-    delivery::{Content, ask},
+    delivery::{Content, agrees},
     diff::{DiffReport, differs},
 };
 use crate::{
@@ -223,8 +223,7 @@ impl Report for NewDefaults {
 
 /// Fails unless the administrator accepts the listed changes on a terminal.
 pub async fn ask_consent(output: &Output) -> Result<(), Failure> {
-    let is_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
-    if is_terminal && !output.is_json() && ask("Apply the policy with the new defaults?").await {
+    if agrees("Apply the policy with the new defaults?", output).await {
         return Ok(());
     }
     Err(Failure::NewDefaultsNotAccepted)

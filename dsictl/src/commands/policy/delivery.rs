@@ -14,5 +14,6 @@ pub use self::{
     send::{Delivery, Sending, take_back},
     signing::{Confirmation, Content, next_version},
     step::{Step, applied_in_words},
-    stranding::ask,
+    stranding::{agrees, first_few},
+    watch::verify,
 };

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::{
     delivery::{
         ConfirmOption, Confirmation, Content, Delivery, Waiting, applied_in_words, next_version,
-        take_back,
+        take_back, verify,
     },
     diff::{Summary, summary},
     lockout,
@@ -170,7 +170,7 @@ pub fn rollback(
         );
         output.line(&plan)?;
         if !plan.goes_ahead {
-            return Ok(());
+            return verify(&session, &mut client, newest, &arguments.waiting, output).await;
         }
         let within = arguments.confirmation.confirm_within;
         let (force, rolls_back) = (arguments.force, within.is_some());

@@ -59,6 +59,12 @@ impl Unit {
         } else if !self.unit.is_empty() {
             who = format!("{} ({who})", self.unit);
         }
+        if self.current_scid == self.scid {
+            return format!(
+                "{who} will leave {} at its next start: {}",
+                self.zone, self.why
+            );
+        }
         format!(
             "{who} runs in {} instead of {}: {}",
             self.current_zone, self.zone, self.why
@@ -149,6 +155,16 @@ impl Unconfined {
     }
 }
 
+/// Names unconfined processes and their node, for an error message.
+pub fn unit_on_node(unit: &v1::UnconfinedUnit, node: &v1::Node) -> String {
+    let who = match &unit.container {
+        Some(container) => container.to_string(),
+        None if unit.unit.is_empty() => format!("{}[{}]", unit.comm, unit.pid),
+        None => unit.unit.clone(),
+    };
+    replace_unprintable(&format!("{who} on {}", node.name))
+}
+
 fn why(cause: UnconfinedCause) -> &'static str {
     match cause {
         UnconfinedCause::Connected => "it has established TCP connections",
@@ -159,7 +175,7 @@ fn why(cause: UnconfinedCause) -> &'static str {
         UnconfinedCause::NotAService => "it is selected by path and is not a system service",
         UnconfinedCause::Label => "its file label did not apply when it started",
         UnconfinedCause::OtherZone => "processes are never moved between zones",
-        UnconfinedCause::Unconfirmed => "processes are moved only once the policy is confirmed",
+        UnconfinedCause::Unconfirmed => "a rollback could not undo its move",
         UnconfinedCause::Refused => "the kernel refused to move it",
         UnconfinedCause::OtherName => {
             "the policy names the unit by another name, which selects nothing"

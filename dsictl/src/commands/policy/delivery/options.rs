@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! The options for confirmation and for waiting that the commands which activate a policy share.
 
-use std::{str::FromStr, time::Duration};
+use std::time::Duration;
 
 use clap::Args;
 use dsi_bundle::policy::MAX_CONFIRM;
+
+use crate::commands::shared::quorum::Quorum;
 
 /// Whether a policy needs confirmation.
 #[derive(Debug, Args)]
@@ -31,10 +33,11 @@ pub struct Waiting {
     /// Return as soon as the server has stored the policy
     #[arg(long)]
     pub no_wait: bool,
-    /// Return when all connected nodes enforce the policy (the default)
+    /// Wait for the connected nodes, and exit with 6 unless the policy is in force on every node, apart from quarantined
+    /// ones and offline members of pools (the default)
     #[arg(long, conflicts_with = "no_wait")]
     pub wait: bool,
-    /// Succeed as soon as this many nodes enforce the policy, and fail with fewer. A percentage such as 95% refers to
+    /// Succeed as soon as this many nodes enforce the policy, and exit with 6 with fewer. A percentage such as 95% refers to
     /// all target nodes, including offline ones
     #[arg(long, value_name = "N|N%", conflicts_with = "no_wait")]
     pub quorum: Option<Quorum>,
@@ -42,41 +45,11 @@ pub struct Waiting {
     /// confirmation time
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration, conflicts_with = "no_wait")]
     pub timeout: Duration,
-    /// Exit with 1 instead of 0 if the policy needs more signatures, and was only written to a file
+    /// Exit with 7 even under --no-wait if the policy needs more signatures, and was only written to a file
     #[arg(long)]
     pub require_applied: bool,
-    /// Restart the system services whose zone this change removes or renumbers. Default: ask on a terminal
+    /// Restart the system services that cannot be moved into their zones, or whose zone this change removes or
+    /// renumbers. Default: ask on a terminal
     #[arg(long, conflicts_with = "no_wait")]
     pub restart: bool,
-}
-
-/// `--quorum`
-#[derive(Clone, Copy, Debug)]
-pub enum Quorum {
-    /// The quorum as a number of nodes.
-    Nodes(usize),
-    /// The quorum as a percentage of the nodes.
-    Percent(usize),
-}
-
-impl Quorum {
-    /// The number of nodes that the quorum needs out of `nodes`, rounded up.
-    pub fn of(self, nodes: usize) -> usize {
-        match self {
-            Self::Nodes(count) => count,
-            Self::Percent(share) => (nodes * share).div_ceil(100).max(1),
-        }
-    }
-}
-
-impl FromStr for Quorum {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match (text.parse(), text.strip_suffix('%').map(str::parse)) {
-            (Ok(count @ 1..), _) => Ok(Self::Nodes(count)),
-            (_, Some(Ok(share @ 1..=100))) => Ok(Self::Percent(share)),
-            _ => Err("expected a number of nodes (1 or more) or a percentage (1% to 100%)"),
-        }
-    }
 }

@@ -18,7 +18,7 @@ use super::{
     signing::{Confirmation, Content},
     step::Step,
     stranding::{Stranded, Stranding},
-    watch::watch,
+    watch::{Rollout, watch},
     zones::ZoneSteps,
 };
 use crate::{
@@ -123,10 +123,10 @@ impl Sending<'_> {
                 needed: signers.needed(),
                 file: file.display().to_string(),
             })?;
-            return match self.waiting.require_applied {
-                true => Err(Failure::NeedsSignatures { version }),
-                false => Ok(()),
-            };
+            if self.waiting.no_wait && !self.waiting.require_applied {
+                return Ok(());
+            }
+            return Err(Failure::NeedsSignatures { version });
         }
         let cosigned = (signers.needed() > 1).then(|| self.request.encode_to_vec());
         if !self.request.canary.is_empty() {
@@ -175,7 +175,7 @@ impl Sending<'_> {
             }
             (answer, _) => answer,
         };
-        let mut progress = begin(answer).await?;
+        let mut progress = begin(answer, version).await?;
         self.output.line(&self.stored)?;
         remind(within)?;
         if self.waiting.no_wait {
@@ -184,18 +184,16 @@ impl Sending<'_> {
         let steps = ZoneSteps {
             session,
             restart,
+            may_restart: self.waiting.restart,
             deadline: begun + timeout,
         };
-        let watched = watch(
-            client,
+        let rollout = Rollout {
             version,
-            &canary,
-            &mut progress,
-            &steps,
-            self.waiting.quorum,
-            self.output,
-        )
-        .await;
+            rollback: way_back,
+            canary: &canary,
+            quorum: self.waiting.quorum,
+        };
+        let watched = watch(client, rollout, &mut progress, steps, self.output).await;
         // The reminder to confirm is printed last, whatever the outcome of the delivery.
         remind(within.saturating_sub(begun.elapsed()))?;
         watched
@@ -231,12 +229,7 @@ impl Sending<'_> {
             found.refuse_handover()?;
         }
         Ok(found
-            .offer(
-                waiting.restart,
-                !waiting.no_wait,
-                request.way_back.is_some(),
-                self.output,
-            )
+            .offer(waiting.restart, !waiting.no_wait, self.output)
             .await)
     }
 }
@@ -270,10 +263,11 @@ pub async fn take_back(
     let steps = ZoneSteps {
         session,
         restart: Vec::new(),
+        may_restart: waiting.restart,
         deadline: Instant::now() + waiting.timeout,
     };
     let answer = client.take_policy_back(request).await;
-    let mut progress = begin(answer).await?;
+    let mut progress = begin(answer, pending.way_back).await?;
     output.line(&Step::TakenBack {
         version: pending.version,
         way_back: pending.way_back,
@@ -281,28 +275,24 @@ pub async fn take_back(
     if waiting.no_wait {
         return Ok(());
     }
-    watch(
-        client,
-        pending.way_back,
-        &[],
-        &mut progress,
-        &steps,
-        waiting.quorum,
-        output,
-    )
-    .await
+    let rollout = Rollout::to_all(pending.way_back, waiting.quorum);
+    watch(client, rollout, &mut progress, steps, output).await
 }
 
-/// Waits until the server has stored the request, and returns the stream of progress reports.
+/// Waits until the server has stored the policy `version`, and returns the stream of progress reports.
 async fn begin(
     answer: Result<Response<Streaming<v1::ApplyPolicyProgress>>, Status>,
+    version: u64,
 ) -> Result<Streaming<v1::ApplyPolicyProgress>, Failure> {
+    // A server opens the stream only after it has committed the change.
     let mut progress = answer.map_err(Failure::server(APPLYING))?.into_inner();
-    match progress
-        .message()
-        .await
-        .map_err(Failure::server(APPLYING))?
-    {
+    let first = progress.message().await;
+    let first = first
+        .map_err(Failure::server("waiting for the nodes"))
+        .map_err(Failure::after_storing(&format!(
+            "policy {version} is stored"
+        )))?;
+    match first {
         Some(_) => Ok(progress),
         None => Err(Failure::Protocol {
             detail: "no acknowledgement that the policy was stored".to_owned(),

@@ -60,13 +60,18 @@ pub struct Stranding {
     pub units: Vec<Stranded>,
 }
 
-fn listed(mut items: Vec<String>, separator: &str) -> String {
+/// Shortens a list for a message.
+pub fn first_few(mut items: Vec<String>) -> Vec<String> {
     if items.len() > LISTED {
         let more = format!("and {} more", items.len() - LISTED);
         items.truncate(LISTED);
         items.push(more);
     }
-    items.join(separator)
+    items
+}
+
+fn listed(items: Vec<String>, separator: &str) -> String {
+    first_few(items).join(separator)
 }
 
 impl Stranding {
@@ -183,38 +188,28 @@ impl Stranding {
     }
 
     /// Names the units, and returns those to restart: all with `--restart`, or if the administrator agrees on a terminal.
-    pub async fn offer(
-        self,
-        restart: bool,
-        may_ask: bool,
-        may_roll_back: bool,
-        output: &Output,
-    ) -> Vec<Stranded> {
+    pub async fn offer(self, restart: bool, may_ask: bool, output: &Output) -> Vec<Stranded> {
         let help = match restart {
             true => "the system services among them will be restarted",
             false => {
                 "--restart restarts the system services among them; those that no zone selects then run in `default`"
             }
         };
-        let caveat = match may_roll_back {
-            true => {
-                "; a rollback may leave a service that was restarted into `default` unconfined until it restarts again"
-            }
-            false => "",
-        };
-        self.warn(&format!("{help}{caveat}"), output);
-        let is_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+        self.warn(help, output);
         let has_service = self.units.iter().any(|it| it.unit.ends_with(".service"));
-        let asks = may_ask && is_terminal && has_service && !output.is_json();
-        match restart || (asks && ask("Restart these services once the policy is active?").await) {
-            true => self.units,
-            false => Vec::new(),
+        let question = "Restart these services once the policy is active?";
+        if restart || (may_ask && has_service && agrees(question, output).await) {
+            return self.units;
         }
+        Vec::new()
     }
 }
 
-/// Asks a question on the terminal; only a yes is true.
-pub async fn ask(question: &str) -> bool {
+/// Asks the administrator. Without a terminal, the answer is no.
+pub async fn agrees(question: &str, output: &Output) -> bool {
+    if output.is_json() || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return false;
+    }
     eprint!("{question} [y/N] ");
     // The connection to the leader must stay alive while the administrator thinks.
     let answer = spawn_blocking(|| io::stdin().lines().next()?.ok()).await;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! After a change of policy: restarts the stranded units, and reports where the nodes differ from the zones.
+//! After a change of policy: restarts the units that are in the wrong ScID, and reports where the nodes differ from the zones.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     time::Duration,
 };
@@ -12,7 +12,7 @@ use dsi_api::v1;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::stranding::Stranded;
+use super::stranding::{Stranded, agrees, first_few};
 use crate::{
     client::session::{Client, Session},
     commands::shared::zones::{fetch, idle_workloads, on_nodes, shortened},
@@ -52,8 +52,8 @@ impl Report for Restart {
 
 /// How the restarts have ended.
 pub struct Restarts {
-    /// Whether there were any.
-    pub any: bool,
+    /// The node and the name of each unit that has restarted.
+    pub done: Vec<(String, String)>,
     /// The units that should have restarted and have not, each with its node.
     pub failed: Vec<String>,
 }
@@ -61,8 +61,10 @@ pub struct Restarts {
 /// The steps that follow the activation of a policy.
 pub struct ZoneSteps<'a> {
     pub session: &'a Session,
-    /// The units to restart.
+    /// The stranded units to restart.
     pub restart: Vec<Stranded>,
+    /// Whether to restart the services that run outside their zones without asking.
+    pub may_restart: bool,
     /// When to stop waiting for the nodes.
     pub deadline: Instant,
 }
@@ -105,31 +107,34 @@ impl ZoneSteps<'_> {
     }
 
     /// Runs the steps for the policy `version`. A canary's workloads are not checked, because most nodes lack it.
+    /// `unconfined` names the nodes that have processes outside their zones.
     pub async fn run(
-        &self,
+        &mut self,
         client: &mut Client,
         (version, is_canary): (u64, bool),
+        unconfined: &[&str],
         output: &Output,
     ) -> Result<Restarts, Failure> {
         let soon = self.deadline.min(Instant::now() + REPORT_PATIENCE);
         let reports = self.until(version, soon, |it| it.pending == 0).await?;
         // A restart cannot be ordered without its node's report.
         let has_all = |it: &v1::ZoneFindings| {
-            let has = |unit: &Stranded| report_of(it, &unit.node, version).is_some();
-            it.pending == 0 || self.services().all(has)
+            let stranded = self.services().map(|unit| unit.node.as_str());
+            let mut nodes = stranded.chain(unconfined.iter().copied());
+            it.pending == 0 || nodes.all(|node| report_of(it, node, version).is_some())
         };
         let reports = match has_all(&reports) {
             true => reports,
             false => self.until(version, self.deadline, has_all).await?,
         };
-        let (request, mut outcomes) = self.orders(&reports, version);
+        let (mut request, mut outcomes) = self.orders(&reports, version);
+        self.order_unconfined(&reports, version, &mut request, output)
+            .await;
         let ordered = request.nodes.iter();
         let ordered = ordered.flat_map(|(node, it)| it.units.iter().map(move |unit| (node, unit)));
         if !request.nodes.is_empty() {
             let answer = self.session.zones().restart_units(request.clone()).await;
-            answer.map_err(Failure::server(
-                "the policy is active, but restarting its units",
-            ))?;
+            answer.map_err(Failure::server("restarting units"))?;
         }
         // After a rollback, the nodes restart units without an order.
         let results = |reports: &v1::ZoneFindings| {
@@ -162,7 +167,9 @@ impl ZoneSteps<'_> {
             .collect();
         for ((node, unit), error) in results(&reports) {
             let why = error.unwrap_or_else(|| "it has not finished in time".to_owned());
-            let is_failure = !why.is_empty() && request.nodes.contains_key(&node);
+            let order = request.nodes.get(&node);
+            let is_failure =
+                !why.is_empty() && order.is_some_and(|order| order.units.contains(&unit));
             if is_failure {
                 failed.push(format!("{unit} on {node}"));
             }
@@ -195,8 +202,53 @@ impl ZoneSteps<'_> {
                 help: replace_unprintable(&it.fix),
             });
         }
-        let any = !outcomes.is_empty();
-        Ok(Restarts { any, failed })
+        let done = outcomes.into_iter().filter(|outcome| outcome.restarted);
+        let done = done.map(|outcome| (outcome.node, outcome.unit)).collect();
+        Ok(Restarts { done, failed })
+    }
+
+    /// Adds orders for the services that a restart would put into their zones, if the administrator allows that.
+    async fn order_unconfined(
+        &mut self,
+        reports: &v1::ZoneFindings,
+        version: u64,
+        request: &mut v1::RestartUnitsRequest,
+        output: &Output,
+    ) {
+        let mut services = BTreeSet::new();
+        for (node, report) in &reports.nodes {
+            let order = request.nodes.get(node);
+            let waiting = report.units.iter().filter(|unit| {
+                report.policy_version == version
+                    && unit.next_scid != 0
+                    && unit.is_restartable()
+                    && !report.has_tried(&unit.unit)
+                    && !order.is_some_and(|order| order.units.contains(&unit.unit))
+            });
+            services.extend(waiting.map(|unit| (node, &unit.unit)));
+        }
+        if services.is_empty() {
+            return;
+        }
+        if !self.may_restart {
+            let lines = services
+                .iter()
+                .map(|(node, unit)| replace_unprintable(&format!("{node}: {unit}")));
+            let question = format!(
+                "These services enter their zones only when they restart:\n  {}\nRestart them now?",
+                first_few(lines.collect()).join("\n  ")
+            );
+            let asked = Instant::now();
+            if !agrees(&question, output).await {
+                return;
+            }
+            self.deadline += asked.elapsed();
+        }
+        for (node, unit) in services {
+            let order = request.nodes.entry(node.clone()).or_default();
+            order.policy_version = version;
+            order.units.push(unit.clone());
+        }
     }
 
     /// The orders for the nodes, and the outcomes for the services that are left alone.
