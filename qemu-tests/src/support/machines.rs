@@ -88,6 +88,18 @@ pub fn apply(administrator: &Node, file: &str) -> Result<Output, Failure> {
     administrator.run(&apply)?.ok()
 }
 
+/// Like [`apply`], but accepts that running workloads need a restart to enter their zones.
+pub fn apply_before_restarts(administrator: &Node, file: &str) -> Result<Output, Failure> {
+    let apply = ["dsictl", "policy", "apply", "--timeout", "170s", file];
+    let output = administrator.run(&apply)?;
+    if output.code == Some(0) {
+        return Ok(output);
+    }
+    output
+        .exits_with(6)?
+        .says("is active, but does not confine")
+}
+
 /// The processes of a node at one moment: the cgroup and the ScID of each.
 pub struct Processes(Vec<(String, u64)>);
 

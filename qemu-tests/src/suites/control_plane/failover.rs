@@ -850,7 +850,7 @@ fn short_form_accepted(cluster: &mut Cluster) -> TestResult {
     let connect = format!("exec 3<>/dev/tcp/127.0.0.1/{}", traffic::TCP);
     let (_busy, busy) = job("busy", &connect)?;
     apply_short_form(node, r#"files="confined""#)?
-        .ok()?
+        .exits_with(6)?
         .says("is active on 3 of 3")?
         .says(&format!(
             "colby: UNCONFINED: sleep[{busy}] runs in default instead of jobs: it has established TCP connections"

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::services::denials;
 use crate::support::deployment::wait_connected;
 use crate::support::machines::{COLBY, DEFAULT, MUNSTER, Processes, SETTLE};
-use crate::support::machines::{apply, form_cluster, in_parallel, provisioning};
+use crate::support::machines::{
+    apply, apply_before_restarts, form_cluster, in_parallel, provisioning,
+};
 use crate::support::policies::until;
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
@@ -128,8 +130,8 @@ fn infer(cluster: &mut Cluster) -> TestResult {
     exercise(cluster)?;
     colby.write(POLICY, munster.sh("dsictl policy infer")?.ok()?.stdout)?;
     let both = colby.sh(&format!("dsictl policy infer --existing {POLICY}"))?;
-    munster.write(POLICY, both.ok()?.says(r#"files="strict""#)?.stdout)?;
-    apply(munster, POLICY)?;
+    munster.write(POLICY, both.ok()?.says_not(" files=")?.stdout)?;
+    apply_before_restarts(munster, POLICY)?;
     let compose = "docker compose --project-directory /srv/shop restart";
     in_parallel(&[
         (munster, &format!("systemctl restart {ON_MUNSTER}")),

@@ -12,7 +12,9 @@ mod trust;
 mod volumes;
 
 use super::services::denials;
-use crate::support::machines::{COLBY, MUNSTER, apply, form_cluster, in_parallel, provisioning};
+use crate::support::machines::{
+    COLBY, MUNSTER, apply_before_restarts, form_cluster, in_parallel, provisioning,
+};
 use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
@@ -157,7 +159,7 @@ fn enforce(munster: &Node, more: &str) -> Result<Output, Failure> {
         .replace(&digest("1"), manifest.trim());
     let policy = policy.replace("</DSP>", &format!("{more}</DSP>"));
     munster.write("/root/policy.xml", policy)?;
-    apply(munster, "/root/policy.xml")
+    apply_before_restarts(munster, "/root/policy.xml")
 }
 
 /// Applies the suite's policy without its container selectors, so that new containers start in `default`.

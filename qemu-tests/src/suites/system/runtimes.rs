@@ -95,7 +95,7 @@ fn without_denials(cluster: &mut Cluster, event: fn(&mut Cluster) -> TestResult)
 fn infer(cluster: &mut Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     let inferred = munster.sh("dsictl policy infer")?.ok()?;
-    let policy = (inferred.says(r#"files="strict""#)?.stdout)
+    let policy = (inferred.says_not(" files=")?.stdout)
         .replace(r#"mode="permissive""#, r#"mode="enforcing""#);
     munster.write(POLICY, policy)?;
     run(munster, "systemctl stop tomcat10 radicale shop")?;

@@ -13,7 +13,9 @@ mod files;
 mod lifecycle;
 mod system;
 
-use crate::support::machines::{COLBY, MUNSTER, apply, form_cluster, in_parallel, provisioning};
+use crate::support::machines::{
+    COLBY, MUNSTER, apply_before_restarts, form_cluster, in_parallel, provisioning,
+};
 use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::images::GUEST_SERVICES;
@@ -118,7 +120,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     munster
         .sh(&format!("cp {GUEST_SERVICES}/policy.xml {POLICY}"))?
         .ok()?;
-    let applied = apply(munster, POLICY)?;
+    let applied = apply_before_restarts(munster, POLICY)?;
     cluster.kept = Some(Box::new(applied));
     Ok(())
 }

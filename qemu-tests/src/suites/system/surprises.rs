@@ -29,6 +29,7 @@ pub const SUITE: Suite = Suite {
         "daemon-outside-its-unit-is-reported-or-confined-ok" => zones::outside_its_unit,
         "removed-zone-denied-restarted-ok" => zones::removed,
         "rollback-restarts-the-service-ok" => zones::rolled_back,
+        "busy-service-fails-apply-until-it-restarts-ok" => zones::busy,
         "zone-for-an-agent-refused-another-ok" => zones::agents,
         "passive-ftp-ports-are-not-listed-ok" => rules::passive_ftp,
         "sctp-from-another-address-denied-from-the-carrier-ok" => rules::sctp,

@@ -130,7 +130,8 @@ pub fn older(node: &Node) -> TestResult {
         node,
         "<zone name='late' ScID='50'><workload container='late-*'/><files write='/run/jobs'/></zone>\
          <allow from='late' to='witness' tcp='5998'/>",
-    )?;
+    )?
+    .exits_with(6)?;
     for Engine { name: engine, .. } in ENGINES {
         let [idle, busy] = ["idle", "busy"].map(|name| format!("late-{engine}-{name}"));
         node.poll(&["dsictl", "ps"], &idle)?;

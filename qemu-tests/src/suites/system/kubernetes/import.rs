@@ -2,7 +2,7 @@
 
 use super::pods::{GUEST, KUBECTL, Pod, create, processes};
 use super::{RULED, UNRULED, machines, run};
-use crate::support::machines::apply;
+use crate::support::machines::apply_before_restarts;
 use dsi_harness::cluster::Cluster;
 use dsi_harness::fault::Failure;
 use dsi_harness::suite::TestResult;
@@ -33,7 +33,7 @@ pub fn verdicts(cluster: &Cluster) -> TestResult {
     // The tests' pods take their jobs from a directory of the node.
     let policy = policy.replace("<DSP ", "<DSP files='audit' ");
     munster.write("/root/pods.xml", policy.replace("</DSP>", SYSTEM_PODS))?;
-    apply(munster, "/root/pods.xml")?;
+    apply_before_restarts(munster, "/root/pods.xml")?;
 
     create(cluster, "imported")?;
     let db = started(cluster, "shop/new-db", "colby")?;

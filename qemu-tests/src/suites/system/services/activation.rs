@@ -3,7 +3,7 @@
 use super::catalogue::{BEANSTALKD, MICRO_HTTPD, UUIDD};
 use super::denials::denied;
 use super::{CLIENT, machines, policy_with};
-use crate::support::machines::{DEFAULT, Processes, apply};
+use crate::support::machines::{DEFAULT, Processes, apply_before_restarts};
 use crate::support::packages::show;
 use crate::support::policies::until;
 use dsi_harness::cluster::Cluster;
@@ -34,7 +34,7 @@ pub fn changed_zone(cluster: &mut Cluster) -> TestResult {
     let unselected = r#"s/beanstalkd.service/a.service/; s/uuidd.service/b.service/; s/to="queue"/to="default"/; s/to="uuids"/to="default"/"#;
     for change in [renumbered, unselected, ""] {
         colby.sh("systemctl start beanstalkd uuidd")?.ok()?;
-        apply(munster, policy_with(munster, change)?)?;
+        apply_before_restarts(munster, policy_with(munster, change)?)?;
         colby.sh("systemctl restart beanstalkd uuidd")?.ok()?;
         // systemctl returns before the programs are executed.
         for service in [BEANSTALKD, UUIDD] {

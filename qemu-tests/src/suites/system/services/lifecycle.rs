@@ -3,7 +3,9 @@
 use super::catalogue::{self, DEBIAN, OWN, REDIS};
 use super::{POLICY, denials, machines, policy_with, system};
 use crate::support::deployment::wait_connected;
-use crate::support::machines::{DEFAULT, Processes, SETTLE, apply, in_parallel};
+use crate::support::machines::{
+    DEFAULT, Processes, SETTLE, apply, apply_before_restarts, in_parallel,
+};
 use crate::support::packages::show;
 use crate::support::policies::kept;
 use dsi_harness::cluster::Cluster;
@@ -45,7 +47,9 @@ pub fn older_than_the_policy(cluster: &mut Cluster) -> TestResult {
 pub fn other_names(cluster: &mut Cluster) -> TestResult {
     let [munster, colby] = machines(cluster)?;
     let change = r"s/redis-server.service/redis.service/; s/postgresql@\*/postgresql/";
-    apply(munster, policy_with(munster, change)?)?;
+    apply_before_restarts(munster, policy_with(munster, change)?)?
+        .exits_with(6)?
+        .says("postgresql@")?;
     let restart = "systemctl restart redis postgresql";
     in_parallel(&[(colby, restart)])?;
     for unit in [
@@ -56,7 +60,7 @@ pub fn other_names(cluster: &mut Cluster) -> TestResult {
             .poll(&["sh", "-c", "dsictl status; true"], unit)?
             .says("another name")?;
     }
-    apply(munster, POLICY)?;
+    apply_before_restarts(munster, POLICY)?;
     in_parallel(&[(colby, restart)])?;
     REDIS.is_confined(&Processes::of(colby)?)
 }

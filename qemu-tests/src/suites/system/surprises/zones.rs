@@ -68,12 +68,12 @@ pub fn removed(cluster: &mut Cluster) -> TestResult {
     run(munster, "systemctl stop nginx").map(drop)
 }
 
-/// The policy is not confirmed, so the nodes return to one without the zone.
+/// The running service is moved at once. The policy is not confirmed, so the nodes return to one without its zone.
 pub fn rolled_back(cluster: &mut Cluster) -> TestResult {
     let [munster, _, gateway] = machines(cluster)?;
     enforce(munster, TO_DEFAULT)?;
     let apply = write(munster, "enforcing", WEB)?;
-    let script = format!("{apply} --confirm-within 1h; systemctl start nginx");
+    let script = format!("systemctl start nginx; {apply} --confirm-within 1h");
     run(munster, &script)?;
     check_eq!(zone_of(munster, "nginx")?, 10, "zone of nginx");
     // This ends the wait as its deadline would.
@@ -81,6 +81,33 @@ pub fn rolled_back(cluster: &mut Cluster) -> TestResult {
     poll(gateway, "curl -sS -m 5 munster", PAGE)?;
     let zones = Processes::of(munster)?.zones("nginx");
     check_eq!(zones, [DEFAULT], "zones of nginx");
+    run(munster, "systemctl stop nginx").map(drop)
+}
+
+/// A client holds a connection to nginx while its zone is applied.
+pub fn busy(cluster: &mut Cluster) -> TestResult {
+    let [munster, _, gateway] = machines(cluster)?;
+    enforce(munster, TO_DEFAULT)?;
+    run(munster, "systemctl start nginx")?;
+    // nginx closes an idle connection after a minute, and the client then opens another.
+    let hold = "while :; do socat -u TCP:munster:80 -; done";
+    let client = gateway.spawn("client", &["sh", "-c", hold])?;
+    poll(munster, "ss -tnp state established", "nginx")?;
+    let zone = r#"<zone name="web" ScID="10" files="open"><workload unit="nginx.service"/></zone>"#;
+    let apply = write(munster, "enforcing", &format!("{zone}{TO_DEFAULT}"))?;
+    munster
+        .sh(&apply)?
+        .exits_with(6)?
+        .says("does not confine nginx.service on munster")?;
+    run(gateway, "curl -sS munster")?.says(PAGE)?;
+
+    run(munster, &format!("{apply} --if-changed --restart"))?
+        .says("munster: restarted nginx.service")?;
+    check_eq!(zone_of(munster, "nginx")?, 10, "zone of nginx");
+    let mark = munster.kernel_mark();
+    gateway.sh("curl -sS -m 3 munster")?.says_not(PAGE)?;
+    denied(munster, mark, "outside", 10)?;
+    client.stop()?;
     run(munster, "systemctl stop nginx").map(drop)
 }
 
