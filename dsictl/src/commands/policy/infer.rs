@@ -45,8 +45,8 @@ pub struct PolicyInfer {
     /// Propose zones only for these services, and none for containers. An instance, such as fpm@shop, gets its own zone
     #[arg(long, value_name = "NAME", num_args = 1..)]
     pub unit: Vec<String>,
-    /// The value of `files` for new zones, unless the existing policy confines them already. With `confined`, no path
-    /// is listed for reading, and nodes of 1.0.0 accept the policy
+    /// The value of `files` for new zones, unless that attribute of the existing policy confines them. With `confined`,
+    /// no path is listed for reading
     #[arg(long, value_name = "MODE", default_value = "strict", value_parser = ["strict", "confined"])]
     pub files: String,
     /// Print what `infer` adds for a well-known service, and inspect nothing

@@ -147,7 +147,7 @@ fn an_existing_policy_keeps_its_modes_and_its_file_rules() {
     for name in ["open", "audited", "listed", "newd"] {
         system.service(name, &format!("StateDirectory={name} taken\n"));
     }
-    let mine = r#"<DSP xmlns="urn:dsi:dsp:1" mode="permissive">
+    let mine = r#"<DSP xmlns="urn:dsi:dsp:1" files="open" mode="permissive">
   <zone name="open" ScID="10"><workload unit="open.service"/></zone>
   <zone name="audited" ScID="11" files="audit"><workload unit="audited.service"/></zone>
   <zone name="listed" ScID="12" files="confined"><workload unit="listed.service"/><files private="/var/lib/taken"/></zone>
@@ -175,7 +175,7 @@ fn an_existing_policy_keeps_its_modes_and_its_file_rules() {
     );
     assert_eq!(extended(&more.stdout).stdout, more.stdout);
 
-    let confined = extended(&mine.replace("mode=", "files=\"confined\" mode=")).stdout;
+    let confined = extended(&mine.replace("\"open\" mode=", "\"confined\" mode=")).stdout;
     assert!(
         confined.contains("ScID=\"1000\"><workload") && confined.contains("/var/lib/open"),
         "{confined}"

@@ -175,8 +175,9 @@ pub fn propose(
 ) -> FileProposal {
     let policy = existing.map(|it| it.compiled().model());
     let listed = &Vec::from_iter(policy.iter().flat_map(|it| it.paths()));
+    // A policy without the attribute is strict.
     let inherited = policy
-        .and_then(|it| it.file_mode())
+        .and_then(|it| it.file_mode().or(mode.is_strict().then_some(mode)))
         .filter(|it| *it >= FileMode::Confined);
     let mode_of = |zone| policy.map_or(FileMode::Open, |it| it.file_mode_of(zone));
     let mut zones: BTreeMap<&str, FileAddition> = BTreeMap::new();

@@ -370,7 +370,7 @@ impl<'a> Watch<'a> {
             units.extend(scan.units.iter().map(|unit| unit_on_node(unit, node)));
             if scan.units.is_empty() && !scan.is_clean() {
                 units.push(format!(
-                    "whatever {} has not checked ({})",
+                    "every process on {} for certain ({})",
                     node.name, scan.error
                 ));
             }

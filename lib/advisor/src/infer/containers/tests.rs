@@ -96,7 +96,7 @@ fn a_container_may_write_its_writable_bind_mounts_from_the_host() {
         fs::write(path, text).unwrap();
     }
     let describe = |pid, _: &str| (pid == 100).then(|| container("proxy", "nginx"));
-    let inferred = inspect(root.path(), None, 1000, |_| None, &describe, &[]);
+    let inferred = inspect(false, root.path(), None, 1000, |_| None, &describe, &[]);
     let files = inferred.unwrap().files;
     assert_eq!(
         files.additions[0].xml(""),
