@@ -321,7 +321,7 @@ fn apply_succeeds_with_a_quorum_and_lists_the_remaining_nodes() {
         assert!(run.stdout.contains("not active on: munster"), "{run:?}");
     }
     drop(munster);
-    let run = apply("51%").ends(1);
+    let run = apply("51%").ends(6);
     assert!(
         run.stderr
             .contains("of the 2 nodes that the quorum requires")

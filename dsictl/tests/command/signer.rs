@@ -216,7 +216,7 @@ fn signature_of_a_cosigner_without_the_role_is_saved_for_an_administrator_who_ha
     anna.dsictl(&["admin", "set", "bert", "--role", "read"])
         .ends(0);
     anna.dsictl(&["policy", "apply", &example("two-operators.xml")])
-        .ends(0);
+        .ends(7);
     let sign = ["policy", "sign", &anna.file("policy-1.unsigned")];
     says(&bert.dsictl(&sign).ends(5), "all signatures are saved");
     anna.dsictl(&sign).ends(0);
@@ -327,7 +327,7 @@ fn nothing_is_signed_that_the_signer_is_not_shown() {
     let shut = anna.file("shut.xml");
     fs::write(&shut, SHUT).unwrap();
     let apply = ["policy", "apply", &shut, "--confirm-within", "10m"];
-    anna.dsictl(&[&apply[..], &["--force"]].concat()).ends(0);
+    anna.dsictl(&[&apply[..], &["--force"]].concat()).ends(7);
     let file = anna.file("policy-2.unsigned");
     let honest = fs::read(&file).unwrap();
     let request = v1::ApplyPolicyRequest::decode(honest.as_slice()).unwrap();
@@ -375,7 +375,7 @@ fn the_review_shows_ranges_as_ranges_and_comments_as_text() {
         <allow from="t" to="t" tcp="80" comment="a&#10;+ FORGED&#13;&#x9b;31m&#x202e;b"/></DSP>"#;
     fs::write(&file, text).unwrap();
     anna.dsictl(&["policy", "apply", &file, "--comment", "c\u{202e}d"])
-        .ends(0);
+        .ends(7);
     let show = ["policy", "sign", &anna.file("policy-2.unsigned"), "--show"];
     let run = bert.dsictl(&show).ends(0);
     says(

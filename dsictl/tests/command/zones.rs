@@ -523,7 +523,7 @@ fn doctor_names_the_failed_units_of_zones() {
         .block_on(join(&node, &token, &options))
         .unwrap();
     let shop = r#"<zone name="shop" ScID="30"><workload cgroup="/shops.slice"/></zone>"#;
-    apply(&world, &format!("{WEB}{shop}"), &[]).ends(0);
+    apply(&world, &format!("{WEB}{shop}"), &["--no-wait"]).ends(0);
     let policy = world.runtime.block_on(async {
         let mut admin = world.cluster.admin().await;
         admin.get_policy(v1::GetPolicyRequest { version: 1 }).await

@@ -149,8 +149,14 @@ impl Control {
 
     /// Applies a policy of the examples and waits until every node has it in its kernel.
     pub fn apply(&self, cluster: &Cluster, file: &str) -> Result<Output, Failure> {
-        self.dsictl(cluster, &["policy", "apply", "--timeout", "170s", file])?
-            .ok()
+        let applied = self.dsictl(cluster, &["policy", "apply", "--timeout", "170s", file])?;
+        // A manager that a test has just restarted may not have reconnected yet.
+        if applied.code == Some(6) && applied.stderr.contains("(offline)") {
+            let verify = ["dsictl", "policy", "apply", "--if-changed", file];
+            cluster.node(&self.server)?.poll(&verify, "")?;
+            return Ok(applied);
+        }
+        applied.ok()
     }
 
     /// Writes a policy to a file on the server's node and applies it, unless the file already has this text. The suite must
