@@ -452,6 +452,13 @@ pub enum Failure {
         change: String,
         nodes: Vec<String>,
     },
+    /// Some addresses of a removed or quarantined node are not blocked.
+    #[error("{change}, but it still counts as `outside` at {}", .addresses.join(", "))]
+    StillOutside {
+        /// The change in words.
+        change: String,
+        addresses: Vec<String>,
+    },
     /// Fewer nodes reject a removed or quarantined node than the quorum requires.
     #[error(
         "{change}, but rejected by only {found} of the {needed} nodes that the quorum requires"

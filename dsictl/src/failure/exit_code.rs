@@ -80,6 +80,7 @@ impl Failure {
             | Self::NotConfined { .. }
             | Self::NotRestarted { .. }
             | Self::NotRejected { .. }
+            | Self::StillOutside { .. }
             | Self::RejectedByTooFew { .. }
             | Self::AfterStoring { .. } => Exit::NotInForce,
             Self::NeedsSignatures { .. } => Exit::NeedsSignatures,

@@ -205,6 +205,9 @@ impl Failure {
             Self::NoQuorum { .. } | Self::RejectedByTooFew { .. } => {
                 "an offline node gets the change when it reconnects; `dsictl status` shows each node's state".to_owned()
             }
+            Self::StillOutside { .. } => {
+                "if the machine is still running, deny these addresses with a rule".to_owned()
+            }
             Self::NotConfined { .. } => {
                 "`dsictl status` shows the fix for each; --restart restarts the system services that only need a restart".to_owned()
             }

@@ -101,6 +101,26 @@ fn removed_node_is_blocked_until_it_is_unblocked_or_released() {
 }
 
 #[test]
+fn quarantine_fails_while_the_node_counts_as_outside_somewhere() {
+    let world = World::start();
+    let [munster, _colby] = pair(&world);
+    let file = world.cluster.file("policy.xml").display().to_string();
+    let policy = "<DSP xmlns='urn:dsi:dsp:1' mode='enforcing'>\
+        <allow from='198.51.100.1' to='default' tcp='22'/></DSP>";
+    fs::write(&file, policy).unwrap();
+    run(&world, &format!("policy apply {file}")).ends(0);
+    report(&world, &munster, &["192.0.2.1/24", "198.51.100.1/24"]);
+    status_says(&world, "a rule for `outside` names 198.51.100.1");
+    let named = "`outside` at 198.51.100.1 (a rule names it)";
+    fails(&world, "node quarantine munster", 6, named);
+
+    let _old = world.join_at("cork", &["192.0.2.3"], NEW - 1);
+    world.poll(&["--json", "status"], |run| run.json()["connected"] == 2);
+    fails(&world, "node quarantine colby", 6, "cork (not upgraded)");
+    run(&world, "node remove cork").ends(0);
+}
+
+#[test]
 fn map_follows_reports_and_a_refusal_shows_its_fix_and_raises_one_alarm() {
     let mut world = World::start();
     let [munster, colby] = pair(&world);

@@ -81,14 +81,3 @@ fn request_for(
         ..v1::ChangeNetworkRequest::default()
     })
 }
-
-/// The warning about a removal whose addresses the servers could not store.
-pub fn left_open(name: &str) -> Warning {
-    Warning {
-        code: "not-blocked",
-        message: format!(
-            "{name} now counts as `outside`: its addresses cannot be blocked while a server is too old or offline"
-        ),
-        help: "if the machine is still running, deny its addresses with a rule".to_owned(),
-    }
-}

@@ -2,6 +2,7 @@
 //! `dsictl node remove`, `quarantine` and `restore`. Each waits until the other nodes have applied the change.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write},
     path::{Path, PathBuf},
     time::Duration,
@@ -14,10 +15,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tonic::{Response, Streaming};
 
-use super::{
-    blocked,
-    release::{self, Released},
-};
+use super::release::{self, Released};
 use crate::{
     client::{
         nodes,
@@ -49,6 +47,7 @@ struct Peers<'a> {
     /// Those that are connected, and have not confirmed it yet.
     waiting: &'a [String],
     offline: &'a [String],
+    gaps: Option<&'a v1::BlockingGaps>,
 }
 
 impl<'a> Peers<'a> {
@@ -57,6 +56,7 @@ impl<'a> Peers<'a> {
             rejecting: &progress.refusing,
             waiting: &progress.waiting,
             offline: &progress.away,
+            gaps: progress.gaps.as_ref(),
         }
     }
 
@@ -65,7 +65,19 @@ impl<'a> Peers<'a> {
             rejecting: &progress.done,
             waiting: &progress.waiting,
             offline: &progress.away,
+            gaps: progress.gaps.as_ref(),
         }
+    }
+
+    /// Those that reject the node's labels, but are too old to block its addresses.
+    fn not_blocking(&self) -> impl Iterator<Item = &String> {
+        let old_nodes = self.gaps.into_iter().flat_map(|gaps| &gaps.old_nodes);
+        let rejecting = BTreeSet::from_iter(self.rejecting);
+        old_nodes.filter(move |name| rejecting.contains(name))
+    }
+
+    fn blocking(&self) -> usize {
+        self.rejecting.len() - self.not_blocking().count()
     }
 
     fn needed(&self, quorum: Quorum) -> usize {
@@ -83,7 +95,7 @@ impl Rejection {
     ) -> Result<M, Failure> {
         let is_done = |progress: &M| {
             let peers = peers(progress);
-            let has_quorum = |quorum| peers.rejecting.len() >= peers.needed(quorum);
+            let has_quorum = |quorum| peers.blocking() >= peers.needed(quorum);
             peers.waiting.is_empty() || self.quorum.is_some_and(has_quorum)
         };
         let deadline = Instant::now() + self.timeout;
@@ -100,9 +112,13 @@ impl Rejection {
         client: &mut Client,
     ) -> Result<(), Failure> {
         let change = change.to_owned();
+        if let Some(gaps) = peers.gaps.filter(|gaps| !gaps.addresses.is_empty()) {
+            let addresses = gaps.addresses.clone();
+            return Err(Failure::StillOutside { change, addresses });
+        }
         if let Some(quorum) = self.quorum {
             let needed = peers.needed(quorum);
-            let found = peers.rejecting.len();
+            let found = peers.blocking();
             if found < needed {
                 return Err(Failure::RejectedByTooFew {
                     change,
@@ -113,6 +129,8 @@ impl Rejection {
             return Ok(());
         }
         let mut nodes = peers.waiting.to_vec();
+        let old_nodes = peers.not_blocking();
+        nodes.extend(old_nodes.map(|name| format!("{name} (not upgraded)")));
         if !peers.offline.is_empty() {
             let listing = async {
                 let all = nodes::list(client).await?.nodes;
@@ -145,15 +163,17 @@ pub struct RemoveNode {
 /// `dsictl node remove`
 pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result<(), Failure> {
     output.make_optional();
-    let request = v1::RemoveNodeRequest {
+    let mut request = v1::RemoveNodeRequest {
         name: arguments.name.clone(),
-        released: arguments.release.is_some(),
+        released: false,
     };
     let session = Session::open(profile)?;
     // What can be checked for the release is checked before the removal, which is permanent.
     let signing = arguments.release.as_deref().map(|file| {
         AtomicFile::private(file)?;
         let signers = session.with_leader(async |mut client| session.signers(&mut client).await)?;
+        // The machine stays blocked until its release has all signatures.
+        request.released = signers.needed() == 1;
         Ok::<_, Failure>((release::signer_among(&session, Some(signers))?, file))
     });
     let signing = signing.transpose()?;
@@ -171,9 +191,6 @@ pub fn remove(arguments: &RemoveNode, profile: &Path, output: &Output) -> Result
             .await;
         Ok((progress, rejected))
     })?;
-    if removed.left_open {
-        output.warn(blocked::left_open(&arguments.name));
-    }
     let mut removed = Removed::from(removed);
     let released =
         signing.map(|(signer, file)| release::of_removed(&session, removed.snid, &signer, file));

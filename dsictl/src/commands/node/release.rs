@@ -66,6 +66,14 @@ pub struct Released {
     needed: Option<usize>,
 }
 
+impl Released {
+    /// Whether it is known to have enough signatures.
+    fn is_complete(&self) -> bool {
+        let counts = self.signed.as_ref().zip(self.needed);
+        counts.is_some_and(|(signed, needed)| signed.len() >= needed)
+    }
+}
+
 impl Report for Released {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let (file, snid, version) = (&self.file, self.snid, self.policy_version);
@@ -184,7 +192,7 @@ pub fn release(arguments: &NodeRelease, profile: &Path, output: &Output) -> Resu
     let signer = signer_among(&session, signers.as_ref())?;
     let release = unsigned(&session, snid, version);
     let released = finish(release, Some(&signer), signers.as_ref(), &arguments.out)?;
-    if !arguments.offline {
+    if released.is_complete() {
         blocked::unblock_released(&session, snid.get(), output);
     }
     output.report(&released)
@@ -217,10 +225,9 @@ pub fn sign(arguments: &NodeSign, profile: &Path, output: &Output) -> Result<(),
     }
     let signers = cluster.as_ref().map(|it| &it.signers);
     let signer = (!arguments.show).then(|| signer_among(&session, signers));
-    output.report(&finish(
-        signed,
-        signer.transpose()?.as_ref(),
-        signers,
-        file,
-    )?)
+    let released = finish(signed, signer.transpose()?.as_ref(), signers, file)?;
+    if released.is_complete() && !arguments.show {
+        blocked::unblock_released(&session, released.snid, output);
+    }
+    output.report(&released)
 }

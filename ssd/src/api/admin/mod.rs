@@ -3,6 +3,7 @@
 mod administrators;
 mod apply;
 mod audit;
+mod blocking;
 mod cluster;
 mod defaults;
 mod encryption;

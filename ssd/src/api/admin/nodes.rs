@@ -7,6 +7,7 @@ use dsi_api::v1;
 use dsi_engine::Phase;
 use tonic::{Request, Response, Status};
 
+use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
@@ -106,8 +107,9 @@ impl AdminService {
         let is_in_pool =
             |node: &v1::Node| self.context.store.state().pools().of(node.snid).is_some();
         let needs_block = !released && !node.as_ref().is_some_and(is_in_pool);
-        let left_open = needs_block && self.context.store.usable_format() < format::BLOCKING;
-        let command = if needs_block && !left_open {
+        let can_store = self.context.store.usable_format() >= format::BLOCKING;
+        let gaps = needs_block.then(|| blocking::gaps(&self.context, &name, can_store));
+        let command = if needs_block && can_store {
             let stored = store_link_local(&self.context, &name).await;
             stored.map_err(|error| status_of(&error))?;
             Command::RemoveAndBlockNode { name: name.clone() }
@@ -141,7 +143,7 @@ impl AdminService {
             ..node.unwrap_or_default()
         };
         Ok(self.follow("the removal", |context, answers| {
-            let how_far = move || removal_progress(&context, &node, node_map_version, left_open);
+            let how_far = move || removal_progress(&context, &node, node_map_version, gaps.clone());
             report(how_far, |progress| progress.done, changes, answers)
         }))
     }
@@ -202,7 +204,7 @@ fn removal_progress(
     context: &Context,
     node: &v1::Node,
     node_map_version: u64,
-    left_open: bool,
+    gaps: Option<v1::BlockingGaps>,
 ) -> v1::RemoveNodeProgress {
     let [refusing, waiting, away] = having(context, node_map_version, |_| true);
     v1::RemoveNodeProgress {
@@ -211,7 +213,7 @@ fn removal_progress(
         refusing,
         waiting,
         away,
-        left_open,
+        gaps,
     }
 }
 

@@ -3,6 +3,7 @@
 use dsi_api::v1::{self, SetQuarantineProgress, SetQuarantineRequest};
 use tonic::{Request, Response, Status};
 
+use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
@@ -50,6 +51,7 @@ impl AdminService {
             let stored = store_link_local(&self.context, &name).await;
             stored.map_err(|error| status_of(&error))?;
         }
+        let gaps = held.then(|| blocking::gaps(&self.context, &name, true));
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
         let quarantine = held.then(|| Quarantine {
@@ -95,6 +97,7 @@ impl AdminService {
                         done,
                         waiting,
                         away,
+                        gaps: gaps.clone(),
                     }
                 };
                 report(how_far, |progress| progress.finished, changes, answers)
