@@ -121,6 +121,20 @@ fn quarantine_fails_while_the_node_counts_as_outside_somewhere() {
 }
 
 #[test]
+fn node_cannot_take_the_link_local_address_of_a_clouds_service() {
+    let world = World::start();
+    let [munster, colby] = pair(&world);
+    let link_local = ["169.254.169.253", "169.254.169.254", "169.254.7.1"];
+    let report = v1::AddressReport {
+        addresses: vec!["192.0.2.1/24".to_owned()],
+        link_local: link_local.map(str::to_owned).into(),
+        ..v1::AddressReport::default()
+    };
+    munster.send(&world, Body::Addresses(report));
+    colby.await_map(&world, |map| entry(map, 1).link_local == ["169.254.7.1"]);
+}
+
+#[test]
 fn map_follows_reports_and_a_refusal_shows_its_fix_and_raises_one_alarm() {
     let mut world = World::start();
     let [munster, colby] = pair(&world);

@@ -222,6 +222,14 @@ impl NetworkReports {
     }
 }
 
+/// Whether clouds serve metadata, DNS or time at this link-local address. A node may do so for its own guests, and must not
+/// take the address from the other nodes.
+fn is_cloud_service(address: IpAddr) -> bool {
+    let is_in_block =
+        matches!(address, IpAddr::V4(v4) if v4.octets().starts_with(&[169, 254, 169]));
+    is_in_block || Address::of(address).is_metadata()
+}
+
 /// Receives the network reports of one manager's session. Dropping it discards them, because the manager repeats them
 /// when it reconnects.
 pub struct Reporter {
@@ -265,10 +273,9 @@ impl Reporter {
         let mut usable = usable.filter(|it| is_usable(it.net) && seen.insert(it.net));
         let kept = Some(usable.by_ref().take(MAX_NETWORKS + MAX_UNLISTED).collect());
         let is_valid = usable.next().is_none() && !all.contains(&None);
-        // A node may serve a metadata address to its own guests, and must not take it from the other nodes.
         let link_local = (report.link_local.iter())
             .filter_map(|text| text.parse().ok())
-            .filter(|address| is_link_local(*address) && !Address::of(*address).is_metadata());
+            .filter(|address| is_link_local(*address) && !is_cloud_service(*address));
         let link_local = Some(link_local.take(MAX_LINK_LOCAL).collect());
         self.update(|live| {
             let is_new = live.addresses != kept || live.link_local != link_local;
