@@ -577,6 +577,9 @@ fn required_encryption_is_refused_if_a_node_would_have_no_tunnel() {
     };
     munster.send(&world, Body::Transport(broken));
     status_says(&world, "munster: TUNNEL ERROR");
+    // The active policy has cut the node off already.
+    run(&world, &encrypted(87)).ends(0);
+    run(&world, &applying(&world, "encryption='optional'", 88)).ends(0);
     fails(
         &world,
         &encrypted(85),

@@ -173,7 +173,18 @@ impl AcceptedPolicy {
 
 /// Whether a stored policy requires encryption of any traffic.
 pub fn encrypts(files: &PolicyFiles) -> bool {
-    let mask = header::flags::ENCRYPT_ALL | header::flags::ENCRYPT_ZONES;
+    has_flag(
+        files,
+        header::flags::ENCRYPT_ALL | header::flags::ENCRYPT_ZONES,
+    )
+}
+
+/// Whether a stored policy requires encryption of all traffic between nodes.
+pub fn encrypts_all(files: &PolicyFiles) -> bool {
+    has_flag(files, header::flags::ENCRYPT_ALL)
+}
+
+fn has_flag(files: &PolicyFiles, mask: u32) -> bool {
     let flags = files
         .image
         .get(header::FLAGS..)

@@ -92,11 +92,16 @@ impl AdminService {
         }
         // Otherwise the policy drops no plaintext that the active one lets pass.
         let tests_paths = is_first || policy.enforcing && !was_enforcing;
+        // A node without a tunnel must not block a confirmation or an urgent change that costs it nothing more.
+        let may_cut_off = tests_paths || !files.as_deref().is_some_and(policy_check::encrypts_all);
         let began = Instant::now();
         let mut preparation = None;
         loop {
             let (problems, waited) = (self.problems(tests_paths), began.elapsed());
-            if !force && let Some(why) = problems.after(waited, settings.tunnel_port) {
+            if !force
+                && may_cut_off
+                && let Some(why) = problems.after(waited, settings.tunnel_port)
+            {
                 return Err(refused(&format!(
                     "{why}. To do without the tunnel, set encryption=\"optional\" on the policy's DSP element"
                 )));

@@ -154,7 +154,6 @@ impl Sending<'_> {
             }),
         };
         let shortened = delta::shortened(client, &self.request).await;
-        let begun = Instant::now();
         let answer = match shortened {
             Some(shortened) => match client.apply_policy(shortened).await {
                 Err(status) if status.code() == Code::Aborted => {
@@ -176,6 +175,8 @@ impl Sending<'_> {
             (answer, _) => answer,
         };
         let mut progress = begin(answer, version).await?;
+        // The server may have prepared the tunnel for a while. The period starts when the policy is stored.
+        let begun = Instant::now();
         self.output.line(&self.stored)?;
         remind(within)?;
         if self.waiting.no_wait {
