@@ -118,6 +118,20 @@ fn the_new_defaults_are_listed_and_need_consent() {
 }
 
 #[test]
+fn the_list_names_the_addresses_that_would_be_cut_off() {
+    let world = World::start();
+    let munster = world.join_at("munster", &["192.0.2.1"], FORMAT);
+    let _colby = world.join_at("colby", &["192.0.2.2"], FORMAT);
+    apply_former(&world, POLICY, 1).unwrap();
+    crate::net::report(&world, &munster, &["192.0.2.1/24", "198.51.100.1/24"]);
+    world.poll(&["status"], |run| run.stdout.contains("198.51.100.1"));
+    let list = || apply(&world, POLICY, &["--dry-run"]).ends(0).stdout;
+    shows(&list(), &["198.51.100.1 of munster", "dsictl net accept"]);
+    run(&world, "net accept 198.51.100.0/24").ends(0);
+    assert!(!list().contains("198.51.100.1"));
+}
+
+#[test]
 fn every_rollback_restores_the_stored_image() {
     let world = World::start();
     apply_former(&world, POLICY, 1).unwrap();

@@ -128,7 +128,7 @@ pub fn apply(arguments: &PolicyApply, profile: &Path, output: &Output) -> Result
             if status.defaults.is_none() {
                 return Err(Failure::ServerWithFormerDefaults);
             }
-            output.line(&NewDefaults::of(content, &asked, status.nodes.len()))?;
+            output.line(&NewDefaults::of(content, &asked, &status))?;
         } else if let Some(warning) = transition.warning() {
             output.warn(warning);
         }

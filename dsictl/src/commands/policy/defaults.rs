@@ -10,7 +10,7 @@ use dsp_schema::{Defaults, Policy};
 use serde::Serialize;
 
 use super::{
-    delivery::{Content, agrees},
+    delivery::{Content, agrees, first_few},
     diff::{DiffReport, differs},
 };
 use crate::{
@@ -21,9 +21,6 @@ use crate::{
     failure::Failure,
     output::{Output, Report},
 };
-
-/// The most zones that a change names.
-const NAMED: usize = 10;
 
 /// How far a cluster is on its way to the safe defaults.
 pub enum Transition {
@@ -115,20 +112,24 @@ pub struct NewDefaults {
 
 impl NewDefaults {
     /// Compares a policy with the same text under the former defaults.
-    pub fn of(content: &Content, safe: &NamedPolicy, nodes: usize) -> Self {
+    pub fn of(content: &Content, safe: &NamedPolicy, status: &v1::GetStatusResponse) -> Self {
         let name = format!("{} with the former defaults", content.name);
         let former = Policy::parse_with(&name, &content.source, Defaults::Former).ok();
         let former =
             former.and_then(|model| NamedPolicy::of(&name, content.source.clone(), model).ok());
         Self {
             step: "new_defaults",
-            changes: changes(safe, former.as_ref(), nodes),
+            changes: changes(safe, former.as_ref(), status),
             decisions: former.map(|former| differs(&former, safe)),
         }
     }
 }
 
-fn changes(safe: &NamedPolicy, former: Option<&NamedPolicy>, nodes: usize) -> Vec<Change> {
+fn changes(
+    safe: &NamedPolicy,
+    former: Option<&NamedPolicy>,
+    status: &v1::GetStatusResponse,
+) -> Vec<Change> {
     let mut changes = Vec::new();
     let mut add = |code, message: &str, keep| {
         changes.push(Change {
@@ -160,10 +161,18 @@ fn changes(safe: &NamedPolicy, former: Option<&NamedPolicy>, nodes: usize) -> Ve
         let message = "a <deny> with only two ends also covers AF_UNIX sockets, processes and other IP protocols";
         add("deny", message, None);
     }
-    if nodes > 1 {
+    if status.nodes.len() > 1 {
         let message =
             "rules for outside no longer cover any address of a node, such as a link-local one";
         add("node-addresses", message, None);
+        let unlisted = unlisted_addresses(&status.nodes);
+        if !unlisted.is_empty() {
+            let message = format!(
+                "nodes can no longer reach each other at these addresses, until `dsictl net accept` accepts their \
+                 networks: {unlisted}"
+            );
+            add("unaccepted-addresses", &message, None);
+        }
     }
     if model
         .contexts()
@@ -175,10 +184,21 @@ fn changes(safe: &NamedPolicy, former: Option<&NamedPolicy>, nodes: usize) -> Ve
         add("metadata-service", message, None);
     }
     if new.has_containers() {
-        let message = "a container that no zone selects no longer has the rights of default";
+        let message = "a container that no zone selects loses the rights of default when it restarts; `dsictl status` \
+                       lists such containers, so give each a zone first";
         add("containers", message, None);
     }
     changes
+}
+
+/// The addresses that nodes report outside the accepted networks.
+fn unlisted_addresses(nodes: &[v1::Node]) -> String {
+    let mut addresses = Vec::new();
+    for node in nodes {
+        let with_node = |address| format!("{address} of {}", node.name);
+        addresses.extend(node.unlisted.iter().map(with_node));
+    }
+    first_few(addresses).join(", ")
 }
 
 /// The names of the zones whose `files` no attribute sets.
@@ -191,12 +211,7 @@ fn newly_strict(model: &Policy) -> String {
             context.scid == ScId::DEFAULT || model.file_modes().contains_key(&context.scid);
         context.scid != context.last || !is_set
     });
-    let mut names: Vec<String> = zones.map(|context| context.name.clone()).collect();
-    if names.len() > NAMED {
-        let more = names.split_off(NAMED).len();
-        names.push(format!("and {more} more"));
-    }
-    names.join(", ")
+    first_few(zones.map(|context| context.name.clone()).collect()).join(", ")
 }
 
 impl Report for NewDefaults {

@@ -144,6 +144,8 @@ fn ways_in<'a>(image: &Image<'a>) -> BTreeSet<(ScId, u32, [&'a [u8]; 4])> {
     let users = image.entries::<SocketEntry>().map(|it| (it.subject, 0));
     let others = plain.chain(limited).chain(users);
     all.extend(others.map(|(zone, label)| (zone, label, [&[][..]; 4])));
+    let unselected = image.policy().meta().unselected_zone();
+    all.extend(unselected.map(|zone| (zone, 0, [&[][..]; 4])));
     all
 }
 
@@ -151,6 +153,7 @@ fn ways_in<'a>(image: &Image<'a>) -> BTreeSet<(ScId, u32, [&'a [u8]; 4])> {
 mod tests {
     use super::*;
     use crate::policy::NamedPolicy;
+    use dsp_schema::Defaults;
 
     /// A policy with zones that are given as name, ScID and unit.
     fn policy(zones: &[(&str, u32, &str)]) -> NamedPolicy {
@@ -161,6 +164,21 @@ mod tests {
         let text = format!(r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{zones}</DSP>"#);
         let document = dsp_schema::Policy::parse("new.xml", text.as_bytes()).unwrap();
         NamedPolicy::of("new.xml", Vec::new(), document).unwrap()
+    }
+
+    #[test]
+    fn a_return_to_the_former_defaults_strands_unselected_containers() {
+        let text = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
+            <zone name="web" ScID="10"><workload image="nginx"/></zone></DSP>"#;
+        let [former, safe] = [Defaults::Former, Defaults::Safe].map(|defaults| {
+            let model = Policy::parse_with("new.xml", text.as_bytes(), defaults).unwrap();
+            NamedPolicy::of("new.xml", Vec::new(), model)
+                .unwrap()
+                .policy
+        });
+        assert!(may_strand(safe.image(), former.image()));
+        assert!(!may_strand(former.image(), safe.image()));
+        assert!(ZoneChange::between(safe.model(), former.model()).strands_any());
     }
 
     #[test]
