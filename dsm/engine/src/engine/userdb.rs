@@ -32,7 +32,8 @@ pub fn is_lookup(messages: &[u8]) -> bool {
             _ => after,
         };
     }
-    messages.last() == Some(&0)
+    // A single byte may be out-of-band data, which a read skips to return the next, unchecked buffer.
+    matches!(messages, [_, .., 0])
 }
 
 /// The text from the value on, if `text` begins with the key `"method"`.

@@ -40,6 +40,11 @@ fn other_methods_are_refused_in_any_spelling() {
 }
 
 #[test]
+fn a_byte_that_could_be_out_of_band_is_refused() {
+    assert!(!is_lookup(b"\0"));
+}
+
+#[test]
 fn a_message_that_could_be_continued_is_refused() {
     let two = format!("{LOOKUP}\0{LIST}");
     for len in (0..=two.len()).filter(|len| *len != LOOKUP.len() + 1) {
