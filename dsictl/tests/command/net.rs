@@ -604,7 +604,7 @@ fn lasting_error_of_a_node_is_shown_and_is_no_rejection() {
         munster.send(&world, Body::State(state));
     };
     // The node repeats its error before it activates the policy, or without activating it.
-    for (version, timeout, code) in [(1, "5m", 0), (2, "1s", 1)] {
+    for (version, timeout, code) in [(1, "5m", 0), (2, "1s", 6)] {
         let line = applying(&world, "", 80 + version);
         let applied = thread::scope(|scope| {
             let running = scope.spawn(|| run(&world, &format!("{line} --timeout {timeout}")));
