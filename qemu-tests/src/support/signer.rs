@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Policy};
 use serde_json::{Value, json};
 
 use crate::support::enrol::{CLUSTER, hex, tell};
@@ -134,16 +134,14 @@ pub fn cluster_uuid() -> [u8; 16] {
 pub fn image_for(file: &str, version: u64, cluster_uuid: [u8; 16]) -> Result<Vec<u8>, Fault> {
     let path = repository().join("qemu-tests/policies").join(file);
     let source = fs::read(&path).map_err(Fault::host("read", &path))?;
-    let policy = parse(file, &source)
+    let policy = Policy::parse(file, &source)
         .map_err(|faults| fault(file, dsp_schema::diagnostics::render(&faults, false)))?;
-    compile(
-        &policy,
-        &CompileInput {
+    policy
+        .compile(&CompileInput {
             cluster_uuid,
             version,
-        },
-    )
-    .map_err(|error| fault(file, error))
+        })
+        .map_err(|error| fault(file, error))
 }
 
 /// The same for the cluster of the suites without servers.

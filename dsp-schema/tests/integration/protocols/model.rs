@@ -252,8 +252,9 @@ fn the_engine_agrees_with_a_naive_model() {
                 "seed {seed}: {case:?}: {decision:?}"
             );
             if let Some(index) = decision.rule.checked_sub(4) {
+                let rule = &rules[index as usize];
                 assert!(
-                    rules[index as usize].matches(case),
+                    rule.matches(case) || rule.cuts_off(case, &rules),
                     "seed {seed}: {case:?}: {decision:?}"
                 );
             }

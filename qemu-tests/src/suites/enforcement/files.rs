@@ -81,6 +81,7 @@ const BACKUP: u32 = 30;
 const LEGACY: u32 = 40;
 
 const CONFINED: &str = r#"mode="enforcing" files="confined""#;
+const OPEN: &str = r#"mode="enforcing" files="open""#;
 const ZONES: &str = r#"
     <zone name="web" ScID="10"><workload user="910"/><files private="/srv/web" write="/srv/log /srv/run/web.pid" read="/srv/web/bin"/></zone>
     <zone name="db" ScID="20"><files id="data" private="/srv/lib/db"/></zone>
@@ -216,7 +217,7 @@ fn logged_as(
 
 fn own_directories(cluster: &mut Cluster) -> TestResult {
     let older = r#"<zone name="web" ScID="10"/><zone name="backup" ScID="30"/>"#;
-    let node = install_policy(cluster, r#"mode="enforcing""#, older)?;
+    let node = install_policy(cluster, OPEN, older)?;
     let mark = node.kernel_mark();
     attempt(
         node,
@@ -247,7 +248,7 @@ fn own_directories(cluster: &mut Cluster) -> TestResult {
         r#""30"/>"#,
         r#""30"><files read="/var/lib/dsi /etc"/></zone>"#,
     );
-    install_policy(cluster, r#"mode="enforcing""#, &opened)?;
+    install_policy(cluster, OPEN, &opened)?;
     attempt(
         node,
         BACKUP,

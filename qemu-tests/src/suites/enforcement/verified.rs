@@ -9,7 +9,7 @@ use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Output, Process};
 use dsi_harness::suite::{Need, Suite, TestResult};
 use dsi_harness::{check_eq, tests};
-use dsp_schema::{CompileInput, compile, compile_for_boot, parse};
+use dsp_schema::{CompileInput, Policy};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -76,15 +76,15 @@ fn install_as(cluster: &Cluster, version: u64, elements: &str) -> Result<Output,
     let document = format!(
         r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit" files="open">{elements}</DSP>"#
     );
-    let policy = parse("suite", document.as_bytes())
+    let policy = Policy::parse("suite", document.as_bytes())
         .map_err(|errors| Failure::new(dsp_schema::diagnostics::render(&errors, false)))?;
     let input = CompileInput {
         cluster_uuid: cluster_uuid(),
         version,
     };
     let image = match version {
-        0 => compile_for_boot(&policy, input.cluster_uuid),
-        _ => compile(&policy, &input),
+        0 => policy.compile_for_boot(input.cluster_uuid),
+        _ => policy.compile(&input),
     };
     let image = image.map_err(|error| Failure::new(error.to_string()))?;
     let signature = kept::<Keys>(cluster)?.policy.sign(&image)?;

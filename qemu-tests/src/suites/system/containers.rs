@@ -172,7 +172,7 @@ fn enforce_without_selectors(munster: &Node) -> Result<Output, Failure> {
     let tags = POLICY.split_inclusive('>').filter(|tag| !is_selector(tag));
     let policy = tags.collect::<String>().replace(" dsi/unselected", "");
     munster.write("/root/policy.xml", policy)?;
-    apply(munster, "/root/policy.xml")
+    apply_before_restarts(munster, "/root/policy.xml")
 }
 
 /// Runs a test on munster, which also fails if anything but a probe is denied meanwhile.

@@ -19,7 +19,7 @@ use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::{Failure, Fault};
 use dsi_harness::node::{Node, Process};
 use dsi_harness::suite::{Need, Suite, Test, TestResult};
-use dsp_schema::{CompileInput, compile, parse};
+use dsp_schema::{CompileInput, Policy};
 
 /// The suite. Addresses that the kernel prints stay hashed, as they are without such notes.
 pub const SUITE: Suite = Suite {
@@ -88,7 +88,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
         detail,
     };
     let document = document("enforcing", &rules);
-    let policy = parse("suite", document.as_bytes())
+    let policy = Policy::parse("suite", document.as_bytes())
         .map_err(|faults| fault(dsp_schema::diagnostics::render(&faults, false)))?;
     let signer = Signer::new(cluster.dir(), "signer")?;
     let write = |name: &str, content| munster.write(&format!("{DIR}/{name}"), content);
@@ -99,7 +99,9 @@ fn setup(cluster: &mut Cluster) -> TestResult {
             cluster_uuid: cluster_uuid(),
             version,
         };
-        let image = compile(&policy, &input).map_err(|error| fault(error.to_string()))?;
+        let image = policy
+            .compile(&input)
+            .map_err(|error| fault(error.to_string()))?;
         write(&format!("cms-{version}"), signer.sign(&image)?)?;
         write(&format!("image-{version}"), image)?;
     }

@@ -257,6 +257,6 @@ pub fn planted(cluster: &mut Cluster) -> TestResult {
         &[("sscid", "2"), ("tscid", "10"), ("perm", "follow")],
     )?;
     attempt(node, BACKUP, "ok: cat log/sub/up")?;
-    install_policy(cluster, r#"mode="enforcing""#, ZONES)?;
+    install_policy(cluster, super::OPEN, ZONES)?;
     attempt(node, DEFAULT, "ok: cat log/sub/up")
 }

@@ -114,7 +114,7 @@ pub fn ipc(cluster: &mut Cluster) -> TestResult {
 
 /// A service that is confined while it runs keeps what it has created before.
 pub fn older(cluster: &mut Cluster) -> TestResult {
-    let node = install_policy(cluster, r#"mode="enforcing""#, ZONES)?;
+    let node = install_policy(cluster, super::OPEN, ZONES)?;
     node.sh(
         "cd /dev/shm && touch older older-of-root && chmod 666 older-of-root && chown 33 older",
     )?
