@@ -28,7 +28,7 @@ MODULES = {
         "driver",
         "machine",
         "REST",
-        "boot_guard config distribution file_label metrics peers service_link store supervisor systemctl time units",
+        "config distribution file_label metrics peers service_link store supervisor systemctl time units",
     ],
     "ssd/src": [
         "app",

@@ -12,8 +12,7 @@ use dsi_transport::address::ServerAddress;
 use tokio::time::{sleep, timeout};
 
 use crate::boot::log_to_console;
-use crate::boot_guard::MARKER;
-use crate::config::Config;
+use crate::config::{Config, MARKER};
 use crate::identity::join::{JoinOptions, PoolOptions, enrol};
 use crate::identity::membership::{self, MembershipError};
 use crate::identity::token_file;

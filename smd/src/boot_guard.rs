@@ -15,6 +15,7 @@ use dsi_engine::Image;
 use dsi_netlink::{Mode, Netlink};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::config::MARKER;
 use crate::distribution::Family;
 use crate::file_label::label_of;
 use crate::perimeter::fallback;
@@ -23,9 +24,6 @@ use crate::store::selectors::Selector;
 use crate::systemctl;
 use crate::units::files::UnitFiles;
 use crate::units::{is_within, stem, template_of, unit_of};
-
-/// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
-pub const MARKER: &str = "/run/dsi/policy-in-force";
 
 const OWN_UNITS: [&str; 6] = [
     "smd.service",

@@ -19,6 +19,9 @@ pub const CONFIG: &str = "smd.toml";
 /// The default location of a manager's directory.
 pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/node";
 
+/// Exists once the kernel has had a cluster policy in this boot. A boot policy does not count.
+pub const MARKER: &str = "/run/dsi/policy-in-force";
+
 /// The configuration files.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
 

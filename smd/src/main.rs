@@ -17,7 +17,7 @@ use dsi_transport::resolve;
 use smd::autojoin;
 use smd::boot::{self, TrustedBoot};
 use smd::boot_guard;
-use smd::config::{Config, DEFAULT_DIRECTORY};
+use smd::config::{Config, DEFAULT_DIRECTORY, MARKER};
 use smd::driver::Manager;
 use smd::identity::join::{JoinOptions, PoolOptions, join_with};
 use smd::identity::{secondary, token_file, tpm};
@@ -437,7 +437,7 @@ fn run_manager(arguments: &Run) -> Result<(), Failure> {
         let shutdown = service::shutdown_signals()?;
         let mut hangups = signal(SignalKind::hangup())?;
         let manager = Manager::build(&config, Arc::new(RunningKernel), Timing::default()).await?;
-        let manager = manager.with_marker(Path::new(boot_guard::MARKER)).with_mesh();
+        let manager = manager.with_marker(Path::new(MARKER)).with_mesh();
         let manager = manager.with_boot(TrustedBoot::default());
         let node = manager.identity().node.clone();
         if let Err(error) = &lock {

@@ -14,8 +14,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use super::openings::{self, Openings, Traffic};
 use super::ruleset::Ruleset;
 use super::{SSH_PORT, now, open_ports};
-use crate::boot_guard::MARKER;
-use crate::config::Config;
+use crate::config::{Config, MARKER};
 use crate::nft::{NftError, Table};
 use crate::store::directory::Directory;
 
