@@ -294,10 +294,11 @@ async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once
     };
     apply(1).await;
     apply(2).await;
-    // The Hello of the previous release.
+    // The Hello of a manager without deltas.
     let former = v1::Hello {
         protocol: 4,
         policy_version: 1,
+        image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
     };
     let mut manager = ByHand::connect(&cluster, former.clone()).await;

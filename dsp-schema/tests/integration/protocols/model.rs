@@ -116,6 +116,7 @@ impl Rule {
                 ]
             });
             zone != "default"
+                && is_zone(&zone)
                 && ends.any(|(near, far)| near.contains(&zone) && far.iter().any(is_zone))
         };
         let [from, to] = &self.ends;

@@ -99,7 +99,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     control.apply(cluster, &format!("{GUEST_POLICIES}/{POLICY}"))?;
     cluster.kept = Some(Box::new(control));
     for node in cluster.nodes() {
-        node.sh("set -e; mkdir -p /srv/zones; cd /srv/zones
+        node.sh("set -e; mkdir -p /opt/zones; cd /opt/zones
                  cp /opt/dsi/bin/RingBellBE .; cp /opt/dsi/bin/TelecomClient Rival; cp Rival Own
                  setfattr -n security.dsi -v 20 RingBellBE Own; setfattr -n security.dsi -v 10 Rival")?
             .ok()?;
@@ -346,9 +346,9 @@ fn run_with_scid(cluster: &mut Cluster) -> TestResult {
     Ok(())
 }
 
-/// A client of `/srv/zones` that requests a quotation from the back end on munster.
+/// A client of `/opt/zones` that requests a quotation from the back end on munster.
 fn client<'a>(node: &'a Node, name: &str) -> CommandOn<'a> {
-    let program = format!("/srv/zones/{name}");
+    let program = format!("/opt/zones/{name}");
     node.command(&[
         &program,
         "-h",
@@ -365,7 +365,7 @@ fn zones_hold(cluster: &Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     let back_end = munster.spawn(
         "RingBellBE",
-        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
+        &["/opt/zones/RingBellBE", "-h", "munster", "-p", "9001"],
     )?;
     back_end.wait_line("bind on")?;
     let mark = munster.kernel_mark();
@@ -431,7 +431,7 @@ fn explained(cluster: &mut Cluster) -> TestResult {
     let control = control(cluster)?;
     let back_end = munster.spawn(
         "RingBellBE",
-        &["/srv/zones/RingBellBE", "-h", "munster", "-p", "9001"],
+        &["/opt/zones/RingBellBE", "-h", "munster", "-p", "9001"],
     )?;
     back_end.wait_line("bind on")?;
     let mut policy =
