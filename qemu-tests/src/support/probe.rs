@@ -144,6 +144,12 @@ pub fn enforce(cluster: &Cluster, policy: &str) -> TestResult {
         .try_for_each(|name| regime.enforce(cluster.node(name)?, policy))
 }
 
+/// Makes colby permissive, so that it accepts from munster what is sent to [`OUTSIDE`], as a machine outside would.
+pub fn open_outside(cluster: &Cluster) -> TestResult {
+    let regime: &Regime = policies::kept(cluster)?;
+    regime.enforce(cluster.node("colby")?, &document("permissive", &[]))
+}
+
 /// Munster and colby.
 pub fn nodes(cluster: &Cluster) -> Result<(&Node, &Node), Failure> {
     Ok((cluster.node("munster")?, cluster.node("colby")?))

@@ -581,10 +581,9 @@ fn ring_makes_packet_socket(cluster: &Cluster, granted: bool) -> TestResult {
 /// By TCP and UDP, each over IPv4 and IPv6.
 fn ring_connects_outside(cluster: &Cluster, granted: bool) -> TestResult {
     let rule = network("10", "", "outside", "send receive connect");
-    // Where the connection comes from is no node's label to colby's module either: it goes bare.
-    let heard = network("outside", "", "10", "send receive connect");
-    let rules: &[&str] = if granted { &[&rule, &heard] } else { &[] };
+    let rules: &[&str] = if granted { &[&rule] } else { &[] };
     enforce(cluster, &policy(rules))?;
+    crate::support::probe::open_outside(cluster)?;
     let (munster, colby) = nodes(cluster)?;
     for (kind, outside) in [(PLAIN, OUTSIDE), (PLAIN6, OUTSIDE6)] {
         let at = if outside.contains(':') {

@@ -63,7 +63,7 @@ pub fn reads(cluster: &mut Cluster) -> TestResult {
 
 /// The module knows no creator of these files, as after a reboot.
 pub fn older(cluster: &mut Cluster) -> TestResult {
-    let node = install_policy(cluster, r#"mode="enforcing""#, ZONES)?;
+    let node = install_policy(cluster, super::OPEN, ZONES)?;
     node.sh("cd /var/tmp && touch of-user of-root && chown 33 of-user")?
         .ok()?;
     install_policy(cluster, STRICT, ZONES)?;

@@ -3,7 +3,7 @@
 use super::rules::{PLAYS_OUTSIDE, connect, denied_connect, greet, listen, request, serve};
 use super::{APP, enforce, run, start};
 use crate::support::policies::Denial;
-use crate::support::probe::{ALLOWED_MS, EACCES, OUTSIDE, fails, nodes};
+use crate::support::probe::{ALLOWED_MS, EACCES, OUTSIDE, fails, nodes, open_outside};
 use dsi_harness::cluster::Cluster;
 use dsi_harness::suite::TestResult;
 
@@ -18,6 +18,7 @@ const ZONES: &str = r#"
 pub(super) fn with_outside(cluster: &mut Cluster) -> TestResult {
     let deny = r#"<deny from="trial" to="outside"/>"#;
     enforce(cluster, &format!("{ZONES}{PLAYS_OUTSIDE}{deny}"))?;
+    open_outside(cluster)?;
     let (munster, colby) = nodes(cluster)?;
     let mark = munster.kernel_mark();
     let _server = start(
@@ -85,6 +86,7 @@ pub(super) fn enforced(cluster: &mut Cluster) -> TestResult {
 
 pub(super) fn ended(cluster: &mut Cluster) -> TestResult {
     enforce(cluster, &format!("{ZONES}{PLAYS_OUTSIDE}"))?;
+    open_outside(cluster)?;
     let (munster, colby) = nodes(cluster)?;
     let _server = start(colby, "", &(listen(&[7000]) + " accept,c,7000 recv,c"))?;
     let steps = connect(2, &format!("{OUTSIDE}:7000"), ALLOWED_MS);

@@ -3,7 +3,7 @@
 use super::{APP, DB, PROBE, enforce, in_unit, run, spawn, start};
 use crate::support::enrol::in_zone;
 use crate::support::policies::{Counters, Denial, until};
-use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes};
+use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes, open_outside};
 use crate::support::traffic::unanswered;
 use dsi_harness::check;
 use dsi_harness::cluster::{Cluster, address6};
@@ -347,6 +347,7 @@ pub(super) fn outside_replies(cluster: &mut Cluster) -> TestResult {
         r#"{PLAYS_OUTSIDE}<allow from="app" to="{OUTSIDE}" udp="53"/><allow from="{OUTSIDE}" to="db" udp="53"/>"#
     );
     enforce(cluster, &rules)?;
+    open_outside(cluster)?;
     let (munster, colby) = nodes(cluster)?;
     let steps = format!("{} send,s,answer,{}:4000", serve(2, OUTSIDE), munster.ip);
     let _server = start(colby, "", &steps)?;
