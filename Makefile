@@ -119,6 +119,7 @@ check-sign-in: setup ## log in with oidc-provider and glewlwyd through Chromium,
 	cargo test --locked --workspace --test providers
 check-posix: ## run pjdfstest in a zone's private directory on ext4, XFS and btrfs, with and without the module
 check-sctp: ## run SCTP over two links, with freeDiameter and osmo-stp
+check-sctp: suites = sctp carriers
 check-selftests: ## run the kernel's network selftests with and without the module
 
 ##@ Test under load, faults and attack

@@ -206,6 +206,7 @@ pub const LONG: &[Suite] = &[
     resolvers::SUITE,
     runtimes::SUITE,
     sctp::SUITE,
+    sctp::carriers::SUITE,
     confinement::selinux::SUITE,
     selftests::SUITE,
     services::SUITE,

@@ -1,6 +1,6 @@
 //! Chooses the address to which WireGuard sends a peer's packets. No I/O.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// How long each candidate address for a peer's endpoint is tried. WireGuard repeats a handshake every 5 s.
@@ -18,12 +18,13 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// Returns the endpoint to configure for the peer; `None` keeps `current`. An endpoint that WireGuard has learned
-    /// from the peer's packets is kept unless the tunnel is `dead`.
+    /// from the peer's packets is kept unless the tunnel is `dead`. Any other moves to `detour`, where the peer answers.
     pub(super) fn choose(
         &mut self,
         candidates: Vec<SocketAddr>,
         current: Option<SocketAddr>,
         dead: bool,
+        detour: Option<IpAddr>,
         now: Instant,
     ) -> Option<SocketAddr> {
         self.last = current.or(self.last);
@@ -39,6 +40,9 @@ impl Endpoint {
             let index = self.next.checked_rem(candidates.len());
             self.last = index.map(|index| candidates[index]);
             self.changed = Some(now);
+        } else if !dead && self.last.is_some_and(|last| candidates.contains(&last)) {
+            let detour = candidates.iter().find(|it| Some(it.ip()) == detour);
+            self.last = detour.copied().or(self.last);
         }
         self.candidates = candidates;
         self.last.filter(|last| Some(*last) != current)
@@ -57,24 +61,39 @@ mod tests {
     fn learned_endpoint_is_kept_and_passed_to_the_next_key() {
         let ([a, b, learned], now) = (addresses(), Instant::now());
         let mut endpoint = Endpoint::default();
-        assert_eq!(endpoint.choose(vec![a], None, false, now), Some(a));
-        assert_eq!(endpoint.choose(vec![b], Some(learned), false, now), None);
-        assert_eq!(endpoint.choose(vec![b], None, false, now), Some(learned));
+        assert_eq!(endpoint.choose(vec![a], None, false, None, now), Some(a));
+        assert_eq!(
+            endpoint.choose(vec![b], Some(learned), false, None, now),
+            None
+        );
+        assert_eq!(
+            endpoint.choose(vec![b], None, false, None, now),
+            Some(learned)
+        );
     }
 
     #[test]
     fn dead_or_withdrawn_endpoint_is_replaced() {
         let ([a, b, _], now) = (addresses(), Instant::now());
         let mut endpoint = Endpoint::default();
-        assert_eq!(endpoint.choose(vec![a, b], None, false, now), Some(a));
-        assert_eq!(endpoint.choose(vec![a, b], Some(a), true, now), None);
+        assert_eq!(endpoint.choose(vec![a, b], None, false, None, now), Some(a));
+        assert_eq!(endpoint.choose(vec![a, b], Some(a), true, None, now), None);
         assert_eq!(
-            endpoint.choose(vec![a, b], Some(a), true, now + ATTEMPT),
+            endpoint.choose(vec![a, b], Some(a), true, None, now + ATTEMPT),
             Some(b)
         );
         assert_eq!(
-            endpoint.choose(vec![a], Some(b), false, now + ATTEMPT),
+            endpoint.choose(vec![a], Some(b), false, None, now + ATTEMPT),
             Some(a)
         );
+    }
+
+    #[test]
+    fn failing_endpoint_moves_to_a_link_that_answers_unless_it_was_learned() {
+        let ([a, b, learned], now) = (addresses(), Instant::now());
+        let mut endpoint = Endpoint::default();
+        let mut choose =
+            |current| endpoint.choose(vec![a, b], Some(current), false, Some(b.ip()), now);
+        assert_eq!([a, b, learned].map(&mut choose), [Some(b), None, None]);
     }
 }

@@ -96,6 +96,8 @@ pub(super) struct Setup {
     pub(super) keepalive: bool,
     /// The tunnel does not answer, so another endpoint may be tried.
     pub(super) failing: bool,
+    /// An address at which the peer answers outside the failing tunnel, so its link can carry the tunnel.
+    pub(super) detour: Option<IpAddr>,
     /// Whether labelled packets arrive; none: unknown.
     pub(super) verified: Option<bool>,
 }
@@ -118,6 +120,8 @@ pub(super) struct Path {
     bad: u8,
     silent: u8,
     tunnel_misses: u8,
+    /// The address that answered outside the tunnel in the last round, if the peer has several links.
+    reachable: Option<IpAddr>,
     /// The family that the tunnel does not carry while it carries the other, and for how many consecutive rounds.
     blocked: Option<(Family, u8)>,
     /// How many consecutive TCP probes have failed; none before the first.
@@ -144,6 +148,7 @@ impl Path {
             bad: 0,
             silent: 0,
             tunnel_misses: 0,
+            reachable: None,
             blocked: None,
             tcp_failures: None,
             tcp_fault: None,
@@ -205,6 +210,7 @@ impl Path {
     pub(super) fn setup(&self) -> Setup {
         let routed = self.wants_tunnel() && (self.tunnel_works || self.mode == Mode::Pinned);
         let peer = self.wants_tunnel() || self.has_key && self.standby_until.is_some();
+        let failing = peer && self.tunnel_misses >= BAD_ROUNDS;
         Setup {
             peer,
             routed,
@@ -212,7 +218,8 @@ impl Path {
                 .blocked_family()
                 .filter(|_| self.mode.spares_blocked_family()),
             keepalive: peer && self.need == Some(Reason::Translated),
-            failing: peer && self.tunnel_misses >= BAD_ROUNDS,
+            failing,
+            detour: self.reachable.filter(|_| failing),
             verified: routed.then_some(true).or(self.direct_works),
         }
     }
@@ -227,6 +234,11 @@ impl Path {
         let earlier = self.blocked.filter(|it| Some(it.0) == family);
         let rounds = earlier.map_or(1, |it| it.1.saturating_add(1));
         self.blocked = family.map(|family| (family, rounds));
+    }
+
+    /// Records where a peer with several links has answered a round outside the tunnel.
+    pub(super) fn record_reachable(&mut self, address: Option<IpAddr>) {
+        self.reachable = address;
     }
 
     /// Records that a round of probes was answered in the tunnel, after [`Self::record_blocked`].
@@ -266,10 +278,10 @@ impl Path {
     }
 
     /// Whether the next round includes unlabelled probes outside the tunnel.
-    pub(super) fn probes_plain(&self) -> bool {
+    pub(super) fn probes_plain(&self, has_several_links: bool) -> bool {
         self.mode.probes_labels()
             || self.mode == Mode::Preparing
-            || self.mode == Mode::Preferred && self.tunnel_misses > 0
+            || (self.mode == Mode::Preferred || has_several_links) && self.tunnel_misses > 0
     }
 
     /// Records a finished round of probes. Returns whether the next round should follow at once.

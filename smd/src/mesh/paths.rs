@@ -379,6 +379,16 @@ impl Paths {
         [true, false].into_iter().filter_map(one).collect()
     }
 
+    /// Whether the peer seems to have several links: addresses of one family in different networks.
+    fn has_several_links(&self, snid: u16) -> bool {
+        let addresses = || self.peers.map.nodes.get(&snid.into()).into_iter().flatten();
+        [(true, 24), (false, 64)].into_iter().any(|(v4, length)| {
+            let mut family = addresses().filter(|it| it.is_ipv4() == v4);
+            let first = family.next().map(|it| IpNet::new_assert(*it, length));
+            first.is_some_and(|first| family.any(|it| !first.contains(it)))
+        })
+    }
+
     fn probe(&self, snid: u16, nonce: u64, index: usize, via: Via, to: IpAddr) -> Datagram {
         Datagram {
             via,
@@ -397,12 +407,13 @@ impl Paths {
 
     fn start_round(&mut self, snid: u16, now: Instant) -> Vec<Datagram> {
         let (addresses, nonce) = (self.addresses(snid), (self.random)());
+        let has_several_links = self.has_several_links(snid);
         let Some(entry) = self.entries.get_mut(&snid) else {
             return Vec::new();
         };
         let routes = [
             (Via::Labelled, self.settings.mode.probes_labels()),
-            (Via::Plain, entry.path.probes_plain()),
+            (Via::Plain, entry.path.probes_plain(has_several_links)),
             (Via::Tunnel, entry.setup.peer),
         ];
         let probes: Vec<_> = (routes.into_iter().filter(|it| it.1))
@@ -429,8 +440,12 @@ impl Paths {
     }
 
     fn end_round(&mut self, snid: u16, now: Instant) {
+        let has_several_links = self.has_several_links(snid);
+        let is_routed = self.entries.get(&snid).is_some_and(|it| it.setup.routed);
         let watch = match self.settings.mode {
             Mode::Direct => WATCH_DIRECT,
+            // The tunnel uses one link for all addresses, so programs cannot fail over by themselves.
+            _ if has_several_links && is_routed => ROUND,
             _ => WATCH,
         };
         let watch = watch.max(PER_PEER * self.entries.len() as u32);
@@ -445,6 +460,10 @@ impl Paths {
         if round.probes.iter().all(|it| it.2.is_none()) {
             entry.address = entry.address.wrapping_add(1);
         }
+        let reachable = round.answering(Via::Plain).next();
+        entry
+            .path
+            .record_reachable(reachable.filter(|_| has_several_links));
         let verdict = round.verdict();
         if verdict == Verdict::Good && !entry.has_tcp_probe && entry.path.is_tcp_probe_due() {
             entry.has_tcp_probe = true;

@@ -406,6 +406,7 @@ impl Tunnel {
                 link.endpoints(plan.settings.tunnel_port),
                 current,
                 dead,
+                link.setup.detour,
                 now,
             );
             peer.endpoint = chosen.or(current.filter(|_| present.is_none()));

@@ -1,6 +1,6 @@
 //! Checks rules with `sctp`, on two nodes with two links. munster has the clients, and colby the servers.
 
-mod carriers;
+pub mod carriers;
 mod changes;
 mod listing;
 mod paths;
@@ -47,8 +47,6 @@ pub const SUITE: Suite = Suite {
         "key-rotation-and-replacement-ok-then-revoked-aborted" => changes::survives,
         "association-older-than-the-module-ok-then-revoked-aborted" => changes::older,
         "older-association-with-outside-denied-and-aborted" => changes::older_with_outside,
-        "freediameter-other-operator-denied-own-peer-and-cut-link-ok" => carriers::diameter,
-        "osmo-stp-other-operator-denied-own-peer-and-cut-link-ok" => carriers::sigtran,
     },
 };
 

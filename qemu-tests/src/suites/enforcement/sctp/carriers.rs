@@ -1,30 +1,91 @@
-//! Two operators run unchanged signalling programs on both links, under the manual's recipe.
+//! Two operators run unchanged signalling programs on both links, under the manual's recipe. The cluster has its
+//! managers and the default settings, so the links carry the tunnel.
 
-use super::{NAMES, enforce_on, with_cut};
+use super::{LINKS, with_cut};
+use crate::support::deployment::{Control, Families, insmod};
 use crate::support::enrol::in_zone;
 use crate::support::policies::{Denial, until};
 use crate::support::probe::nodes;
-use dsi_harness::cluster::Cluster;
+use dsi_harness::cluster::{Cluster, NodeSpec};
 use dsi_harness::fault::Failure;
 use dsi_harness::node::{Node, Process};
-use dsi_harness::suite::TestResult;
-use dsi_harness::{check, check_eq};
+use dsi_harness::suite::{Need, Suite, TestResult};
+use dsi_harness::{check, check_eq, tests};
+
+/// The suite.
+pub const SUITE: Suite = Suite {
+    name: "carriers",
+    proves: "signalling programs of two operators stay apart in the tunnel, and survive the loss of its link",
+    nodes: &[NodeSpec::new("munster"), NodeSpec::new("colby")],
+    needs: &[Need::Module, Need::Servers],
+    setup,
+    tests: tests! {
+        "freediameter-other-operator-denied-own-peer-and-cut-link-ok" => diameter,
+        "osmo-stp-other-operator-denied-own-peer-and-cut-link-ok" => sigtran,
+    },
+};
 
 /// Each operator's name, client zone, server zone, and what it adds to the standard port.
 const OPERATORS: [(&str, u32, u32, u16); 2] = [("north", 30, 31, 0), ("south", 40, 41, 10)];
 
-fn enforce_recipe(cluster: &Cluster) -> TestResult {
+/// The network of the management carries neither the tunnel nor probes.
+const ONLY_MANAGEMENT: &str =
+    "nft 'add table inet m; add chain inet m in { type filter hook input priority 0; }
+add rule inet m in iifname eth0 udp dport 7434-7436 drop'";
+
+fn setup(cluster: &mut Cluster) -> TestResult {
+    for node in cluster.nodes() {
+        let script = format!("set -e; me={}\n{LINKS}\n{ONLY_MANAGEMENT}", node.index);
+        node.sh(&script)?.ok()?;
+        insmod(node, &[])?;
+    }
+    let members = [("munster", 1), ("colby", 2)];
+    let control = Control::start(cluster, "munster", &members, Families::Found)?;
+    for link in ["10.71.0.0/24", "10.72.0.0/24"] {
+        control.dsictl(cluster, &["net", "accept", link])?.ok()?;
+    }
+    for (_, snid) in members {
+        until("the addresses of both links", || {
+            let list = control
+                .dsictl(cluster, &["--json", "node", "ls"])?
+                .ok()?
+                .stdout;
+            Ok([71, 72]
+                .iter()
+                .all(|link| list.contains(&format!("10.{link}.0.{snid}"))))
+        })?;
+    }
     let page = include_str!("../../../../../docs/policy/recipes.md");
     let section = page.split("## Separate carriers' signalling").nth(1);
     let rules = section.and_then(|it| it.split("```").nth(1)?.strip_prefix("xml"));
     let rules = rules.ok_or_else(|| Failure::new("the manual has no recipe for carriers"))?;
     let policy = format!(
-        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing" unload="permit">{rules}
-             <allow from="default" to="default"/></DSP>"#
+        r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">{rules}
+             <allow from="default" to="default outside"/><allow from="outside" to="default"/></DSP>"#
     );
-    NAMES
-        .iter()
-        .try_for_each(|name| enforce_on(cluster, name, &policy))
+    control.ensure_policy(cluster, "/root/policy.xml", &policy)?;
+    cluster.kept = Some(Box::new(control));
+    Ok(())
+}
+
+/// Cuts the link that carries the tunnel, and runs `f` once the tunnel is on the other.
+fn with_tunnel_cut(cluster: &Cluster, f: impl FnOnce() -> TestResult) -> TestResult {
+    let (munster, endpoints) = (
+        cluster.node("munster")?,
+        ["wg", "show", "dsi0", "endpoints"],
+    );
+    let is_on_first = munster.run(&endpoints)?.ok()?.stdout.contains("10.71.0.2:");
+    let [used, other] = if is_on_first { [71, 72] } else { [72, 71] };
+    munster.run(&endpoints)?.says(&format!("10.{used}.0.2:"))?;
+    with_cut(cluster, used, || {
+        let began = std::time::Instant::now();
+        munster.poll(&endpoints, &format!("10.{other}.0.2:"))?;
+        println!(
+            "     the tunnel changed its link after {:.1?}",
+            began.elapsed()
+        );
+        f()
+    })
 }
 
 fn start(node: &Node, zone: u32, program: &str, settings: &str) -> Result<Process, Failure> {
@@ -74,8 +135,7 @@ fn summary(client: &Process) -> Result<String, Failure> {
     Ok(line.unwrap_or_default().to_owned())
 }
 
-pub(super) fn diameter(cluster: &mut Cluster) -> TestResult {
-    enforce_recipe(cluster)?;
+fn diameter(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = nodes(cluster)?;
     // freeDiameter closes an association whose send buffer stays full for a second, as it can during the failover.
     for node in [munster, colby] {
@@ -117,7 +177,7 @@ pub(super) fn diameter(cluster: &mut Cluster) -> TestResult {
     mme.signal(12)?;
     answers_come()?;
     mme.wait_line("CCR messages sent")?;
-    with_cut(cluster, 71, || {
+    with_tunnel_cut(cluster, || {
         answers_come()?;
         answers_come()?;
         mme.signal(12)?;
@@ -152,8 +212,7 @@ fn sigtran_settings(zone: u32, rest: &str) -> String {
     )
 }
 
-pub(super) fn sigtran(cluster: &mut Cluster) -> TestResult {
-    enforce_recipe(cluster)?;
+fn sigtran(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = nodes(cluster)?;
     munster.sh("modprobe sctp && sysctl net.sctp.hb_interval=500 net.sctp.rto_max=2000 net.sctp.path_max_retrans=2")?.ok()?;
     let (mark, mut peers) = (colby.kernel_mark(), Vec::new());
@@ -197,9 +256,13 @@ pub(super) fn sigtran(cluster: &mut Cluster) -> TestResult {
     };
     let before = established()?;
     check_eq!(before.lines().count(), 2, "associations");
-    with_cut(cluster, 71, || {
-        let failed = "awk '$1 == \"10.71.0.2\" && $NF == 0 { n++ } END { print n \" failed\" }' /proc/net/sctp/remaddr";
-        munster.poll(&["sh", "-c", failed], "2 failed")?;
+    with_tunnel_cut(cluster, || {
+        let active = "awk '$1 ~ /^10.7[12].0.2$/ && $NF == 2 { n++ } END { print n \" active\" }' /proc/net/sctp/remaddr";
+        let heard = counted(munster, "SctpInCtrlChunks")?;
+        until("heartbeats", || {
+            Ok(counted(munster, "SctpInCtrlChunks")? > heard + 20)
+        })?;
+        munster.poll(&["sh", "-c", active], "4 active")?;
         check_eq!(established()?, before, "associations with one link");
         Ok(())
     })
