@@ -15,7 +15,7 @@ use dsi_harness::node::{Node, Output, Process};
 /// The nodes.
 pub const NODES: &[NodeSpec] = &[NodeSpec::new("munster"), NodeSpec::new("colby")];
 /// Where the operators keep their programs, on both nodes.
-const HOME: &str = "/srv/demo";
+const HOME: &str = "/opt/demo";
 /// How long a client waits for what must come: an answer, or a connection.
 const ALLOWED_MS: &str = "170000";
 /// What is denied stays so, however long; that it came and was refused the kernel says.
@@ -393,7 +393,7 @@ impl Scenario {
         ms: &'static str,
     ) -> [&'static str; 7] {
         [
-            "/srv/demo/TelecomClient",
+            "/opt/demo/TelecomClient",
             "-h",
             host,
             "-p",
@@ -410,7 +410,7 @@ impl Scenario {
         ms: &'static str,
     ) -> [&'static str; 7] {
         [
-            "/srv/demo/MaintenanceClient",
+            "/opt/demo/MaintenanceClient",
             "-h",
             host,
             "-p",

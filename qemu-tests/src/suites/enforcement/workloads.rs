@@ -104,8 +104,15 @@ fn enforce(cluster: &Cluster, elements: &str) -> TestResult {
     probe::enforce(cluster, &policy)
 }
 
+/// Stands for a unit, to play a machine outside on an address that the node map lacks. Such a process has the
+/// management's ScID, so its node neither labels nor checks its packets.
+const STRANGER: &str = "stranger";
+
 /// A script that executes a command in the cgroup of a unit, or without one where it is.
 fn in_unit(unit: &str, command: &str) -> String {
+    if unit == STRANGER {
+        return crate::support::enrol::in_zone(1, &format!("exec {command}"));
+    }
     if unit.is_empty() {
         return format!("exec {command}");
     }

@@ -139,7 +139,7 @@ fn diameter(cluster: &mut Cluster) -> TestResult {
     let (munster, colby) = nodes(cluster)?;
     // freeDiameter closes an association whose send buffer stays full for a second, as it can during the failover.
     for node in [munster, colby] {
-        node.sh("sysctl net.core.wmem_default=4194304")?.ok()?;
+        node.sh("sysctl net.core.wmem_default=67108864")?.ok()?;
     }
     munster
         .sh("modprobe sctp && sysctl net.sctp.rto_initial=1000 net.sctp.rto_max=2000")?

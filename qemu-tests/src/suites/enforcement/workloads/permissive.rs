@@ -1,9 +1,9 @@
 //! What `mode="permissive"` on a `<zone>` lets pass, and what stays enforced.
 
-use super::rules::{PLAYS_OUTSIDE, connect, denied_connect, greet, listen, request, serve};
-use super::{APP, enforce, run, start};
+use super::rules::{connect, denied_connect, greet, listen, request, serve};
+use super::{APP, STRANGER, enforce, run, start};
 use crate::support::policies::Denial;
-use crate::support::probe::{ALLOWED_MS, EACCES, OUTSIDE, fails, nodes, open_outside};
+use crate::support::probe::{ALLOWED_MS, EACCES, OUTSIDE, fails, nodes};
 use dsi_harness::cluster::Cluster;
 use dsi_harness::suite::TestResult;
 
@@ -17,13 +17,12 @@ const ZONES: &str = r#"
 /// The deny covers the server's own requests, and not its replies.
 pub(super) fn with_outside(cluster: &mut Cluster) -> TestResult {
     let deny = r#"<deny from="trial" to="outside"/>"#;
-    enforce(cluster, &format!("{ZONES}{PLAYS_OUTSIDE}{deny}"))?;
-    open_outside(cluster)?;
+    enforce(cluster, &format!("{ZONES}{deny}"))?;
     let (munster, colby) = nodes(cluster)?;
     let mark = munster.kernel_mark();
     let _server = start(
         colby,
-        "",
+        STRANGER,
         &(listen(&[7000]) + " accept,c,7000 send,c,hello recv,c"),
     )?;
     let steps = connect(2, &format!("{OUTSIDE}:7000"), ALLOWED_MS) + " recv,s";
@@ -34,7 +33,7 @@ pub(super) fn with_outside(cluster: &mut Cluster) -> TestResult {
     let steps = format!("{} send,s,answer,{OUTSIDE}:4000", serve(2, "0.0.0.0"));
     let _server = start(munster, TRIAL, &steps)?;
     let steps = request(2, &format!("{}:53", munster.ip)).replace("0.0.0.0", OUTSIDE) + " recv,s";
-    run(colby, "", &steps)?.ok()?.says("answer").map(drop)
+    run(colby, STRANGER, &steps)?.ok()?.says("answer").map(drop)
 }
 
 pub(super) fn with_another(cluster: &mut Cluster) -> TestResult {
@@ -85,10 +84,13 @@ pub(super) fn enforced(cluster: &mut Cluster) -> TestResult {
 }
 
 pub(super) fn ended(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, &format!("{ZONES}{PLAYS_OUTSIDE}"))?;
-    open_outside(cluster)?;
+    enforce(cluster, ZONES)?;
     let (munster, colby) = nodes(cluster)?;
-    let _server = start(colby, "", &(listen(&[7000]) + " accept,c,7000 recv,c"))?;
+    let _server = start(
+        colby,
+        STRANGER,
+        &(listen(&[7000]) + " accept,c,7000 recv,c"),
+    )?;
     let steps = connect(2, &format!("{OUTSIDE}:7000"), ALLOWED_MS);
     let client = start(
         munster,
@@ -96,7 +98,7 @@ pub(super) fn ended(cluster: &mut Cluster) -> TestResult {
         &format!("{steps} say,ready timeout,s,0 recv,s"),
     )?;
     let zones = ZONES.replace("permissive", "enforcing");
-    enforce(cluster, &format!("{zones}{PLAYS_OUTSIDE}"))?;
+    enforce(cluster, &zones)?;
     client.wait_line("recv errno=")?;
     fails(run(munster, NEW, &steps)?, "connect", EACCES)
 }

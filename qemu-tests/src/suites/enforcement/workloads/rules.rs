@@ -1,9 +1,9 @@
 //! What `<allow>` and `<deny>` permit by port, for replies and by socket path, and management traffic within a node.
 
-use super::{APP, DB, PROBE, enforce, in_unit, run, spawn, start};
+use super::{APP, DB, PROBE, STRANGER, enforce, in_unit, run, spawn, start};
 use crate::support::enrol::in_zone;
 use crate::support::policies::{Counters, Denial, until};
-use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes, open_outside};
+use crate::support::probe::{ALLOWED_MS, EACCES, EAGAIN, GO, OUTSIDE, fails, nodes};
 use crate::support::traffic::unanswered;
 use dsi_harness::check;
 use dsi_harness::cluster::{Cluster, address6};
@@ -338,31 +338,26 @@ pub(super) fn flooded(cluster: &mut Cluster) -> TestResult {
     client.wait_line("answer").map(drop)
 }
 
-/// Colby's default zone plays a machine outside, on an address that the node map lacks.
-pub(super) const PLAYS_OUTSIDE: &str =
-    r#"<allow from="default" to="outside"/><allow from="outside" to="default"/>"#;
-
 pub(super) fn outside_replies(cluster: &mut Cluster) -> TestResult {
     let rules = format!(
-        r#"{PLAYS_OUTSIDE}<allow from="app" to="{OUTSIDE}" udp="53"/><allow from="{OUTSIDE}" to="db" udp="53"/>"#
+        r#"<allow from="app" to="{OUTSIDE}" udp="53"/><allow from="{OUTSIDE}" to="db" udp="53"/>"#
     );
     enforce(cluster, &rules)?;
-    open_outside(cluster)?;
     let (munster, colby) = nodes(cluster)?;
     let steps = format!("{} send,s,answer,{}:4000", serve(2, OUTSIDE), munster.ip);
-    let _server = start(colby, "", &steps)?;
+    let _server = start(colby, STRANGER, &steps)?;
     let steps = request(2, &format!("{OUTSIDE}:53")) + " recv,s";
     run(munster, APP, &steps)?.ok()?.says("answer")?;
 
     let steps = format!("{} send,s,answer,{OUTSIDE}:4000", serve(2, "0.0.0.0"));
     let _server = start(munster, DB, &steps)?;
     let steps = request(2, &format!("{}:53", munster.ip)).replace("0.0.0.0", OUTSIDE) + " recv,s";
-    run(colby, "", &steps)?.ok()?.says("answer").map(drop)
+    run(colby, STRANGER, &steps)?.ok()?.says("answer").map(drop)
 }
 
 /// A machine outside has spoken first, and then only db may.
 pub(super) fn outside_roles_swapped(cluster: &mut Cluster) -> TestResult {
-    let allow = |from, to| format!(r#"{PLAYS_OUTSIDE}<allow from="{from}" to="{to}"/>"#);
+    let allow = |from, to| format!(r#"<allow from="{from}" to="{to}"/>"#);
     enforce(cluster, &allow(OUTSIDE, "db"))?;
     let (munster, colby) = nodes(cluster)?;
     let ours = format!("{}:53", munster.ip);
@@ -373,12 +368,12 @@ pub(super) fn outside_roles_swapped(cluster: &mut Cluster) -> TestResult {
     let db = start(munster, DB, &steps)?;
     let steps = request(2, &ours).replace("0.0.0.0", OUTSIDE)
         + &format!(" say,ready until,{GO} send,s,stray,{ours} recv,s send,s,answer,{ours}");
-    let _theirs = start(colby, "", &steps)?;
+    let _theirs = start(colby, STRANGER, &steps)?;
     db.wait_line("question")?;
     enforce(cluster, &allow("db", OUTSIDE))?;
     let mark = munster.kernel_mark();
     colby.write(GO, "")?;
-    Denial::wait(munster, mark, "denied sscid=2 ssnid=2 tscid=40")?;
+    Denial::wait(munster, mark, "denied sscid=outside ssnid=0 tscid=40")?;
     munster.write(GO, "")?;
     db.wait_line("answer").map(drop)
 }
@@ -386,13 +381,13 @@ pub(super) fn outside_roles_swapped(cluster: &mut Cluster) -> TestResult {
 pub(super) fn unsolicited_to_outside(cluster: &mut Cluster) -> TestResult {
     enforce(
         cluster,
-        &format!(r#"{PLAYS_OUTSIDE}<allow from="{OUTSIDE}" to="db" udp="53"/>"#),
+        &format!(r#"<allow from="{OUTSIDE}" to="db" udp="53"/>"#),
     )?;
     let (munster, colby) = nodes(cluster)?;
     let steps = format!("{} send,s,stray,{OUTSIDE}:4001", serve(2, "0.0.0.0"));
     let server = start(munster, DB, &steps)?;
     let steps = request(2, &format!("{}:53", munster.ip)).replace("0.0.0.0", OUTSIDE);
-    run(colby, "", &steps)?.ok()?;
+    run(colby, STRANGER, &steps)?.ok()?;
     server.wait_line(&format!("send errno={EACCES}")).map(drop)
 }
 
@@ -563,10 +558,10 @@ pub(super) fn management_asks(cluster: &mut Cluster) -> TestResult {
 
 /// No rule can name the management, so it needs none.
 pub(super) fn management_leaves(cluster: &mut Cluster) -> TestResult {
-    enforce(cluster, PLAYS_OUTSIDE)?;
+    enforce(cluster, "")?;
     let (munster, colby) = nodes(cluster)?;
     let steps = format!("{} send,s,answer,{}:4000", serve(2, OUTSIDE), munster.ip);
-    let _resolver = start(colby, "", &steps)?;
+    let _resolver = start(colby, STRANGER, &steps)?;
     let steps = request(2, &format!("{OUTSIDE}:53")) + " recv,s";
     munster
         .sh(&as_management(&steps))?
