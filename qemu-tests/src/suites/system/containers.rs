@@ -125,6 +125,11 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     on_both(&provisioning(""))?;
     on_both("sh -e /root/engines.sh")?;
     form_cluster([munster, colby], &munster.ip.to_string())?;
+    // The policy has a selector for pods.
+    run(
+        munster,
+        "dsictl net kubernetes --accept --pods 10.244.0.0/16 --services 10.96.0.0/12",
+    )?;
     enforce(munster, "")?;
 
     let marks = cluster.console_marks();

@@ -39,7 +39,7 @@ pub const SUITE: Suite = Suite {
 const POLICY: &str = r#"<DSP xmlns="urn:dsi:dsp:1" mode="enforcing">
   <nodes><group name="web">100-199</group></nodes>
   <zone name="shop" ScID="10"><workload unit="shop.service" nodes="web"/></zone>
-  <zone name="db" ScID="20"><workload unit="db.service"/></zone>
+  <zone name="db" ScID="20"><workload unit="db.service"/><files read="/srv"/></zone>
   <allow from="shop" to="db" tcp="8000"/>
   <allow from="default" to="default outside"/>
   <allow from="outside" to="default"/>
