@@ -106,7 +106,8 @@ fn document(bystanders: u32) -> Result<String, Failure> {
         "enforcing"
     };
     let attributes = if is_set("dsi_bench_defaults") {
-        ""
+        // The programs lie in the root directory, where a strict zone runs nothing.
+        r#" files="open""#
     } else {
         r#" encryption="optional" files="open" kernel_sockets="exempt""#
     };
