@@ -44,6 +44,11 @@ pub(crate) fn check_transit<'a>(
     let mut fate = Fate::Keep;
     if transit.entered_in_plaintext() || transit.leaves_in_plaintext() {
         fate = plaintext::check_transit(passage.sock(), &packet, &transit, held);
+        // The tunnel may be about to come up, as during boot. A refusal would fail `connect`,
+        // whereas TCP sends a lost segment again.
+        if matches!(fate, Fate::Drop) && protocol == TCP {
+            return Verdict::Deny;
+        }
     }
     if matches!(fate, Fate::Keep) && !packet.is_fragment() {
         if has_label && (has_waited || transit.is_translated()) {

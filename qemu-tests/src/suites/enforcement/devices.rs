@@ -49,6 +49,7 @@ pub const SUITE: Suite = Suite {
         "loopback-from-a-reused-port-or-a-copy-denied-original-ok" => loopback::impostors,
         "plaintext-denied-at-both-ends-in-the-tunnel-ok" => plaintext::cluster_wide,
         "plaintext-of-a-cached-flow-denied-in-the-tunnel-ok" => plaintext::cached_flows,
+        "plaintext-syn-denied-and-sent-again-in-the-tunnel-ok" => plaintext::early_connections,
         "plaintext-of-a-rule-denied-of-another-zone-ok" => plaintext::by_rule,
     },
 };

@@ -2,11 +2,13 @@
 
 use super::{DIRECT, with_device};
 use crate::support::policies::{Regime, kept};
+use crate::support::traffic::{unanswered, words};
 use crate::support::verdicts::{
-    APP, DB, FAILS_AT_ONCE, OTHER, PORT, Place, RULE, Route, Servers, denials, enforce, policy,
+    APP, DB, FAILS_AT_ONCE, OTHER, PORT, Place, RULE, Route, Servers, at, denials, enforce, policy,
 };
 use dsi_harness::check;
 use dsi_harness::cluster::Cluster;
+use dsi_harness::node::Node;
 use dsi_harness::suite::TestResult;
 
 const TUNNEL: &str = "wireguard dsi0; address dsi0";
@@ -15,13 +17,16 @@ const TUNNEL: &str = "wireguard dsi0; address dsi0";
 fn stays_inside(cluster: &Cluster) -> TestResult {
     let munster = cluster.node("munster")?;
     let (mark, wire) = (munster.kernel_mark(), cluster.switch.mark());
-    DIRECT.clients(cluster, APP, "", FAILS_AT_ONCE)?;
-    denials(
-        munster,
-        mark,
-        &format!("denied sscid={APP} ssnid=1 tscid=2 tsnid=2"),
-        "plaintext",
-    )?;
+    for address in DIRECT.to {
+        let (to, denied) = (at(address, PORT), FAILS_AT_ONCE[0]);
+        let script = format!("/srv/{APP}/dsi-traffic udp-client --to {to}; test $? = {denied}");
+        munster.sh(&script)?.ok()?;
+    }
+    let head = format!("denied sscid={APP} ssnid=1 tscid=2 tsnid=2");
+    let command = DIRECT.command(APP, &["tcp"], "--forbidden");
+    unanswered(munster, &words(&command), cluster.node("colby")?, || {
+        denials(munster, mark, &head, "plaintext")
+    })?;
     for frame in cluster.switch.frames_since(wire)? {
         let ports = frame.ipv4().and_then(|packet| packet.ports());
         let ports = ports.or_else(|| frame.ipv6()?.ports());
@@ -31,6 +36,37 @@ fn stays_inside(cluster: &Cluster) -> TestResult {
         );
     }
     Ok(())
+}
+
+/// Checks that a connection that starts while its route bypasses the tunnel opens once the route is right.
+fn waits_for_the_tunnel(munster: &Node, address: &str, bypass: &str) -> TestResult {
+    let route = |verb| {
+        munster
+            .sh(&format!("ip route {verb} {address} {bypass}"))?
+            .ok()
+    };
+    let mark = munster.kernel_mark();
+    route("add")?;
+    let to = at(address, PORT);
+    let script =
+        format!("/srv/{APP}/dsi-traffic tcp-client --to {to} --timeout-ms 120000; echo code=$?");
+    let client = munster.spawn("early", &["sh", "-c", &script])?;
+    let denied = munster.wait_kernel_line(mark, "reason=plaintext");
+    route("delete")?;
+    denied?;
+    let result = client.wait_line("code=")?;
+    check!(result.contains("code=0"), "the connection failed: {result}");
+    Ok(())
+}
+
+pub(super) fn early_connections(cluster: &mut Cluster) -> TestResult {
+    enforce(cluster, r#"encryption="required""#, RULE)?;
+    let munster = cluster.node("munster")?;
+    let _servers = Servers::start(cluster, Place::host("colby"))?;
+    with_device(cluster, 95, TUNNEL, |[v4, v6]| {
+        waits_for_the_tunnel(munster, v4, "via 10.77.0.2 src 10.95.0.1")?;
+        waits_for_the_tunnel(munster, v6, "via fd77::2 src fd95::1")
+    })
 }
 
 pub(super) fn cluster_wide(cluster: &mut Cluster) -> TestResult {
