@@ -38,7 +38,7 @@ fn everything_in_the_schema_has_its_documentation() {
             format!(
                 "dsp.xsd:{}: {}",
                 at.row,
-                &dsp_schema::XSD[node.range()].lines().next().unwrap()
+                dsp_schema::XSD[node.range()].lines().next().unwrap()
             )
         })
         .collect();

@@ -152,7 +152,7 @@ pub fn run(arguments: Login, profile: &Path, output: &Output) -> Result<(), Fail
         detail: it.to_string(),
     })?;
     let made = answer.login.unwrap_or_default();
-    let of_person = Some(&*request.provider).filter(|_| arguments.token_file.is_none());
+    let of_person = arguments.token_file.is_none().then_some(&*request.provider);
     login::mark(profile, of_person.unwrap_or_default())?;
     files::write_public(&profile.join(ANCHOR), &cluster.anchor)?;
     if !is_same {

@@ -216,7 +216,7 @@ fn is_name(text: &str) -> bool {
 }
 
 fn name_in(claims: &Claims) -> Option<&str> {
-    let email = Some(claims.text("email")).filter(|_| !claims.has("email_verified", "false"));
+    let email = (!claims.has("email_verified", "false")).then(|| claims.text("email"));
     let mut names = email
         .into_iter()
         .chain(["preferred_username", "upn", "unique_name"].map(|it| claims.text(it)));

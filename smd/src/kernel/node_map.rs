@@ -461,7 +461,7 @@ fn set_acceptable<T: Copy + PartialEq>(
             accepted.pop();
         }
     }
-    let error = Some(error).filter(|_| accepted.len() < wanted.len());
+    let error = (accepted.len() < wanted.len()).then_some(error);
     Ok((accepted, error))
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn keep(
         }
         reported = error;
         if let Ok(Err(_)) = timeout(POLL, has_device.changed()).await {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

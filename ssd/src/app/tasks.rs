@@ -159,7 +159,7 @@ pub(super) async fn supervise(tasks: &mut JoinSet<()>, progress: Progress) -> In
         while let Some(ended) = tasks.try_join_next() {
             if let Err(error) = ended {
                 tracing::error!(%error, "a background task crashed, so ssd needs a restart; this is a bug in ssd");
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
         }
         progress.report();

@@ -19,7 +19,7 @@ pub(crate) fn open(path: &Path, mode: u32) -> io::Result<File> {
 pub(crate) fn append(path: &Path, mode: u32, lines: &[u8]) -> io::Result<()> {
     let mut file = open(path, mode)?;
     let length = file.metadata()?.len();
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     file.read_at(&mut last, length.saturating_sub(1))?;
     // A crash may have left half a line at the end of the file.
     let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };

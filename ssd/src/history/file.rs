@@ -10,7 +10,7 @@ use std::path::Path;
 
 use redb::backends::FileBackend;
 use redb::{
-    AccessGuard, Database, Error, ReadOnlyTable, ReadTransaction, ReadableTable, StorageError,
+    Database, Error, OwnedAccessGuard, ReadOnlyTable, ReadTransaction, ReadableTable, StorageError,
     TableDefinition,
 };
 
@@ -53,7 +53,7 @@ pub(super) fn open(path: &Path) -> Result<Database, Error> {
     let is_new = file.metadata()?.len() == 0;
     let mut database = Database::builder()
         .set_cache_size(CACHE)
-        .create_with_backend(FileBackend::new(file)?)?;
+        .create_with_backend(FileBackend::new(file))?;
     if !is_new && !database.check_integrity()? {
         tracing::warn!(path = %path.display(), "the history was damaged and has been repaired");
     }
@@ -99,13 +99,10 @@ pub(super) fn header(block: &[u8]) -> Result<Header, Error> {
 pub(super) struct Block {
     pub(super) first: u64,
     pub(super) header: Header,
-    data: AccessGuard<'static, &'static [u8]>,
+    data: OwnedAccessGuard<&'static [u8]>,
 }
 
-type Entry = (
-    AccessGuard<'static, BlockKey>,
-    AccessGuard<'static, &'static [u8]>,
-);
+type Entry = (OwnedAccessGuard<BlockKey>, OwnedAccessGuard<&'static [u8]>);
 
 impl Block {
     fn new(entry: Result<Entry, StorageError>) -> Result<Self, Error> {
@@ -153,10 +150,12 @@ impl Snapshot {
     ) -> Result<impl Iterator<Item = Result<Block, Error>> + use<>, Error> {
         let before = self
             .blocks
-            .range((stream, 0)..(stream, number))?
+            .range_owned((stream, 0)..(stream, number))?
             .next_back();
         let before = before.map(Block::new).transpose()?;
-        let rest = self.blocks.range((stream, number)..=(stream, u64::MAX))?;
+        let rest = self
+            .blocks
+            .range_owned((stream, number)..=(stream, u64::MAX))?;
         let begun = before.filter(|block| block.end() > number);
         Ok(begun.map(Ok).into_iter().chain(rest.map(Block::new)))
     }
@@ -186,7 +185,7 @@ impl Snapshot {
         visit: &mut impl FnMut(Block) -> bool,
     ) -> Result<bool, Error> {
         let keys = (stream, numbers.start)..(stream, numbers.end);
-        for entry in self.blocks.range(keys)?.rev() {
+        for entry in self.blocks.range_owned(keys)?.rev() {
             let block = Block::new(entry)?;
             if block.header.stored_ms < since_ms {
                 break;

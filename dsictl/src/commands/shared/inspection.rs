@@ -109,7 +109,7 @@ impl Owner {
         Self {
             program: known(&process.program),
             unit: known(&process.unit),
-            uid: Some(process.uid).filter(|_| !has_exited),
+            uid: (!has_exited).then_some(process.uid),
             user: known(&process.user),
             container: process.container.as_deref().cloned(),
         }

@@ -175,11 +175,10 @@ fn each_fault_moves_both_ends_into_the_tunnel_with_its_reason() {
     let drops_v6: Network = |_, it| (it.via != Via::Labelled || it.peer.is_ipv4()).then_some(it);
     let nat: Network = |from, it| match (from, it.via) {
         (_, Via::Tunnel) => Some(it),
-        (1, _) => Some(Datagram {
+        (1, _) => it.peer.is_ipv4().then_some(Datagram {
             peer: NAT.parse().unwrap(),
             ..it
-        })
-        .filter(|_| it.peer.is_ipv4()),
+        }),
         _ => it.message.seen.map(|_| it),
     };
     for (network, reason) in [

@@ -150,7 +150,7 @@ impl Disk {
         ) {
             return Ok(0);
         }
-        for part in nodes.chunks_exact(NODES_AT_ONCE) {
+        for part in nodes.as_chunks::<NODES_AT_ONCE>().0 {
             self.write(Durability::Immediate, |transaction| {
                 persist_update(transaction, (part, &[]), &PolicyPayload::default())
             })?;

@@ -113,7 +113,7 @@ impl Disk {
         let rows = self.read(|transaction| {
             let log = transaction.open_table(LOG)?;
             let (mut rows, mut length) = (Vec::new(), 0);
-            for row in log.range(range)? {
+            for row in log.range((range.start_bound().cloned(), range.end_bound().cloned()))? {
                 let (index, entry) = row?;
                 length += entry.value().len();
                 if limited && length > PIECE && !rows.is_empty() {

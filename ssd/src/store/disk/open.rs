@@ -28,7 +28,7 @@ impl Disk {
         let mut disk = Self::read_from(path, open_checked(path)?, own)?;
         // redb reuses free pages, but returns them to the file system only while nothing else uses the file.
         if disk.state.get_mut().retention().is_some()
-            && let Err(error) = disk.database.compact()
+            && let Err(error) = disk.database.compact(redb::CompactionMode::Balanced)
         {
             tracing::warn!(%error, path = %path.display(), "failed to compact the store");
             // After an I/O error, such as a full disk, the file must be opened again.

@@ -1,5 +1,7 @@
 //! Replication with openraft: the group, its voters, and the traffic between servers.
 
+#![expect(clippy::result_large_err, reason = "the errors are those of openraft")]
+
 mod deltas;
 pub mod election;
 pub mod fence;

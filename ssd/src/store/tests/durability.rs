@@ -734,11 +734,8 @@ pub(super) async fn change(store: &GroupStore, version: u64, comment: usize) -> 
 
 fn format_of(store: &GroupStore) -> Vec<u8> {
     let view = store.disk.view().unwrap();
-    let format = view
-        .open_table(crate::store::schema::tables::META)
-        .unwrap()
-        .get("format");
-    format.unwrap().unwrap().value().to_vec()
+    let meta = view.open_table(crate::store::schema::tables::META).unwrap();
+    meta.get("format").unwrap().unwrap().value().to_vec()
 }
 
 #[tokio::test]

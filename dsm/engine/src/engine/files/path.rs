@@ -239,7 +239,7 @@ impl PathBuf {
         let end = self.len + 1 + name.clone().count();
         self.is_cut |= end >= self.bytes.len();
         if let (Some(room), false) = (self.bytes.get_mut(self.len..end), self.is_cut) {
-            for (to, from) in room.iter_mut().zip([b'/'].into_iter().chain(name)) {
+            for (to, from) in room.iter_mut().zip(core::iter::once(b'/').chain(name)) {
                 *to = from;
             }
             self.len = end;

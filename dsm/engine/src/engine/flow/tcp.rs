@@ -293,6 +293,7 @@ impl Connection {
     }
 
     /// Marks it as aborted. Returns false if it already was, or if another connection has begun.
+    #[allow(deprecated, reason = "the module's compiler has no `try_update`")]
     pub fn end(&self, state: State) -> bool {
         // Not `update`, which may give up.
         let is_open = |now: u64| now & (SERIAL | ENDED) == state.0 & SERIAL;
