@@ -334,7 +334,7 @@ fn ports_beyond_the_limit_of_the_language_are_listed() {
 #[test]
 fn other_kinds_are_skipped_and_other_policies_are_listed() {
     let text = policy("shop/a", "{ingress: [{}]}")
-        + "---\n---\n{apiVersion: v1, kind: ConfigMap, data: {1: .inf, a: !!binary YQ==, b: 99999999999999999999999}}\n";
+        + "---\n---\n{apiVersion: v1, kind: ConfigMap, data: {1: .inf, a: !!binary YQ==, b: 99999999999999999999999, c: -99999999999999999999999}}\n";
     let imported = translate(&text);
     assert_eq!(
         imported.remarks.notes[0],

@@ -286,6 +286,15 @@ impl<'de> Visitor<'de> for ValueVisitor {
         Ok(Value::Integer(number.into()))
     }
 
+    // Kubernetes reads a number beyond 64 bits as a floating-point one.
+    fn visit_i128<E: de::Error>(self, number: i128) -> Result<Value, E> {
+        Ok(Value::Float(number as f64))
+    }
+
+    fn visit_u128<E: de::Error>(self, number: u128) -> Result<Value, E> {
+        Ok(Value::Float(number as f64))
+    }
+
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<Value, E> {
         Ok(Value::Float(number))
     }
