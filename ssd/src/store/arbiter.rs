@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsi_transport::tls::ClientConfig;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -96,7 +97,7 @@ impl ArbiterStore {
     /// The current leader, if this arbiter knows it and it is a server.
     pub fn leader(&self) -> Option<Peer> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let id = metrics.current_leader.filter(|id| *id != self.disk.own())?;
         let member = metrics.membership_config.membership().get_node(&id)?;
         Some(self.network.peer(id, member.clone()))
@@ -112,7 +113,7 @@ impl ArbiterStore {
         let mut metrics = self.raft.metrics();
         // If the channel of Raft's metrics is closed, Raft has stopped too.
         let _ = metrics
-            .wait_for(|metrics| metrics.running_state.is_err())
+            .wait_until(|metrics| metrics.running_state.is_err())
             .await;
     }
 
@@ -149,12 +150,12 @@ impl GroupStore {
     }
 
     async fn send_state(&self, id: ServerId) -> Result<(), CallError> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let member = metrics.membership_config.membership().get_node(&id);
         let peer = self.network.peer(id, member.cloned().flatten());
         let snapshot = self.raft.get_snapshot().await;
         let snapshot = snapshot.ok().flatten().ok_or(CallError::Unsent)?;
-        peer.install(metrics.vote, snapshot).await?;
+        peer.install(metrics.vote, snapshot.snapshot).await?;
         Ok(())
     }
 }

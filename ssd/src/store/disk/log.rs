@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
 use dsi_api::peers;
-use openraft::{EntryPayload, LeaderId};
+use openraft::EntryPayload;
 use prost::Message as _;
 use redb::{Durability, ReadTransaction, ReadableTable as _, WriteTransaction};
 
@@ -12,7 +12,7 @@ use super::Disk;
 use super::reader::Reader;
 use crate::error::StoreError;
 use crate::state::servers::{Server, ServerId};
-use crate::store::log::types::{Entry, LogId, Membership, StoredMembership, Vote};
+use crate::store::log::types::{Entry, LeaderId, LogId, Membership, StoredMembership, Vote};
 use crate::store::log::wire::{self, WireError};
 use crate::store::schema::tables::{APPLIED, GROUP, LOG, MEMBERSHIP, OWN, PURGED, VOTE};
 use crate::store::snapshot::format::PIECE;
@@ -27,22 +27,6 @@ impl Disk {
         self.group(VOTE)?
             .map(|bytes| vote(bytes).map_err(|fault| self.damaged("group", VOTE, fault)))
             .transpose()
-    }
-
-    /// The Raft vote with which the server starts. A former leader must be elected again: if its log was reverted, it
-    /// would write different entries at positions that it has already used. The exceptions are the only voter, and a
-    /// leader that has left the voters: it cannot be elected, and may have the only copy of that membership change.
-    pub fn vote_at_start(&self) -> Result<Option<Vote>, StoreError> {
-        let mut vote = self.vote()?;
-        if let Some(vote) = &mut vote
-            && vote.leader_id.node_id == self.own
-            && let voters = Vec::from_iter(self.newest_membership()?.voter_ids())
-            && voters.len() > 1
-            && voters.contains(&self.own)
-        {
-            vote.committed = false;
-        }
-        Ok(vote)
     }
 
     /// The newest committed Raft log entry that this server has been found to lack.
@@ -66,14 +50,7 @@ impl Disk {
         let ballot = wire::ballot(vote).encode_to_vec();
         self.write(Durability::Immediate, |transaction| {
             put(transaction, VOTE, &ballot)
-        })?;
-        *self.saved_vote.write() = Some(*vote);
-        Ok(())
-    }
-
-    /// This server's Raft vote, if it is higher than `former`. This does not read the database file.
-    pub fn vote_above(&self, former: Vote) -> Option<Vote> {
-        self.saved_vote.read().filter(|saved| *saved > former)
+        })
     }
 
     /// The ids of the last purged entry and of the last entry of the log.
@@ -225,7 +202,7 @@ pub(super) fn lead_alone(
     put(transaction, OWN, &id.to_le_bytes())?;
     let vote = wire::ballot(&Vote::new_committed(term, id)).encode_to_vec();
     put(transaction, VOTE, &vote)?;
-    let at = LogId::new(LeaderId::new(term, id), index);
+    let at = LogId::new(LeaderId { term, node_id: id }, index);
     let members = BTreeMap::from([(id, Some(own.clone()))]);
     put_membership(transaction, &at, &Membership::from(members))?;
     applied(transaction, &at)?;

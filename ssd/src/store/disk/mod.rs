@@ -26,7 +26,6 @@ use redb::{
 use tokio::sync::watch;
 
 use super::interface::Revision;
-use super::log::types::Vote;
 use super::schema::tables::JOURNAL;
 use crate::error::StoreError;
 use crate::state::State;
@@ -49,8 +48,6 @@ pub struct Disk {
     own: ServerId,
     arbiter: bool,
     format: AtomicU32,
-    /// The last Raft vote that was saved since the database file was opened.
-    saved_vote: RwLock<Option<Vote>>,
     state: RwLock<State>,
     /// The cached policy files that managers are sent: those of the newest policy, and of its rollback policy if any.
     pub(super) kept: RwLock<PolicyCache>,

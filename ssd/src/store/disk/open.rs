@@ -89,7 +89,6 @@ impl Disk {
             own: ServerId::from_le_bytes(own),
             arbiter,
             format: format.into(),
-            saved_vote: RwLock::default(),
             state: RwLock::new(state),
             kept: RwLock::default(),
             changed: watch::channel(0).0,

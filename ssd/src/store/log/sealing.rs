@@ -140,16 +140,21 @@ impl<'a> Pieces<'a> {
 #[cfg(test)]
 mod tests {
     use dsi_pki::PrivateKey;
-    use openraft::LeaderId;
     use uuid::Uuid;
 
     use super::*;
-    use crate::store::log::types::{Membership, Proposal, StoredMembership};
+    use crate::store::log::types::{LeaderId, Membership, Proposal, StoredMembership};
 
     const ARBITER: ServerId = 3;
 
     fn at(term: u64, server: ServerId, index: u64) -> LogId {
-        LogId::new(LeaderId::new(term, server), index)
+        LogId::new(
+            LeaderId {
+                term,
+                node_id: server,
+            },
+            index,
+        )
     }
 
     fn part(at: LogId, text: &str) -> Entry {
@@ -172,7 +177,7 @@ mod tests {
     fn arbiter_cannot_forge_skip_or_reorder_the_entries_it_forwards() {
         let seal = seal();
         let before = Some(at(1, 1, 4));
-        let membership = Membership::new(vec![[1, 2, ARBITER].into()], ());
+        let membership = Membership::new_with_defaults(vec![[1, 2, ARBITER].into()], []);
         let given = [
             part(at(1, 1, 5), "one"),
             Entry::new(at(2, 2, 6), EntryPayload::Blank),
@@ -207,7 +212,10 @@ mod tests {
         }
         // The arbiter can forge an entry's unencrypted payload, so only the encrypted one counts.
         let forged = Entry {
-            payload: EntryPayload::Membership(Membership::new(vec![[ARBITER].into()], ())),
+            payload: EntryPayload::Membership(Membership::new_with_defaults(
+                vec![[ARBITER].into()],
+                [],
+            )),
             ..three.clone()
         };
         let opened = open(Some(two.log_id), &[&forged]).unwrap();
@@ -220,7 +228,7 @@ mod tests {
         let before = Some(at(1, 1, 4));
         let leads = Entry::new(at(2, ARBITER, 5), EntryPayload::Blank);
         assert!(open(&seal, ARBITER, before, vec![leads.clone()]).is_ok());
-        let membership = Membership::new(vec![[ARBITER].into()], ());
+        let membership = Membership::new_with_defaults(vec![[ARBITER].into()], []);
         for wrong in [
             part(at(2, ARBITER, 5), "a command"),
             Entry::new(at(2, ARBITER, 5), EntryPayload::Membership(membership)),

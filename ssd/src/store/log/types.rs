@@ -5,18 +5,22 @@
 
 use std::fmt;
 
-use openraft::entry::{FromAppData, RaftEntry, RaftPayload};
-use openraft::{EntryPayload, MessageSummary as _, RaftLogId};
+use openraft::EntryPayload;
+use openraft::entry::RaftEntry;
+use openraft::type_config::alias::{
+    EntryPayloadOf, LeaderIdOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
+};
 
 use super::request::Request;
 use crate::state::servers::{Server, ServerId};
 use crate::state::{LoginRejection, PoolRejection};
+use crate::store::raft::storage::RaftStorage;
 use crate::store::snapshot::format::StateSnapshot;
 
 #[cfg(test)]
-pub use crate::store::tests::runtime::SeededRuntime as Runtime;
+use crate::store::tests::runtime::OrderedRuntime as Runtime;
 #[cfg(not(test))]
-pub use openraft::TokioRuntime as Runtime;
+use openraft_rt_tokio::TokioRuntime as Runtime;
 
 openraft::declare_raft_types!(
     /// The type configuration for openraft.
@@ -26,26 +30,58 @@ openraft::declare_raft_types!(
         NodeId = ServerId,
         Node = Member,
         Entry = Entry,
-        SnapshotData = StateSnapshot,
         AsyncRuntime = Runtime,
 );
 
 /// A running member of the Raft group.
-pub type Raft = openraft::Raft<Types>;
+pub type Raft = openraft::Raft<Types, RaftStorage>;
+/// What a member of the Raft group reports about itself.
+pub type Metrics = openraft::RaftMetrics<Types>;
 
 /// A server in the Raft membership; none only while openraft has no record of it.
 pub type Member = Option<Server>;
 
+/// A term, and its leader or candidate.
+pub type LeaderId = LeaderIdOf<Types>;
 /// The position of an entry in the log.
-pub type LogId = openraft::LogId<ServerId>;
+pub type LogId = LogIdOf<Types>;
 /// A Raft vote: the term, and its leader or candidate.
-pub type Vote = openraft::Vote<ServerId>;
+pub type Vote = VoteOf<Types>;
 /// The members of the Raft group, and which of them vote.
 pub type Membership = openraft::Membership<ServerId, Member>;
 /// A membership, with the id of the log entry that set it.
-pub type StoredMembership = openraft::StoredMembership<ServerId, Member>;
-/// A snapshot's metadata: its id, last entry and membership.
-pub type StateMeta = openraft::SnapshotMeta<ServerId, Member>;
+pub type StoredMembership = StoredMembershipOf<Types>;
+/// A snapshot as openraft passes it on.
+pub type RaftSnapshot = SnapshotOf<Types, Snapshot>;
+
+/// A snapshot's metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StateMeta {
+    /// The last entry that the snapshot includes.
+    pub last_log_id: Option<LogId>,
+    /// The membership at that entry.
+    pub last_membership: StoredMembership,
+    /// The name to which encryption binds the pieces that an arbiter stores.
+    pub snapshot_id: String,
+}
+
+/// The state at one position of the log.
+pub struct Snapshot {
+    /// The position, and the snapshot's id.
+    pub meta: StateMeta,
+    /// The content.
+    pub state: StateSnapshot,
+}
+
+impl From<Snapshot> for RaftSnapshot {
+    fn from(snapshot: Snapshot) -> Self {
+        let meta = SnapshotMetaOf::<Types> {
+            last_log_id: snapshot.meta.last_log_id,
+            last_membership: snapshot.meta.last_membership.clone(),
+        };
+        Self { meta, snapshot }
+    }
+}
 
 /// The application data in a log entry.
 #[derive(Clone, Debug)]
@@ -69,6 +105,16 @@ pub enum Proposal {
     },
 }
 
+/// For openraft's logs. It omits the content, which can hold secrets.
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Request { .. } => f.write_str("request"),
+            Self::Part { number, .. } => write!(f, "part {number}"),
+        }
+    }
+}
+
 /// The result of applying a Raft log entry.
 #[derive(Clone, Debug)]
 pub enum Answer {
@@ -90,14 +136,14 @@ pub struct Entry {
     /// The entry's position in the log.
     pub log_id: LogId,
     /// The entry's content. It is blank in an encrypted entry, except for a membership, which openraft must see.
-    pub payload: EntryPayload<Types>,
+    pub payload: EntryPayloadOf<Types>,
     /// The whole entry, encrypted, on an arbiter and in transit to or from it. Empty everywhere else.
     pub sealed: Vec<u8>,
 }
 
 impl Entry {
     /// An unencrypted entry.
-    pub fn new(log_id: LogId, payload: EntryPayload<Types>) -> Self {
+    pub fn new(log_id: LogId, payload: EntryPayloadOf<Types>) -> Self {
         Self {
             log_id,
             payload,
@@ -108,42 +154,26 @@ impl Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.log_id, self.payload.summary())
+        write!(f, "{}:{}", self.log_id, self.payload)
     }
 }
 
-impl RaftPayload<ServerId, Member> for Entry {
-    fn is_blank(&self) -> bool {
-        self.payload.is_blank()
+impl RaftEntry for Entry {
+    type CommittedLeaderId = LeaderId;
+    type Payload = EntryPayloadOf<Types>;
+
+    fn new(log_id: LogId, payload: Self::Payload) -> Self {
+        Self::new(log_id, payload)
     }
 
-    fn get_membership(&self) -> Option<&Membership> {
-        self.payload.get_membership()
-    }
-}
-
-impl RaftLogId<ServerId> for Entry {
-    fn get_log_id(&self) -> &LogId {
-        &self.log_id
+    fn log_id_parts(&self) -> (&LeaderId, u64) {
+        (&self.log_id.leader_id, self.log_id.index)
     }
 
-    fn set_log_id(&mut self, log_id: &LogId) {
-        self.log_id = *log_id;
-    }
-}
-
-impl RaftEntry<ServerId, Member> for Entry {
-    fn new_blank(log_id: LogId) -> Self {
-        Self::new(log_id, EntryPayload::Blank)
-    }
-
-    fn new_membership(log_id: LogId, membership: Membership) -> Self {
-        Self::new(log_id, EntryPayload::Membership(membership))
-    }
-}
-
-impl FromAppData<Proposal> for Entry {
-    fn from_app_data(proposal: Proposal) -> Self {
-        Self::new(LogId::default(), EntryPayload::Normal(proposal))
+    fn get_membership(&self) -> Option<Membership> {
+        match &self.payload {
+            EntryPayload::Membership(membership) => Some(membership.clone()),
+            EntryPayload::Blank | EntryPayload::Normal(_) => None,
+        }
     }
 }

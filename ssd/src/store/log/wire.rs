@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsi_api::peers::{self, entry};
 use dsi_transport::address::AddressError;
-use openraft::{EntryPayload, LeaderId};
+use openraft::EntryPayload;
 
-use super::types::{Entry, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote};
+use super::types::{
+    Entry, LeaderId, LogId, Membership, Proposal, StateMeta, StoredMembership, Vote,
+};
 use crate::state::servers::Server;
 use crate::store::schema::records::decode;
 use crate::store::schema::tables::json;
@@ -45,7 +47,13 @@ pub fn log_id(position: peers::Position) -> LogId {
         server,
         index,
     } = position;
-    LogId::new(LeaderId::new(term, server), index)
+    LogId::new(
+        LeaderId {
+            term,
+            node_id: server,
+        },
+        index,
+    )
 }
 
 /// Converts a Raft vote to its protobuf message.
@@ -110,7 +118,7 @@ pub fn membership(members: peers::Membership) -> Result<Membership, WireError> {
         Ok::<_, WireError>((server.id, member))
     };
     let servers: Result<BTreeMap<_, _>, _> = members.servers.into_iter().map(server).collect();
-    Ok(Membership::new(voters.collect(), servers?))
+    Membership::new(voters.collect(), servers?).map_err(|_| WireError::Missing("server of a voter"))
 }
 
 /// Converts a stored Raft membership to its protobuf message.

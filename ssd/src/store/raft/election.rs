@@ -7,37 +7,44 @@
 //!   compares with the voter's log, which is not enough once that log has been reverted.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{AsyncRuntime as _, ServerState};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
+use openraft::{ErrorSubject, ErrorVerb, Instant as _, StorageError};
 use parking_lot::Mutex;
-use tokio::sync::{RwLock, mpsc};
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::storage::RaftStorage;
 use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
-use crate::store::log::types::{LogId, Member, Membership, Raft, Runtime, Types, Vote};
+use crate::store::log::types::{
+    LogId, Member, Membership, Metrics, Raft, StoredMembership, Types, Vote,
+};
 
-/// A leader that replicates nothing for this many heartbeats counts as lost, whether or not it pings. Its disk may
-/// hang, or its release may have no pings.
+/// A leader that replicates nothing for this many heartbeats counts as lost, even if it pings. Its disk may hang.
 const STALLED: u32 = 5;
 
-/// The length of a pre-vote round, in heartbeats. The leader's lease and one round together outlast the three-heartbeat
-/// lease of older releases, which have no pre-vote.
+/// The length of a pre-vote round, in heartbeats.
 const ROUND: u32 = 2;
 
-/// openraft's timers for this heartbeat interval.
-pub fn timers(heartbeat: Duration) -> openraft::Config {
+/// openraft's timers and election settings for this heartbeat interval.
+pub fn config(heartbeat: Duration) -> openraft::Config {
     // The configuration limits the heartbeat to a few seconds, so the cast is lossless.
     let heartbeat = heartbeat.as_millis() as u64;
     openraft::Config {
         enable_elect: false,
-        // openraft also uses the heartbeat interval as the timeout of an append request.
+        // A leader that restarts asks for pre-votes like any other server.
+        enable_leader_restore: Some(false),
+        allow_log_reversion: Some(true),
+        backoff: Some(format!("{0}ms..{0}ms", heartbeat / 2)),
+        // Also the timeout of an append request.
         heartbeat_interval: heartbeat,
         // The timeout of a vote request.
         election_timeout_min: heartbeat,
@@ -48,25 +55,15 @@ pub fn timers(heartbeat: Duration) -> openraft::Config {
     }
 }
 
-/// A voter's answer to a pre-vote.
-pub enum PreVote {
-    /// The voter would vote for the candidate.
-    Granted,
-    /// The voter would not vote for the candidate, or cannot be reached.
-    Refused,
-    /// The voter's release has no pre-vote. Holds the voter's vote and the end of its log.
-    Unsupported(Vote, Option<LogId>),
-}
-
 /// Sends pre-vote requests.
 pub trait Voters: Clone + Send + Sync + 'static {
-    /// Sends a pre-vote request to one voter.
+    /// Sends a pre-vote request to one voter. False if it refuses, or cannot be reached.
     fn pre_vote(
         &self,
         to: ServerId,
         member: Member,
-        request: VoteRequest<ServerId>,
-    ) -> impl Future<Output = PreVote> + Send;
+        request: VoteRequest<Types>,
+    ) -> impl Future<Output = bool> + Send;
 }
 
 /// One server's part in elections. Appends and vote requests reach openraft through it.
@@ -85,8 +82,11 @@ pub struct Elections {
 
 impl Elections {
     /// Creates the election state for the Raft instance that runs on this storage.
-    pub async fn new(raft: Raft, storage: RaftStorage) -> Result<Arc<Self>, Fatal<ServerId>> {
-        let committed = storage.on_disk(Disk::known_committed).await?;
+    pub async fn new(raft: Raft, storage: RaftStorage) -> Result<Arc<Self>, Fatal<Types>> {
+        let committed = storage
+            .on_disk(Disk::known_committed)
+            .await
+            .map_err(failed)?;
         Ok(Arc::new(Self {
             raft,
             storage,
@@ -109,14 +109,13 @@ impl Elections {
         &self,
         request: AppendEntriesRequest<Types>,
         from_arbiter: bool,
-    ) -> Result<AppendEntriesResponse<ServerId>, RaftError<ServerId>> {
+    ) -> Result<AppendResult<Types>, RaftError<Types>> {
         let reported = request.leader_commit.filter(|_| !from_arbiter);
         {
             let mut committed = self.committed.lock();
             *committed = reported.max(*committed);
         }
-        let sent = request.entries.last().map(|it| it.log_id);
-        let sent = sent.or(request.prev_log_id);
+        let sent = request.last_log_id();
         let response = {
             let _appending = self.appending.read().await;
             self.raft.append_entries(request).await?
@@ -124,10 +123,10 @@ impl Elections {
         // Store the reported commit position: this server's log may have been reverted, and the server may restart
         // before it has caught up.
         if let Some(reported) = reported
-            && (Some(reported) > sent || matches!(response, AppendEntriesResponse::Conflict))
+            && (Some(reported) > sent || matches!(response, Err(AppendError::Conflict { .. })))
         {
             let save = move |disk: &Disk| disk.save_known_committed(&reported);
-            self.storage.on_disk(save).await.map_err(Fatal::from)?;
+            self.storage.on_disk(save).await.map_err(failed)?;
         }
         Ok(response)
     }
@@ -135,8 +134,8 @@ impl Elections {
     /// Answers a vote request.
     pub async fn vote(
         &self,
-        request: VoteRequest<ServerId>,
-    ) -> Result<VoteResponse<ServerId>, RaftError<ServerId>> {
+        request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, RaftError<Types>> {
         if self.has_committed(request.last_log_id) {
             return self.raft.vote(request).await;
         }
@@ -147,9 +146,9 @@ impl Elections {
     /// Whether this server would vote for a candidate. It changes nothing.
     pub async fn pre_vote(
         &self,
-        request: &VoteRequest<ServerId>,
+        request: &VoteRequest<Types>,
         from_arbiter: bool,
-    ) -> Result<bool, Fatal<ServerId>> {
+    ) -> Result<bool, Fatal<Types>> {
         let candidate = request.vote.leader_id.node_id;
         Ok(self.has_committed(request.last_log_id)
             && self.without_leader(candidate).await?.is_some()
@@ -158,17 +157,35 @@ impl Elections {
 
     /// Starts an election whenever the leader is lost and this server can win. Returns when the store has stopped.
     pub async fn run(self: Arc<Self>, voters: impl Voters) {
+        tokio::join!(self.stand_when_needed(voters), self.yield_when_removed());
+    }
+
+    /// Stops the heartbeats of a leader that has left the voters. openraft lets it lead until another server is
+    /// elected, and the heartbeats would block that election.
+    async fn yield_when_removed(&self) {
         let mut metrics = self.raft.metrics();
-        let may_stand = |state| matches!(state, ServerState::Follower | ServerState::Candidate);
+        let mut removed = false;
+        while metrics
+            .wait_until(|it| is_removed(it) != removed)
+            .await
+            .is_ok()
+        {
+            removed = !removed;
+            self.raft.runtime_config().heartbeat(!removed);
+        }
+    }
+
+    async fn stand_when_needed(&self, voters: impl Voters) {
+        let mut metrics = self.raft.metrics();
         let mut warned = None;
-        while metrics.wait_for(|it| may_stand(it.state)).await.is_ok() {
+        while metrics.wait_until(may_stand).await.is_ok() {
             let expiry = self.ping.lock().map(|(_, at)| at + self.lease());
             let now = Instant::now();
-            let wake = expiry.map_or(now, |it| it.max(now)) + pause(&self.raft);
-            Runtime::sleep_until(wake).await;
+            let wake = expiry.map_or(now, |it| it.max(now)) + pause(self.heartbeat());
+            sleep_until(wake).await;
             // If the timer fired late, this process was stalled, and the leader's pings may be waiting in its sockets.
             if wake.elapsed() > self.heartbeat() / 2 {
-                Runtime::sleep_until(Instant::now() + self.heartbeat() / 2).await;
+                sleep(self.heartbeat() / 2).await;
             }
             if self.stand(&voters, &mut warned).await.is_err() {
                 return;
@@ -182,7 +199,7 @@ impl Elections {
         &self,
         voters: &impl Voters,
         warned: &mut Option<Vote>,
-    ) -> Result<(), Fatal<ServerId>> {
+    ) -> Result<(), Fatal<Types>> {
         let own = self.storage.0.own();
         let Some(vote) = self.without_leader(own).await? else {
             return Ok(());
@@ -203,56 +220,45 @@ impl Elections {
         let _no_append = self.appending.write().await;
         if self.without_leader(own).await? == Some(vote) {
             tracing::info!("no leader; starting an election");
-            self.raft.trigger().elect().await?;
+            self.raft.trigger().elect(false).await?;
         }
         Ok(())
     }
 
     /// Runs a pre-vote round. Voters that refuse are asked again, because their leases expire at different times.
-    async fn would_win(&self, voters: &impl Voters, request: VoteRequest<ServerId>) -> bool {
-        let config = self.raft.metrics().borrow().membership_config.clone();
+    async fn would_win(&self, voters: &impl Voters, request: VoteRequest<Types>) -> bool {
+        let config = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let (membership, own) = (config.membership(), self.storage.0.own());
-        let (answer, mut answers) = mpsc::unbounded_channel();
+        let heartbeat = self.heartbeat();
         let mut asking = JoinSet::new();
         for id in membership.voter_ids().filter(|id| *id != own) {
             let member = membership.get_node(&id).cloned().flatten();
             let (voters, request) = (voters.clone(), request.clone());
-            let (raft, answer) = (self.raft.clone(), answer.clone());
             asking.spawn(async move {
-                loop {
-                    match voters.pre_vote(id, member.clone(), request.clone()).await {
-                        PreVote::Refused => {}
-                        other => return answer.send((id, other)).is_ok(),
-                    }
-                    Runtime::sleep_until(Instant::now() + pause(&raft)).await;
+                while !voters.pre_vote(id, member.clone(), request.clone()).await {
+                    sleep(pause(heartbeat)).await;
                 }
+                id
             });
         }
-        let until = Instant::now() + self.heartbeat() * ROUND;
-        let (mut granted, mut old) = (BTreeSet::from([own]), Vec::new());
+        let until = Instant::now() + heartbeat * ROUND;
+        let mut granted = BTreeSet::from([own]);
         while !is_majority(membership, &granted) {
-            match Runtime::timeout_at(until, answers.recv()).await {
-                Ok(Some((id, PreVote::Unsupported(vote, last)))) => old.push((id, vote, last)),
-                Ok(Some((id, _))) => drop(granted.insert(id)),
-                Ok(None) | Err(_) => break,
-            }
+            let Ok(Some(Ok(id))) = timeout_at(until, asking.join_next()).await else {
+                return false;
+            };
+            granted.insert(id);
         }
-        // A voter of an older release does not say whether it has a leader. Count its vote only if the whole pre-vote
-        // round has found no leader.
-        let newest = old.iter().map(|(_, vote, _)| vote.leader_id).max();
-        let leads = |(id, vote, _): &(ServerId, Vote, _)| {
-            vote.committed && vote.leader_id.node_id == *id && Some(vote.leader_id) == newest
-        };
-        if !old.iter().any(leads) {
-            let is_arbiter = self.storage.0.is_arbiters();
-            old.retain(|(_, _, last)| may_lead(request.last_log_id, is_arbiter, *last));
-            granted.extend(old.iter().map(|(id, ..)| id));
-        }
-        is_majority(membership, &granted)
+        true
     }
 
     /// This server's Raft vote if the server has no working leader; otherwise none.
-    async fn without_leader(&self, candidate: ServerId) -> Result<Option<Vote>, Fatal<ServerId>> {
+    async fn without_leader(&self, candidate: ServerId) -> Result<Option<Vote>, Fatal<Types>> {
         let (vote, heard, role, config) = self
             .raft
             .with_raft_state(|it| {
@@ -263,13 +269,12 @@ impl Elections {
         let silence = heard.map_or(Duration::MAX, |at| at.elapsed());
         let stalled = self.heartbeat() * STALLED;
         let is_lost = if role == ServerState::Leader {
-            let acknowledged = self.raft.metrics().borrow().millis_since_quorum_ack;
-            acknowledged.map_or(silence, Duration::from_millis) > stalled
+            let acknowledged = self.raft.metrics().borrow_watched().last_quorum_acked;
+            acknowledged.map_or(silence, |at| at.elapsed()) > stalled
         } else if role == ServerState::Follower && config.voter_ids().eq([self.storage.0.own()]) {
             true
         } else {
-            // A leader that is a candidate again has restarted. A leader that is not a voter is being removed, and
-            // openraft lets it lead until another server is elected.
+            // A leader that is a candidate again has restarted. A leader that is not a voter is being removed.
             let leader = vote.leader_id.node_id;
             let has_leader =
                 vote.committed && leader != candidate && config.voter_ids().any(|id| id == leader);
@@ -285,8 +290,13 @@ impl Elections {
         last >= *self.committed.lock()
     }
 
-    async fn last(&self) -> Result<Option<LogId>, Fatal<ServerId>> {
-        Ok(self.storage.on_disk(Disk::log_state).await?.1)
+    async fn last(&self) -> Result<Option<LogId>, Fatal<Types>> {
+        Ok(self
+            .storage
+            .on_disk(Disk::log_state)
+            .await
+            .map_err(failed)?
+            .1)
     }
 
     fn heartbeat(&self) -> Duration {
@@ -299,10 +309,29 @@ impl Elections {
 }
 
 /// A random time between 5 and 15 % of a heartbeat, so that two servers rarely start an election at once.
-fn pause(raft: &Raft) -> Duration {
-    let config = raft.config();
-    let random = config.new_rand_election_timeout::<Runtime>() - config.election_timeout_min;
-    Duration::from_millis(config.heartbeat_interval / 20 + random)
+fn pause(heartbeat: Duration) -> Duration {
+    heartbeat * fastrand::u32(50..150) / 1000
+}
+
+fn failed(error: io::Error) -> Fatal<Types> {
+    StorageError::from_io_error(ErrorSubject::Store, ErrorVerb::Write, error).into()
+}
+
+/// Whether a server may start an election. A former voter may until its removal is committed, because it can have the
+/// only copy of that change.
+fn may_stand(metrics: &Metrics) -> bool {
+    let configs = [
+        &metrics.membership_config,
+        &metrics.committed_membership_config,
+    ];
+    let votes = |config: &Arc<StoredMembership>| config.voter_ids().any(|id| id == metrics.id);
+    metrics.state != ServerState::Leader && configs.into_iter().any(votes)
+}
+
+/// Whether a server has applied a membership in which it does not vote.
+pub fn is_removed(metrics: &Metrics) -> bool {
+    let config = &metrics.membership_config;
+    *config.log_id() <= metrics.last_applied && config.voter_ids().all(|id| id != metrics.id)
 }
 
 /// Whether a candidate's log is recent enough for a voter. An arbiter leads only to hand over entries that the voter

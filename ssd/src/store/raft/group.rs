@@ -1,7 +1,6 @@
 //! The replicated store. openraft orders the commands, and each server's file keeps them. A single server is a group of
 //! one.
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +8,9 @@ use std::time::Duration;
 use dsi_api::v1::PolicyDelta;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::ClientConfig;
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
-use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::{Instant as _, ReadPolicy, ServerState, SnapshotPolicy};
 use parking_lot::RwLockReadGuard;
 use prost::Message as _;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -18,12 +18,11 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::election::{self, Elections};
-use super::fence::Fenced;
 use super::network::{Credentials, Network};
 use super::service::{Certifier, PeersService};
 use super::storage::RaftStorage;
 use super::thread::RaftThread;
-use super::{handover, pings};
+use super::{handover, pings, writes};
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
 use crate::state::journal::Line;
@@ -40,7 +39,7 @@ use crate::store::interface::{
     NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store,
 };
 use crate::store::log::request::Request;
-use crate::store::log::types::{Answer, Member, Proposal, Types};
+use crate::store::log::types::{Answer, Member, Metrics, Raft};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
 
@@ -50,18 +49,8 @@ const LOST: u64 = 10;
 /// How long a server may take to confirm that it is the leader.
 const CONFIRM: Duration = Duration::from_secs(20);
 
-/// How long one Raft log entry may take to be stored by a majority.
-const COMMIT: Duration = Duration::from_secs(30);
-
-/// How long one confirmation of leadership is reused. It must be shorter than the lease in [`election::timers`].
+/// How long one confirmation of leadership is reused. It must be shorter than the lease in [`election::config`].
 const FRESH: Duration = Duration::from_secs(1);
-
-/// How many parts of a long command are replicated at once.
-const WINDOW: usize = 16;
-
-/// The size of one part of a long command's files, in bytes. redb adds overhead and rounds up to a power of two, so a
-/// whole [`PIECE`] would take twice its size.
-const PART: usize = PIECE - 1024;
 
 /// How many log entries are kept for lagging servers. A server that lags further gets a snapshot.
 const KEPT: u64 = 250;
@@ -73,7 +62,7 @@ pub(crate) struct Confirmed(Mutex<Option<Instant>>);
 impl Confirmed {
     /// Whether this server is the leader. A confirmation younger than `fresh` is reused, because the other servers
     /// elect no new leader until they have missed heartbeats for longer than that.
-    pub async fn by(&self, raft: &openraft::Raft<Types>, fresh: Duration) -> bool {
+    pub async fn by(&self, raft: &Raft, fresh: Duration) -> bool {
         let mut confirmed = self.0.lock().await;
         if confirmed.is_some_and(|at| at.elapsed() < fresh) {
             return true;
@@ -88,7 +77,7 @@ impl Confirmed {
 /// A [`Store`] that is replicated among the servers.
 pub struct GroupStore {
     pub(crate) disk: Arc<Disk>,
-    pub(crate) raft: openraft::Raft<Types>,
+    pub(crate) raft: Raft,
     pub(crate) elections: Arc<Elections>,
     pub(crate) network: Network,
     standing: watch::Receiver<Standing>,
@@ -228,37 +217,6 @@ impl GroupStore {
             certifier: Some(certifier),
         }
     }
-
-    /// Appends one entry to the log, in call order. The returned future completes when the entry is applied.
-    async fn write(
-        &self,
-        proposal: Proposal,
-    ) -> Result<impl Future<Output = Result<Answer, StoreError>> + Send + use<>, StoreError> {
-        let failed = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "failed to store a command");
-            StoreError::Stopped
-        };
-        // Check for leadership first, while it is certain that nothing is written. Afterwards, openraft gives the same
-        // error for an entry that it refuses and for one that it truncates.
-        if self.raft.metrics().borrow().state != ServerState::Leader {
-            let leader = match &*self.standing.borrow() {
-                Standing::Follows(leader) => leader.clone(),
-                Standing::Leads | Standing::Failed => None,
-            };
-            return Err(StoreError::NotLeading { leader });
-        }
-        let written = self.raft.client_write_ff(proposal).await;
-        let written = written.map_err(|error| failed(&error))?;
-        Ok(async move {
-            let written = timeout(COMMIT, written).await;
-            match written.map_err(|_| StoreError::NoMajority)? {
-                Ok(Ok(response)) => Ok(response.data),
-                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(StoreError::LeaderChanged),
-                Ok(Err(error)) => Err(failed(&error)),
-                Err(error) => Err(failed(&error)),
-            }
-        })
-    }
 }
 
 /// Starts Raft and the leader's pings.
@@ -266,7 +224,7 @@ pub(crate) async fn take_part(
     disk: &Arc<Disk>,
     network: &Network,
     heartbeat: Duration,
-) -> Result<(openraft::Raft<Types>, Arc<Elections>), StoreError> {
+) -> Result<(Raft, Arc<Elections>), StoreError> {
     let is_arbiters = disk.is_arbiters();
     let config = openraft::Config {
         cluster_name: disk.state().read().cluster().uuid.to_string(),
@@ -277,13 +235,13 @@ pub(crate) async fn take_part(
         },
         max_in_snapshot_log_to_keep: KEPT,
         replication_lag_threshold: 4 * KEPT,
-        ..election::timers(heartbeat)
+        ..election::config(heartbeat)
     };
     let storage = RaftStorage(disk.clone());
-    let raft = openraft::Raft::new(
+    let raft = Raft::new(
         disk.own(),
         Arc::new(config),
-        Fenced::new(network.clone(), disk.clone()),
+        network.clone(),
         storage.clone(),
         storage.clone(),
     );
@@ -321,36 +279,19 @@ impl GroupStore {
             files.command = text;
             request = None;
         }
-        let mut files = files.encode_to_vec();
-        let mut parts = 0;
-        let mut in_order = None;
-        if files.len() > PIECE {
-            in_order = Some(self.files.lock().await);
-            let rest = files.split_off(files.len() / PART * PART);
-            let mut under_way = VecDeque::with_capacity(WINDOW);
-            for (number, bytes) in (0..).zip(files.chunks(PART)) {
-                if under_way.len() == WINDOW
-                    && let Some(first) = under_way.pop_front()
-                {
-                    first.await?;
-                }
-                let bytes = bytes.to_vec();
-                under_way.push_back(self.write(Proposal::Part { number, bytes }).await?);
-                parts = number + 1;
-            }
-            for part in under_way {
-                part.await?;
-            }
-            files = rest;
-        }
-        let proposal = Proposal::Request {
-            request,
-            parts,
-            files,
+        let files = files.encode_to_vec();
+        let _in_order = match files.len() > PIECE {
+            true => Some(self.files.lock().await),
+            false => None,
         };
-        let answer = self.write(proposal).await?.await?;
-        drop(in_order);
-        Ok(answer)
+        let leader = self.raft.metrics().borrow_watched().vote.leader_id;
+        let written = writes::request(&self.raft, leader, request, &files).await;
+        written.map_err(|error| match (error, &*self.standing.borrow()) {
+            (StoreError::NotLeading { .. }, Standing::Follows(leader)) => StoreError::NotLeading {
+                leader: leader.clone(),
+            },
+            (error, _) => error,
+        })
     }
 
     async fn commit_command(
@@ -496,7 +437,12 @@ impl Store for GroupStore {
             return in_use;
         }
         // Keep the store format while a removed server is still in the Raft membership, because it still gets the log.
-        let group = self.raft.metrics().borrow().membership_config.clone();
+        let group = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         let servers = self.servers();
         if !group
             .nodes()
@@ -541,29 +487,25 @@ impl Store for GroupStore {
 }
 
 /// Confirms that this server is the leader, and has applied every entry that was acknowledged before.
-async fn leads(raft: &openraft::Raft<Types>) -> bool {
+pub(super) async fn leads(raft: &Raft) -> bool {
     let until = Instant::now() + CONFIRM;
     loop {
-        match timeout_at(until, raft.ensure_linearizable()).await {
+        match timeout_at(until, raft.ensure_linearizable(ReadPolicy::ReadIndex)).await {
             Ok(Ok(_)) => return true,
             // One heartbeat was not answered in time, which is normal on a busy machine. Try again.
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => {}
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {}
             Ok(Err(_)) | Err(_) => return false,
         }
         sleep(Duration::from_millis(100)).await;
     }
 }
 
-fn is_alone(metrics: &RaftMetrics<ServerId, Member>, own: ServerId) -> bool {
+fn is_alone(metrics: &Metrics, own: ServerId) -> bool {
     metrics.membership_config.voter_ids().eq([own])
 }
 
 /// Publishes whether this server is the leader, and otherwise which server is.
-async fn watch_standing(
-    raft: openraft::Raft<Types>,
-    own: ServerId,
-    published: watch::Sender<Standing>,
-) {
+async fn watch_standing(raft: Raft, own: ServerId, published: watch::Sender<Standing>) {
     let mut metrics = raft.metrics();
     let lost = Duration::from_millis(raft.config().heartbeat_interval * LOST);
     loop {
@@ -586,23 +528,16 @@ async fn watch_standing(
     }
 }
 
-pub(in crate::store) fn standing(
-    metrics: &RaftMetrics<ServerId, Member>,
-    own: ServerId,
-    lost: Duration,
-) -> Standing {
+pub(in crate::store) fn standing(metrics: &Metrics, own: ServerId, lost: Duration) -> Standing {
     if metrics.running_state.is_err() {
         return Standing::Failed;
     }
-    let heard = metrics.millis_since_quorum_ack.map(Duration::from_millis);
+    let heard = metrics.last_quorum_acked.map(|at| at.elapsed());
     if metrics.state == ServerState::Leader {
         // A removed leader must stop serving. Each request that it served would renew its lease, and block the
         // election.
-        let config = &metrics.membership_config;
-        let is_removed =
-            *config.log_id() <= metrics.last_applied && config.voter_ids().all(|id| id != own);
         let has_majority = is_alone(metrics, own) || heard.is_some_and(|heard| heard < lost);
-        return match has_majority && !is_removed {
+        return match has_majority && !election::is_removed(metrics) {
             true => Standing::Leads,
             false => Standing::Follows(None),
         };

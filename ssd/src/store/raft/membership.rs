@@ -9,13 +9,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use openraft::{ChangeMembers, LogIdOptionExt as _, RaftMetrics};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::{ChangeMembers, LogIdOptionExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::group::GroupStore;
 use crate::state::servers::{Server, ServerId};
 use crate::store::interface::{ServerStatus, Standing, Store as _};
-use crate::store::log::types::Member;
+use crate::store::log::types::Metrics;
 
 /// How often the leader compares the Raft membership with the servers in the state, besides after each change.
 const LOOK: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(90);
 impl GroupStore {
     /// The cluster's servers, as this one sees them.
     pub(super) fn server_status(&self) -> Vec<ServerStatus> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let state = self.state();
         let servers = state.servers().members().iter();
         servers
@@ -40,12 +41,7 @@ impl GroupStore {
             .collect()
     }
 
-    fn look_at(
-        &self,
-        id: ServerId,
-        server: &Server,
-        metrics: &RaftMetrics<ServerId, Member>,
-    ) -> ServerStatus {
+    fn look_at(&self, id: ServerId, server: &Server, metrics: &Metrics) -> ServerStatus {
         let own = id == self.disk.own();
         let known = metrics.replication.as_ref().and_then(|all| all.get(&id));
         let known = known.copied().flatten();
@@ -80,7 +76,7 @@ impl GroupStore {
     /// Waits until a membership without this voter is committed, and another server is the leader.
     pub(super) async fn wait_for_removal(&self, id: ServerId) -> bool {
         let mut metrics = self.raft.metrics();
-        let parted = metrics.wait_for(|metrics| {
+        let parted = metrics.wait_until(|metrics| {
             let config = &metrics.membership_config;
             let agreed = *config.log_id() <= metrics.last_applied
                 && config.membership().get_joint_config().len() == 1;
@@ -124,7 +120,7 @@ impl GroupStore {
 
     /// Takes the next step of a membership change; false if none is needed.
     async fn next_step(&self, since: Instant) -> Result<bool, String> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership().clone();
         let all = self.server_status();
         let registered: BTreeSet<ServerId> = all.iter().map(|status| status.id).collect();

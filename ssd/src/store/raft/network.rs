@@ -13,27 +13,25 @@ use dsi_api::v1::enrolment_client::EnrolmentClient;
 use dsi_api::v1::{GetRootsRequest, Roots};
 use dsi_storage::seal::Seal;
 use dsi_transport::tls;
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
-use super::election::{PreVote, Voters};
+use super::election::Voters;
 use super::transfer;
 use crate::state::format;
 use crate::state::servers::{Server, ServerId};
 use crate::store::log::sealing;
-use crate::store::log::types::{LogId, Member, Types, Vote};
+use crate::store::log::types::{LogId, Member, RaftSnapshot, Snapshot, Types, Vote};
 use crate::store::log::wire::{self, WireError};
 use crate::vitals::AllVitals;
 
@@ -207,14 +205,9 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl Voters for Network {
-    async fn pre_vote(
-        &self,
-        to: ServerId,
-        member: Member,
-        request: VoteRequest<ServerId>,
-    ) -> PreVote {
+    async fn pre_vote(&self, to: ServerId, member: Member, request: VoteRequest<Types>) -> bool {
         let answer = self.peer(to, member).pre_vote(&request).await;
-        answer.unwrap_or(PreVote::Refused)
+        answer.unwrap_or(false)
     }
 }
 
@@ -254,7 +247,7 @@ impl From<Status> for CallError {
     }
 }
 
-impl From<CallError> for RPCError<ServerId, Member, RaftError<ServerId>> {
+impl From<CallError> for RPCError<Types> {
     fn from(error: CallError) -> Self {
         match &error {
             CallError::Refused(_) | CallError::Silent => Unreachable::new(&error).into(),
@@ -286,12 +279,12 @@ impl Peer {
     async fn append(
         &self,
         mut request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<ServerId>, CallError> {
+    ) -> Result<AppendResult<Types>, CallError> {
         if let Some(seal) = self.seal() {
             request.entries = sealing::close(&seal, request.prev_log_id, &request.entries);
         }
         let (vote, previous) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|it| it.log_id).or(previous);
+        let last = request.last_log_id();
         // Read what the peer has acknowledged before the request is sent, because responses can overtake each other.
         let had_previous = self.acknowledged(vote) >= previous;
         let request = AppendRequest {
@@ -306,16 +299,17 @@ impl Peer {
         use append_response::Outcome;
         let outcome = answer.outcome.ok_or(WireError::Missing("outcome"))?;
         let outcome = match outcome {
-            Outcome::Done(_) => AppendEntriesResponse::Success,
-            Outcome::Partly(peers::Partly { upto }) => {
-                AppendEntriesResponse::PartialSuccess(upto.map(wire::log_id))
-            }
-            Outcome::Conflict(_) => AppendEntriesResponse::Conflict,
-            Outcome::Higher(ballot) => AppendEntriesResponse::HigherVote(wire::vote(Some(ballot))?),
+            Outcome::Done(_) => Ok(last),
+            Outcome::Partly(peers::Partly { upto }) => Ok(upto.map(wire::log_id)),
+            Outcome::Conflict(_) => Err(AppendError::Conflict {
+                log_id: previous.ok_or(WireError::Missing("conflicting entry"))?,
+                hint: None,
+            }),
+            Outcome::Higher(ballot) => Err(AppendError::HigherVote(wire::vote(Some(ballot))?)),
         };
         match outcome {
-            AppendEntriesResponse::Success => self.acknowledge(vote, last),
-            AppendEntriesResponse::Conflict if had_previous => self.report_reversion(),
+            Ok(upto) => self.acknowledge(vote, upto),
+            Err(AppendError::Conflict { .. }) if had_previous => self.report_reversion(),
             _ => {}
         }
         self.network.heard(self.id);
@@ -349,7 +343,7 @@ impl Peer {
         }
     }
 
-    fn elect_request(&self, request: &VoteRequest<ServerId>) -> ElectRequest {
+    fn elect_request(&self, request: &VoteRequest<Types>) -> ElectRequest {
         ElectRequest {
             to: self.id,
             ballot: Some(wire::ballot(&request.vote)),
@@ -357,25 +351,12 @@ impl Peer {
         }
     }
 
-    async fn pre_vote(&self, request: &VoteRequest<ServerId>) -> Result<PreVote, CallError> {
-        match self.client()?.pre_vote(self.elect_request(request)).await {
-            Ok(answer) if answer.get_ref().granted => Ok(PreVote::Granted),
-            Ok(_) => Ok(PreVote::Refused),
-            Err(status) if status.code() == Code::Unimplemented => {
-                // The peer's release has no pre-vote, so request a vote for term 0. Every voter refuses that, and
-                // answers with its current vote and the end of its log.
-                let vote = Vote::new(0, request.vote.leader_id.node_id);
-                let answer = self.elect(VoteRequest::new(vote, None)).await?;
-                Ok(PreVote::Unsupported(answer.vote, answer.last_log_id))
-            }
-            Err(status) => Err(status.into()),
-        }
+    async fn pre_vote(&self, request: &VoteRequest<Types>) -> Result<bool, CallError> {
+        let answer = self.client()?.pre_vote(self.elect_request(request)).await?;
+        Ok(answer.into_inner().granted)
     }
 
-    async fn elect(
-        &self,
-        request: VoteRequest<ServerId>,
-    ) -> Result<VoteResponse<ServerId>, CallError> {
+    async fn elect(&self, request: VoteRequest<Types>) -> Result<VoteResponse<Types>, CallError> {
         let request = self.elect_request(&request);
         let answer = self.client()?.elect(request).await?.into_inner();
         let vote = wire::vote(answer.ballot)?;
@@ -404,11 +385,7 @@ impl Peer {
     }
 
     /// Sends the peer a snapshot.
-    pub async fn install(
-        &self,
-        vote: Vote,
-        mut snapshot: Snapshot<Types>,
-    ) -> Result<Vote, CallError> {
+    pub async fn install(&self, vote: Vote, mut snapshot: Snapshot) -> Result<Vote, CallError> {
         let mut client = self.client()?;
         let seal = self.seal();
         if seal.is_some() {
@@ -469,34 +446,44 @@ impl Peer {
     }
 }
 
-impl RaftNetwork<Types> for Peer {
+/// Waits for a response. openraft leaves it to the network to give up.
+async fn in_time<T>(
+    option: RPCOption,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, RPCError<Types>> {
+    let response = tokio::time::timeout(option.hard_ttl(), call).await;
+    Ok(response.unwrap_or(Err(CallError::Silent))?)
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = Snapshot;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<ServerId>, RPCError<ServerId, Member, RaftError<ServerId>>>
-    {
-        Ok(self.append(request).await?)
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        in_time(option, self.append(request)).await
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<ServerId>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<ServerId>, RPCError<ServerId, Member, RaftError<ServerId>>> {
-        Ok(self.elect(request).await?)
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        in_time(option, self.elect(request)).await
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<Types>,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<ServerId>, StreamingError<Types, Fatal<ServerId>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            installed = self.install(vote, snapshot) => match installed {
+            installed = self.install(vote, snapshot.snapshot) => match installed {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),
                 Err(error) => Err(Unreachable::new(&error).into()),
             },

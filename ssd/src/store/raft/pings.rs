@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use dsi_api::peers::peers_client::PeersClient;
 use dsi_api::peers::{PingRequest, Vitals};
-use openraft::{RaftMetrics, ServerState};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::type_config::alias::WatchReceiverOf;
 use prost::Message as _;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::Network;
-use crate::state::servers::{Server, ServerId};
-use crate::store::log::types::{Member, Raft};
+use crate::state::servers::Server;
+use crate::store::log::types::{Metrics, Raft, Types};
 use crate::store::log::wire;
 use crate::vitals::AllVitals;
 
@@ -44,7 +45,7 @@ pub fn start(raft: &Raft, network: Network, heartbeat: Duration) -> io::Result<(
 }
 
 async fn ping_voters(
-    mut metrics: watch::Receiver<RaftMetrics<ServerId, Member>>,
+    mut metrics: WatchReceiverOf<Types, Metrics>,
     network: Network,
     heartbeat: Duration,
 ) {
@@ -94,7 +95,7 @@ async fn ping(network: Network, server: Server, request: PingRequest, heartbeat:
             }
             sleep_until(next).await;
         }
-        // The server is down, or its release has no pings. The next connection uses the current credentials.
+        // The server is down. The next connection uses the current credentials.
         sleep(heartbeat / 2).await;
     }
 }

@@ -12,7 +12,8 @@ use dsi_api::peers::{
 };
 use dsi_pki::{Identity, Role};
 use dsi_storage::seal::Seal;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -71,7 +72,12 @@ impl PeersService {
         let CallingServer { name, arbiter } =
             caller.ok_or_else(|| Status::unauthenticated("the client is not authenticated"))?;
         let from = vote.leader_id.node_id;
-        let metrics = self.raft.metrics().borrow().membership_config.clone();
+        let metrics = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         // Accept a removed server until it has left the Raft membership: if it is the leader, it must hand over its
         // vote.
         let of_group = metrics.membership().get_node(&from).cloned().flatten();
@@ -137,17 +143,18 @@ impl Peers for PeersService {
             leader_commit: request.committed.map(wire::log_id),
             entries,
         };
+        let last = request.last_log_id();
         use append_response::Outcome;
         let appended = self.elections.append(request, seal.is_some()).await;
         let outcome = match appended.map_err(stops)? {
-            AppendEntriesResponse::Success => Outcome::Done(peers::Done {
+            Ok(upto) if upto == last => Outcome::Done(peers::Done {
                 wants_state: is_arbiters && self.wants_state().await?,
             }),
-            AppendEntriesResponse::PartialSuccess(upto) => Outcome::Partly(peers::Partly {
+            Ok(upto) => Outcome::Partly(peers::Partly {
                 upto: upto.as_ref().map(wire::position),
             }),
-            AppendEntriesResponse::Conflict => Outcome::Conflict(peers::Conflict {}),
-            AppendEntriesResponse::HigherVote(vote) => Outcome::Higher(wire::ballot(&vote)),
+            Err(AppendError::Conflict { .. }) => Outcome::Conflict(peers::Conflict {}),
+            Err(AppendError::HigherVote(vote)) => Outcome::Higher(wire::ballot(&vote)),
         };
         Ok(Response::new(AppendResponse {
             outcome: Some(outcome),
@@ -242,14 +249,17 @@ impl Peers for PeersService {
         let snapshot = writing.await.map_err(stops)??;
         tracing::info!("snapshot received from another server");
         let vote = match self.disk.is_arbiters() {
-            true => handover::take_state(&self.storage(), &self.raft, vote, snapshot).await,
+            true => {
+                let taken = handover::take_state(&self.storage(), &self.raft, vote, snapshot).await;
+                taken.map_err(stops)?
+            }
             false => {
-                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-                installed.map(|installed| installed.vote)
+                let installed = self.raft.install_full_snapshot(vote, snapshot.into()).await;
+                installed.map_err(stops)?.vote
             }
         };
         Ok(Response::new(InstallResponse {
-            ballot: Some(wire::ballot(&vote.map_err(stops)?)),
+            ballot: Some(wire::ballot(&vote)),
         }))
     }
 

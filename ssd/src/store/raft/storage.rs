@@ -1,31 +1,29 @@
 //! openraft's log and state machine traits, implemented on the database file. Nothing is decided here.
 
 use std::fmt::Debug;
+use std::io::{self, Result};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
-use openraft::{
-    AnyError, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
-    StorageError, StorageIOError,
-};
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::type_config::alias::SnapshotMetaOf;
+use openraft::{LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;
-use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
-use crate::store::log::types::{Answer, Entry, LogId, Member, StoredMembership, Types, Vote};
-use crate::store::snapshot::format::StateSnapshot;
-
-type Result<T> = std::result::Result<T, StorageError<ServerId>>;
+use crate::store::log::types::{
+    Entry, LogId, RaftSnapshot, Snapshot, StoredMembership, Types, Vote,
+};
 
 /// How long an append waits for the snapshot that precedes its entries to be written.
 const GAP: Duration = Duration::from_secs(60);
 
-fn failed(error: StoreError) -> StorageError<ServerId> {
+fn failed(error: StoreError) -> io::Error {
     tracing::error!(%error, "store operation failed");
-    StorageIOError::write(AnyError::new(&error)).into()
+    io::Error::other(error)
 }
 
 /// openraft's log and state machine. Both are in one file.
@@ -72,6 +70,10 @@ impl RaftLogReader<Types> for RaftStorage {
         self.on_disk(move |disk| disk.entries(range, false)).await
     }
 
+    async fn read_vote(&mut self) -> Result<Option<Vote>> {
+        self.on_disk(Disk::vote).await
+    }
+
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>> {
         self.on_disk(move |disk| disk.entries(start..end, true))
             .await
@@ -98,11 +100,7 @@ impl RaftLogStorage<Types> for RaftStorage {
         self.on_disk(move |disk| disk.save_vote(&vote)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>> {
-        self.on_disk(Disk::vote_at_start).await
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -112,12 +110,13 @@ impl RaftLogStorage<Types> for RaftStorage {
             self.wait_for_state_before(first.log_id.index).await?;
         }
         self.on_disk(move |disk| disk.append(&entries)).await?;
-        callback.log_io_completed(Ok(()));
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId) -> Result<()> {
-        self.on_disk(move |disk| disk.truncate(from.index)).await
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<()> {
+        self.on_disk(move |disk| disk.truncate(last.next_index()))
+            .await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<()> {
@@ -126,60 +125,53 @@ impl RaftLogStorage<Types> for RaftStorage {
 }
 
 impl RaftStateMachine<Types> for RaftStorage {
+    type SnapshotData = Snapshot;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership)> {
         self.on_disk(Disk::applied).await
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answer>>
+    async fn apply<S>(&mut self, entries: S) -> Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        self.on_disk(move |disk| disk.apply(entries)).await
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        let answers = self.on_disk(move |disk| disk.apply(entries)).await?;
+        for (responder, answer) in responders.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(answer);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    /// Never called: openraft is only given complete snapshots.
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<StateSnapshot>> {
-        let error = AnyError::error("receiving a snapshot in chunks is not supported");
-        Err(StorageIOError::write_snapshot(None, error).into())
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<ServerId, Member>,
-        snapshot: Box<StateSnapshot>,
+        _: &SnapshotMetaOf<Types>,
+        snapshot: Snapshot,
     ) -> Result<()> {
-        let meta = meta.clone();
-        self.on_disk(move |disk| disk.import(&meta, *snapshot))
+        self.on_disk(move |disk| disk.import(&snapshot.meta, snapshot.state))
             .await
     }
 
     /// The database is the snapshot: its current content can be sent at any time.
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>> {
         let exported = self.on_disk(Disk::export).await?;
-        Ok(exported.map(|(meta, image)| Snapshot {
-            meta,
-            snapshot: Box::new(image),
-        }))
+        Ok(exported.map(|(meta, state)| Snapshot { meta, state }.into()))
     }
 }
 
 impl RaftSnapshotBuilder<Types> for RaftStorage {
+    type SnapshotData = Snapshot;
+
     /// Builds no snapshot, because the database serves as one. openraft only learns how much of the log it can purge.
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>> {
-        match self.get_current_snapshot().await? {
-            Some(snapshot) => Ok(snapshot),
-            None => {
-                let error = AnyError::error("no snapshot exists yet");
-                Err(StorageIOError::read_state_machine(error).into())
-            }
-        }
+    async fn build_snapshot(&mut self) -> Result<RaftSnapshot> {
+        let snapshot = self.get_current_snapshot().await?;
+        snapshot.ok_or_else(|| io::Error::other("no snapshot exists yet"))
     }
 }

@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 
 use dsi_storage::seal::Seal;
-use openraft::Snapshot;
 use uuid::Uuid;
 
 use crate::error::StoreError;
 use crate::store::disk::Disk;
 use crate::store::log::sealing::{Pieces, UnsealError};
-use crate::store::log::types::{StateMeta, Types};
-use crate::store::snapshot::format::{ImageError, StateSnapshot};
+use crate::store::log::types::{Snapshot, StateMeta};
+use crate::store::snapshot::format::ImageError;
 
 /// Why a snapshot transfer was rejected.
 #[derive(Debug, thiserror::Error)]
@@ -37,16 +36,16 @@ pub fn name_for_arbiter(meta: &mut StateMeta) {
 
 /// Passes a snapshot to `take` in pieces, until `take` returns false. With a `seal`, the pieces are encrypted.
 pub fn send(
-    snapshot: &Snapshot<Types>,
+    snapshot: &Snapshot,
     seal: Option<&Seal>,
     mut take: impl FnMut(Vec<u8>) -> bool,
 ) -> Result<(), redb::Error> {
     let Some(seal) = seal else {
-        return snapshot.snapshot.send(take);
+        return snapshot.state.send(take);
     };
     let mut pieces = Pieces::new(seal, &snapshot.meta.snapshot_id);
     match take(pieces.close_head(&snapshot.meta)) {
-        true => snapshot.snapshot.send(|bytes| take(pieces.close(&bytes))),
+        true => snapshot.state.send(|bytes| take(pieces.close(&bytes))),
         false => Err(redb::Error::Io(io::ErrorKind::BrokenPipe.into())),
     }
 }
@@ -104,15 +103,14 @@ impl<'a> SnapshotReceiver<'a> {
     ///
     /// # Errors
     /// The snapshot is incomplete or invalid.
-    pub fn end(self) -> Result<Snapshot<Types>, TransferError> {
+    pub fn end(self) -> Result<Snapshot, TransferError> {
         let file = self
             .file
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?;
-        let snapshot: StateSnapshot = self.disk.received(file)?;
         Ok(Snapshot {
             meta: self.meta,
-            snapshot: Box::new(snapshot),
+            state: self.disk.received(file)?,
         })
     }
 }

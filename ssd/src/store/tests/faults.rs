@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use dsi_api::peers;
 use dsi_bundle::delta;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use prost::Message as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::group::Group;
 use self::network::{Net, Up};
 use super::durability::{compiled, policy};
 use super::linearizability::{Clients, Register, RequestOutcome};
-use super::runtime::{simulate, sleep};
+use super::runtime::simulate;
 use crate::state::servers::ServerId;
 use crate::state::{Command, Outcome, State};
 use crate::store::disk::policies::PolicyPayload;
@@ -44,9 +44,6 @@ pub enum Shape {
     Five,
     /// Two servers and an arbiter.
     Arbiter,
-    /// Three servers. Those with an id up to this one behave like release 6877ec8: no pings, no pre-vote, openraft's
-    /// own timer.
-    OldUpTo(ServerId),
 }
 
 impl Shape {
@@ -195,8 +192,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
         let one = random.u64(shape.ids());
         let other = random.u64(shape.ids());
         match random.u8(..12) {
-            // An old release has no guard against reverted logs.
-            6 if !matches!(shape, Shape::OldUpTo(_)) => match copies.pop_first() {
+            6 => match copies.pop_first() {
                 Some((id, copy)) => group.revert(id, copy, &mut random).await,
                 None => drop(copies.insert(one, group.copy(one, &mut random))),
             },
@@ -215,9 +211,7 @@ pub async fn run(seed: u64, shape: Shape) -> (State, Option<LogId>) {
                 if let RequestOutcome::Done(snid) = group.net.propose(&name, 7).await {
                     acknowledged.insert(name, snid);
                 }
-                if !matches!(shape, Shape::OldUpTo(_)) {
-                    fleet.step(&group.net).await;
-                }
+                fleet.step(&group.net).await;
                 if with_arbiter && step % 4 == 0 {
                     group.net.hand_over().await;
                 }

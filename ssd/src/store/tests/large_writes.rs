@@ -7,7 +7,7 @@ use crate::state::{Command, NODES_AT_ONCE, NodeSecret};
 use crate::store::Store as _;
 use crate::store::arbiter::ArbiterStore;
 use crate::store::disk::Disk;
-use crate::store::log::types::{LogId, StateMeta};
+use crate::store::log::types::{LeaderId, LogId, StateMeta};
 use crate::store::snapshot::format::StateSnapshot;
 
 #[tokio::test]
@@ -61,7 +61,13 @@ fn arbiter_keeps_exactly_the_newest_whole_snapshot() {
                 .unwrap();
         }
         let meta = StateMeta {
-            last_log_id: Some(LogId::new(openraft::LeaderId::new(1, 1), index.into())),
+            last_log_id: Some(LogId::new(
+                LeaderId {
+                    term: 1,
+                    node_id: 1,
+                },
+                index.into(),
+            )),
             ..StateMeta::default()
         };
         disk.import(&meta, disk.received(file).unwrap()).unwrap();

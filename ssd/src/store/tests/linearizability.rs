@@ -12,7 +12,7 @@ use todc_utils::specifications::register::RegisterOperation::{self, Read, Write}
 use todc_utils::specifications::register::RegisterSpecification;
 use tokio::task::JoinSet;
 
-use super::runtime::sleep;
+use tokio::time::sleep;
 
 /// The number of concurrent clients.
 const CLIENTS: usize = 3;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use dsi_bundle::delta;
-use openraft::{EntryPayload, LeaderId};
+use openraft::EntryPayload;
 use prost::Message as _;
 
 use super::durability::{
@@ -14,7 +14,7 @@ use crate::state::{Command, NodeSecret, Rejection};
 use crate::store::disk::Disk;
 use crate::store::disk::policies::{LONG_CHAIN, PolicyPayload};
 use crate::store::log::request::Request;
-use crate::store::log::types::{Answer, Entry, LogId, Proposal};
+use crate::store::log::types::{Answer, Entry, LeaderId, LogId, Proposal};
 use crate::store::{NewFiles, PolicyFiles, ProposeError, Store as _};
 
 #[tokio::test]
@@ -85,7 +85,13 @@ fn apply(disk: &Disk, commands: Vec<Command>) {
             parts: 0,
         };
         Entry::new(
-            LogId::new(LeaderId::new(1, 1), index),
+            LogId::new(
+                LeaderId {
+                    term: 1,
+                    node_id: 1,
+                },
+                index,
+            ),
             EntryPayload::Normal(proposal),
         )
     });

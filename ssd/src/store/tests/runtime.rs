@@ -1,21 +1,17 @@
-//! A deterministic runtime for openraft. Random choices follow a seed, and on simulated time nothing runs concurrently,
-//! so the same seed gives the same run.
-//!
-//! In one place openraft waits for two events at once: the time to retry a server, and new work. If both are ready,
-//! tokio's `select!` picks one with randomness that cannot be seeded. They never are: waits of that kind end at odd
-//! milliseconds, and all others at even ones.
+//! A deterministic runtime for openraft. On simulated time nothing runs concurrently, so the same seed gives the same
+//! run.
 
 use std::cell::Cell;
-use std::future::Future;
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use rand_core::{Error, RngCore};
-use tokio::time::{Instant, Sleep};
+use openraft::AsyncRuntime;
+use openraft_rt_tokio::TokioRuntime as Tokio;
+
+use super::watch::OrderedWatch;
 
 thread_local! {
-    /// When the simulation of this thread began.
-    static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Whether this thread runs a simulation.
+    static SIMULATES: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a future on simulated time, on this thread alone.
@@ -24,116 +20,74 @@ pub fn simulate<T>(run: impl Future<Output = T>) -> T {
         .enable_time()
         .start_paused(true)
         .build();
-    runtime.unwrap().block_on(async {
-        BEGAN.set(Some(Instant::now()));
-        let done = run.await;
-        BEGAN.set(None);
-        done
-    })
-}
-
-/// Rounds a time up to an even millisecond of the simulation, or to an `odd` one. On real time it changes nothing.
-fn aligned(at: Instant, odd: bool) -> Instant {
-    let Some(began) = BEGAN.get() else {
-        return at;
-    };
-    let since = at.saturating_duration_since(began).as_millis() as u64;
-    began + Duration::from_millis(since + u64::from((since % 2 == 1) != odd))
-}
-
-/// Sleeps until an even millisecond, like every wait except openraft's retries.
-pub fn sleep(duration: Duration) -> Sleep {
-    tokio::time::sleep_until(aligned(Instant::now() + duration, false))
+    SIMULATES.set(true);
+    let done = runtime.unwrap().block_on(run);
+    SIMULATES.set(false);
+    done
 }
 
 /// Whether blocking work must run inline, so that its order is the same in every run of a simulation.
 pub fn in_order() -> bool {
-    BEGAN.get().is_some()
+    SIMULATES.get()
 }
 
-/// Adapts this thread's `fastrand` generator to the trait that openraft needs.
+/// openraft's runtime in tests: tokio's, with [`OrderedWatch`].
 #[derive(Debug)]
-pub struct Chance;
+pub struct OrderedRuntime(Tokio);
 
-impl RngCore for Chance {
-    fn next_u32(&mut self) -> u32 {
-        fastrand::u32(..)
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        fastrand::u64(..)
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        fastrand::fill(bytes);
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
-        fastrand::fill(bytes);
-        Ok(())
-    }
-}
-
-/// openraft's runtime in tests.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct SeededRuntime;
-
-type Tokio = TokioRuntime;
-
-impl AsyncRuntime for SeededRuntime {
+impl AsyncRuntime for OrderedRuntime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::JoinHandle<T>;
+    type JoinHandle<T: Send + 'static> = <Tokio as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Chance;
-    type OneshotSender<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiverError = <Tokio as AsyncRuntime>::OneshotReceiverError;
-    type OneshotReceiver<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotReceiver<T>;
+    type Timeout<R, T: Future<Output = R> + Send> = <Tokio as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
+    type Mutex<T: Send + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
-    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
-    where
-        T: Future + OptionalSend + 'static,
-        T::Output: OptionalSend + 'static,
-    {
+    fn spawn<T: Future<Output: Send> + Send + 'static>(future: T) -> Self::JoinHandle<T::Output> {
         Tokio::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        Tokio::sleep_until(aligned(Instant::now() + duration, true))
+        Tokio::sleep(duration)
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        Tokio::sleep_until(aligned(deadline, false))
+        Tokio::sleep_until(deadline)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+    fn timeout<R, F: Future<Output = R> + Send>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Self::timeout_at(Instant::now() + duration, future)
+        Tokio::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+    fn timeout_at<R, F: Future<Output = R> + Send>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout_at(aligned(deadline, false), future)
+        Tokio::timeout_at(deadline, future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {
         Tokio::is_panic(error)
     }
 
-    fn thread_rng() -> Chance {
-        Chance
+    /// Not seeded, because it only sets openraft's own election timer, which is off.
+    fn thread_rng() -> Self::ThreadLocalRng {
+        Tokio::thread_rng()
     }
 
-    fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
-    where
-        T: OptionalSend,
-    {
-        Tokio::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(Tokio::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }

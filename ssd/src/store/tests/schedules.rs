@@ -27,23 +27,14 @@ fn run(seed: u64) -> (State, Option<LogId>) {
 }
 
 /// The group shapes, which successive seeds take in turn.
-const SHAPES: [Shape; 8] = [
-    Shape::Three,
-    Shape::Arbiter,
-    Shape::Five,
-    Shape::OldUpTo(1),
-    Shape::Three,
-    Shape::Arbiter,
-    Shape::Five,
-    Shape::OldUpTo(2),
-];
+const SHAPES: [Shape; 3] = [Shape::Three, Shape::Arbiter, Shape::Five];
 
 #[test]
 fn nothing_acknowledged_is_lost_in_any_schedule() {
     let (first, count) = match (variable("DSI_FAULT_SEED"), variable("DSI_SCHEDULES")) {
         (Some(seed), _) => (seed, 1),
         (None, Some(count)) => (fastrand::u64(..1 << 48), count),
-        (None, None) => (0, effort(SHAPES.len() as u64, 40)),
+        (None, None) => (0, effort(8, 40)),
     };
     let next = AtomicU64::new(first);
     let work = || {

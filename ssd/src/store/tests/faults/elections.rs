@@ -1,14 +1,18 @@
-//! Single elections on the simulated network: partitions, older releases and reverted logs.
+//! Single elections on the simulated network: partitions, slow links and reverted logs.
 
 use std::collections::BTreeSet;
 
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::*;
+use crate::error::StoreError;
 use crate::store::interface::Standing;
 use crate::store::log::types::Vote;
 use crate::store::raft::group::standing;
+use crate::store::raft::writes;
+use crate::store::tests::durability;
 use crate::store::tests::runtime::simulate;
 
 /// Many times longer than any election timeout.
@@ -24,7 +28,7 @@ async fn settled(shape: Shape) -> (Group, fastrand::Rng) {
 
 fn leaders(group: &Group) -> Vec<ServerId> {
     let mut up = group.net.up();
-    up.retain(|up| up.raft.metrics().borrow().state == ServerState::Leader);
+    up.retain(|up| up.raft.metrics().borrow_watched().state == ServerState::Leader);
     up.iter().map(|up| up.disk.own()).collect()
 }
 
@@ -65,7 +69,6 @@ fn follower_that_returns_from_a_partition_does_not_depose_the_leader() {
         (Shape::Three, &[1]),
         (Shape::Five, &[1, 2]),
         (Shape::Arbiter, &[1]),
-        (Shape::OldUpTo(2), &[1, 2]),
     ] {
         simulate(async {
             let (group, _) = settled(shape).await;
@@ -100,37 +103,80 @@ fn leader_that_gives_up_its_vote_is_replaced() {
         simulate(async {
             let (group, _) = settled(Shape::Five).await;
             let raft = up(&group, 1).raft;
-            let resumes = || {
-                up(&group, 1)
-                    .disk
-                    .vote_at_start()
-                    .unwrap()
-                    .unwrap()
-                    .committed
-            };
-            let serves = || standing(&raft.metrics().borrow(), 1, LONG) == Standing::Leads;
-            assert!(serves() && !resumes());
+            let serves = || standing(&raft.metrics().borrow_watched(), 1, LONG) == Standing::Leads;
+            assert!(serves());
             raft.change_membership(voters.clone(), true).await.unwrap();
             sleep(HEARTBEAT / 100).await;
-            assert!(!serves() && resumes());
+            assert!(!serves());
             sleep(LONG).await;
             assert!(matches!(leaders(&group)[..], [new] if voters.contains(&new)));
         });
     }
 }
 
-/// Server 2 runs an older release, and cannot win the election itself because it lacks a log entry.
+/// Server 2 cannot be elected: it still needs the former voters, of which one is down and one has a longer log.
 #[test]
-fn old_voter_does_not_block_an_election() {
+fn restarted_leader_passes_on_the_only_copy_of_its_own_removal() {
     simulate(async {
-        let (group, mut random) = settled(Shape::OldUpTo(2)).await;
-        group.stop(2, &mut random).await;
-        write(&group, "a").await;
-        group.stop(1, &mut random).await;
-        group.start(2).await;
+        let (group, mut random) = settled(Shape::Three).await;
+        group.stop(3, &mut random).await;
+        let raft = up(&group, 1).raft;
+        let mut metrics = raft.metrics();
+        tokio::spawn(async move { raft.change_membership(BTreeSet::from([2]), true).await });
+        let removed = metrics.wait_until(|it| it.membership_config.voter_ids().eq([2]));
+        removed.await.unwrap();
+        cut(&group, 1, &[2]);
         sleep(LONG).await;
-        assert_eq!(leaders(&group), [3]);
-        assert!(all_have(&group, "a"));
+        group.stop(1, &mut random).await;
+        group.start(1).await;
+        assert_eq!(leaders(&group), [0; 0]);
+        heal(&group).await;
+        assert_eq!(leaders(&group), [2]);
+    });
+}
+
+#[test]
+fn write_waits_for_a_heartbeat_that_is_answered_late() {
+    simulate(async {
+        let (group, _) = settled(Shape::Three).await;
+        let (raft, leader) = (up(&group, 1).raft, vote(&group, 1).leader_id);
+        raft.runtime_config().tick(false);
+        sleep(2 * HEARTBEAT).await;
+        let (number, bytes) = (0, Vec::new());
+        let plain = raft.client_write(Proposal::Part { number, bytes }).await;
+        assert!(plain.is_err(), "the lease has expired");
+        let request = Request::Command(Box::new(durability::token("a")));
+        let written = writes::request(&raft, leader, Some(request), &[]).await;
+        assert!(matches!(written, Ok(Answer::Command(Ok(_)))), "{written:?}");
+    });
+}
+
+/// Among five servers, a server other than the old and the new leader may still have the truncated log entry, be
+/// elected, and commit it.
+#[test]
+fn truncated_command_has_an_unknown_outcome() {
+    simulate(async {
+        let (group, _) = settled(Shape::Five).await;
+        let (raft, leader) = (up(&group, 1).raft, vote(&group, 1).leader_id);
+        let write = async |name| {
+            let request = Request::Command(Box::new(durability::token(name)));
+            writes::request(&raft, leader, Some(request), &[])
+                .await
+                .unwrap_err()
+        };
+        assert!(up(&group, 1).confirmed.by(&raft, Duration::ZERO).await);
+        cut(&group, 1, &[2, 3, 4, 5]);
+        let depose = async {
+            sleep(LONG).await;
+            heal(&group).await;
+        };
+        let (truncated, ()) = tokio::join!(write("a"), depose);
+        assert!(
+            matches!(truncated, StoreError::LeaderChanged),
+            "{truncated}"
+        );
+        let refused = write("b").await.to_string();
+        assert!(refused.contains("nothing was changed"), "{refused}");
     });
 }
 
@@ -155,13 +201,13 @@ fn reverted_follower_does_not_elect_a_leader_that_lacks_acknowledged_entries() {
             entries: Vec::new(),
         };
         let response = up(&group, 2).elections.append(heartbeat, false).await;
-        assert_eq!(response.unwrap(), AppendEntriesResponse::Conflict);
+        assert!(matches!(response, Ok(Err(AppendError::Conflict { .. }))));
         group.stop(2, &mut random).await;
         group.start(2).await;
         group.start(3).await;
         sleep(LONG).await;
-        // Start an election without a pre-vote, as an older release would.
-        up(&group, 3).raft.trigger().elect().await.unwrap();
+        // Start an election without a pre-vote.
+        up(&group, 3).raft.trigger().elect(false).await.unwrap();
         sleep(LONG).await;
         assert_eq!(leaders(&group), [0; 0]);
 
@@ -225,7 +271,7 @@ fn deposed_leader_does_not_send_the_entries_of_its_successor() {
             entries: tail(successor),
         };
         let response = up(&group, 1).elections.append(overwrite, false).await;
-        assert_eq!(response.unwrap(), AppendEntriesResponse::Success);
+        assert!(matches!(response, Ok(Ok(_))));
         group.net.0.lock().cut.remove(&(1, 5));
         sleep(LONG).await;
         assert_eq!(last(5), uncommitted);

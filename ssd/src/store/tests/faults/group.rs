@@ -5,8 +5,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Net, Reverted, Shared, Up, Ways};
 use super::{ARBITER, DEADLINE, HEARTBEAT, PATIENCE, Shape};
@@ -14,13 +15,11 @@ use crate::state::Cluster;
 use crate::state::servers::{Server, ServerId};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
-use crate::store::log::types::Raft;
+use crate::store::log::types::{Raft, Vote};
 use crate::store::raft::election::{self, Elections};
-use crate::store::raft::fence::Fenced;
 use crate::store::raft::handover;
 use crate::store::raft::storage::RaftStorage;
 use crate::store::tests::memory_file::MemoryFile;
-use crate::store::tests::runtime::sleep;
 
 pub struct Group {
     pub net: Net,
@@ -105,7 +104,7 @@ impl Group {
             return;
         };
         self.stop(id, random).await;
-        let vote = disk.vote().unwrap().unwrap_or_default();
+        let vote = disk.vote().unwrap().unwrap_or(Vote::new(0, id));
         let last = disk.log_state().unwrap().1;
         let reverted = Some(Reverted { id, vote, last });
         self.net.0.lock().reverted = reverted;
@@ -129,7 +128,7 @@ impl Group {
         let all = BTreeSet::from_iter(self.net.ids());
         loop {
             for Up { raft, .. } in self.net.up() {
-                let known = raft.metrics().borrow().membership_config.clone();
+                let known = raft.metrics().borrow_watched().membership_config.clone();
                 let sets = known.membership().get_joint_config();
                 if *sets == [all.clone()] {
                     return;
@@ -157,16 +156,6 @@ impl Group {
         let disk = Disk::read_from(&directory.join("store.redb"), database, None).unwrap();
         let disk = Arc::new(disk);
         let is_arbiter = disk.is_arbiters();
-        let is_old = self.net.is_old(id);
-        let timers = match is_old {
-            true => openraft::Config {
-                heartbeat_interval: 100,
-                election_timeout_min: 200,
-                election_timeout_max: 300,
-                ..openraft::Config::default()
-            },
-            false => election::timers(HEARTBEAT),
-        };
         let config = openraft::Config {
             // Snapshot and purge early, so that snapshots are sent often.
             snapshot_policy: match is_arbiter {
@@ -175,7 +164,7 @@ impl Group {
             },
             max_in_snapshot_log_to_keep: 2,
             replication_lag_threshold: 4,
-            ..timers
+            ..election::config(HEARTBEAT)
         };
         let life = {
             let mut shared = self.net.0.lock();
@@ -189,7 +178,7 @@ impl Group {
         let raft = Raft::new(
             id,
             Arc::new(config),
-            Fenced::new(ways.clone(), disk.clone()),
+            ways.clone(),
             storage.clone(),
             storage.clone(),
         );
@@ -206,10 +195,8 @@ impl Group {
             confirmed: Arc::default(),
         };
         self.net.0.lock().up.insert(id, up);
-        if !is_old {
-            tokio::spawn(elections.run(ways.clone()));
-            tokio::spawn(ways.ping(raft));
-        }
+        tokio::spawn(elections.run(ways.clone()));
+        tokio::spawn(ways.ping(raft));
     }
 
     /// Cuts the power of a server. Nothing that it still does has any effect.

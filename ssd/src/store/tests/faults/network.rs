@@ -7,28 +7,30 @@ use std::time::Duration;
 
 use dsi_pki::PrivateKey;
 use dsi_storage::seal::Seal;
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, RaftMetrics, RaftNetwork, RaftNetworkFactory, ServerState, Snapshot};
+use openraft::{AnyError, RaftNetworkFactory, RaftNetworkV2, ServerState};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::{ARBITER, HEARTBEAT, PATIENCE, Shape};
 use crate::state::servers::ServerId;
 use crate::store::disk::Disk;
-use crate::store::log::types::{LogId, Member, Raft, Types, Vote};
+use crate::store::log::types::{LogId, Member, Metrics, Raft, RaftSnapshot, Snapshot, Types, Vote};
 use crate::store::log::{sealing, wire};
-use crate::store::raft::election::{Elections, PreVote, Voters};
+use crate::store::raft::election::{Elections, Voters};
 use crate::store::raft::group::Confirmed;
 use crate::store::raft::handover;
 use crate::store::raft::pings::PINGS;
 use crate::store::raft::storage::RaftStorage;
 use crate::store::raft::transfer::{self, SnapshotReceiver};
-use crate::store::tests::runtime::sleep;
+
+type Unreachable = openraft::errors::Unreachable<Types>;
 
 /// The simulated network: which servers are up, and which links are cut.
 #[derive(Clone, Default)]
@@ -84,10 +86,6 @@ impl Net {
 
     pub fn is_arbiter(&self, id: ServerId) -> bool {
         id == ARBITER && self.0.lock().shape == Shape::Arbiter
-    }
-
-    pub fn is_old(&self, id: ServerId) -> bool {
-        matches!(self.0.lock().shape, Shape::OldUpTo(last) if id <= last)
     }
 
     pub fn ids(&self) -> RangeInclusive<ServerId> {
@@ -160,11 +158,7 @@ impl Way {
         carried.await.map_err(|error| Unreachable::new(&error))?
     }
 
-    async fn install(
-        &self,
-        vote: Vote,
-        mut snapshot: Snapshot<Types>,
-    ) -> Result<Vote, Unreachable> {
+    async fn install(&self, vote: Vote, mut snapshot: Snapshot) -> Result<Vote, Unreachable> {
         let seal_of = |id| self.net.is_arbiter(id).then(seal);
         let (close, open) = (seal_of(self.to), seal_of(self.from.0));
         if close.is_some() {
@@ -180,16 +174,13 @@ impl Way {
             transfer::send(&snapshot, close, |piece| incoming.take(piece).is_ok()).unwrap();
             let received = incoming.end().unwrap();
             let Up { raft, disk, .. } = &up;
-            let installed = match close {
-                Some(_) => {
-                    handover::take_state(&RaftStorage(disk.clone()), raft, vote, received).await
-                }
-                None => {
-                    let installed = raft.install_full_snapshot(vote, received).await;
-                    installed.map(|installed| installed.vote)
-                }
-            };
-            installed.map_err(unreachable)
+            if close.is_some() {
+                let storage = RaftStorage(disk.clone());
+                let taken = handover::take_state(&storage, raft, vote, received).await;
+                return taken.map_err(unreachable);
+            }
+            let installed = raft.install_full_snapshot(vote, received.into()).await;
+            installed.map(|it| it.vote).map_err(unreachable)
         };
         self.carry(install).await
     }
@@ -233,8 +224,8 @@ impl Ways {
     /// Pings the other servers whenever this server leads.
     pub async fn ping(self, raft: Raft) {
         let mut metrics = raft.metrics();
-        let leads = |it: &RaftMetrics<ServerId, Member>| it.state == ServerState::Leader;
-        while let Ok(vote) = metrics.wait_for(leads).await.map(|it| it.vote)
+        let leads = |it: &Metrics| it.state == ServerState::Leader;
+        while let Ok(vote) = metrics.wait_until(leads).await.map(|it| it.vote)
             && self.0.reach(self.1, self.1.0).is_ok()
         {
             for way in self
@@ -255,21 +246,13 @@ impl Ways {
 }
 
 impl Voters for Ways {
-    async fn pre_vote(&self, to: ServerId, _: Member, request: VoteRequest<ServerId>) -> PreVote {
-        let (is_old, from_arbiter) = (self.0.is_old(to), self.0.is_arbiter(self.1.0));
+    async fn pre_vote(&self, to: ServerId, _: Member, request: VoteRequest<Types>) -> bool {
+        let from_arbiter = self.0.is_arbiter(self.1.0);
         let ask = move |up: Up| async move {
-            if is_old {
-                let probe = VoteRequest::new(Vote::new(0, request.vote.leader_id.node_id), None);
-                let answer = up.raft.vote(probe).await.map_err(unreachable)?;
-                return Ok(PreVote::Unsupported(answer.vote, answer.last_log_id));
-            }
             let granted = up.elections.pre_vote(&request, from_arbiter).await;
-            Ok(match granted.map_err(unreachable)? {
-                true => PreVote::Granted,
-                false => PreVote::Refused,
-            })
+            granted.map_err(unreachable)
         };
-        self.to(to).canvass(ask).await.unwrap_or(PreVote::Refused)
+        self.to(to).canvass(ask).await.unwrap_or(false)
     }
 }
 
@@ -281,14 +264,16 @@ impl RaftNetworkFactory<Types> for Ways {
     }
 }
 
-type Lost = RPCError<ServerId, Member, RaftError<ServerId>>;
+type Lost = RPCError<Types>;
 
-impl RaftNetwork<Types> for Way {
+impl RaftNetworkV2<Types> for Way {
+    type SnapshotData = Snapshot;
+
     async fn append_entries(
         &mut self,
         mut request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<ServerId>, Lost> {
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, Lost> {
         let entries = request.entries.iter().map(wire::entry_to_wire);
         let entries = entries.map(|entry| wire::entry_from_wire(entry).unwrap());
         request.entries = entries.collect();
@@ -301,7 +286,7 @@ impl RaftNetwork<Types> for Way {
         let (net, to) = (self.net.clone(), self.to);
         let append = move |up: Up| async move {
             if let Some(higher) = net.forgotten(to, request.vote) {
-                return Ok(AppendEntriesResponse::HigherVote(higher));
+                return Ok(Err(AppendError::HigherVote(higher)));
             }
             let (committed, from_arbiter) = (request.leader_commit, net.is_arbiter(from));
             let response = up.elections.append(request, from_arbiter).await;
@@ -312,26 +297,28 @@ impl RaftNetwork<Types> for Way {
             }
             response.map_err(unreachable)
         };
-        Ok(self.carry(append).await?)
+        let response = timeout(option.hard_ttl(), self.carry(append)).await;
+        Ok(response.map_err(unreachable)??)
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<ServerId>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<ServerId>, Lost> {
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, Lost> {
         let elect = |up: Up| async move { up.elections.vote(request).await.map_err(unreachable) };
-        Ok(self.canvass(elect).await?)
+        let response = timeout(option.hard_ttl(), self.canvass(elect)).await;
+        Ok(response.map_err(unreachable)??)
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<Types>,
+        snapshot: RaftSnapshot,
         _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<ServerId>, StreamingError<Types, Fatal<ServerId>>> {
-        let vote = self.install(vote, snapshot).await?;
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let vote = self.install(vote, snapshot.snapshot).await?;
         Ok(SnapshotResponse::new(vote))
     }
 }
@@ -343,7 +330,7 @@ impl Net {
             life, raft, disk, ..
         } in self.serving()
         {
-            let metrics = raft.metrics().borrow().clone();
+            let metrics = raft.metrics().borrow_watched().clone();
             if metrics.state == ServerState::Leader {
                 let way = Way {
                     net: self.clone(),
@@ -351,7 +338,7 @@ impl Net {
                     to: ARBITER,
                 };
                 let snapshot = raft.get_snapshot().await.unwrap().unwrap();
-                let _ = timeout(PATIENCE, way.install(metrics.vote, snapshot)).await;
+                let _ = timeout(PATIENCE, way.install(metrics.vote, snapshot.snapshot)).await;
             }
         }
     }
