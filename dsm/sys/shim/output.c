@@ -115,6 +115,17 @@ unsigned int dsm_departs_again(struct sk_buff *skb, const struct nf_hook_state *
 	return check_departure(skb, state, true);
 }
 
+/* A socket's datagram without a cached label. A tunnel's own datagrams need none. */
+static noinline unsigned int uncached_departs(struct sk_buff *skb, const struct nf_hook_state *state)
+{
+	const struct sock *sk = state->sk;
+
+	if (sender_of(sk) == DSM_SENDER_UDP && sk->sk_kern_sock && (state->pf != NFPROTO_IPV4 || ip_hdr(skb)->ihl == 5) &&
+	    dsm_is_exempt_datagram(sk))
+		return NF_ACCEPT;
+	return departs(skb, state);
+}
+
 /* A socket's datagram. Most get a cached label. */
 static __always_inline unsigned int datagram_departs(struct sk_buff *skb, const struct nf_hook_state *state, bool ipv4)
 {
@@ -126,7 +137,7 @@ static __always_inline unsigned int datagram_departs(struct sk_buff *skb, const 
 		return departs(skb, state);
 	known = (ipv4 ? dsm_insert_known4 : dsm_insert_known6)(state->sk, skb->data, skb->len + by);
 	if (unlikely(known != DSM_KNOWN_LABELLED))
-		return known == DSM_KNOWN_OUTSIDE && !is_redirected(skb) ? NF_ACCEPT : departs(skb, state);
+		return known == DSM_KNOWN_OUTSIDE && !is_redirected(skb) ? NF_ACCEPT : uncached_departs(skb, state);
 	dsm_grow_tail(skb, by);
 	if (ipv4)
 		IPCB(skb)->opt.optlen += DSM_LABEL_LEN;
