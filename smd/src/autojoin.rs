@@ -17,15 +17,13 @@ use crate::identity::join::{JoinOptions, PoolOptions, enrol};
 use crate::identity::membership::{self, MembershipError};
 use crate::identity::token_file;
 use crate::preflight::{self, Severity};
-use crate::store::directory::{Directory, NodeDescription};
+use crate::store::directory::{DEPARTED, Directory, NodeDescription};
 use crate::systemctl::systemctl;
 
 /// Where an image or cloud-init puts the token.
 pub const TOKEN_FILE: &str = "/etc/dsi/join.token";
 /// The name of the systemd credential that can hold it instead.
 const CREDENTIAL: &str = "dsi.token";
-/// In the node's directory: the name of the node that has left its pool.
-const DEPARTED: &str = "departed";
 /// If this file exists, services start even if the machine cannot join, or gets no policy.
 const OPT_OUT: &str = "/etc/dsi/allow-boot-without-join";
 /// How long services wait before administrators can log in.
@@ -138,8 +136,7 @@ async fn become_member(directory: &Directory, options: &JoinOptions) -> Result<(
 
 /// Why this machine can no longer connect as its node, if it cannot.
 async fn find_obstacle(directory: &Directory) -> Result<Option<String>, Failure> {
-    let departed = std::fs::read_to_string(directory.path().join(DEPARTED));
-    if departed.ok() == Some(directory.identity()?.node.name) {
+    if directory.departed().is_some() {
         return Ok(Some("this machine has left its pool".to_owned()));
     }
     let own = directory

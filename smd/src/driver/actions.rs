@@ -139,6 +139,11 @@ impl<F: FnOnce()> Driver<F> {
             tracing::error!(%error, "cannot read the stored node map");
             None
         });
+        // To the nodes, a machine that has left is outside. It must see them alike, or it would answer them in a tunnel
+        // that they have closed.
+        let alone = (self.directory.departed().zip(peers.as_ref()))
+            .and_then(|(own, peers)| peers.without(|snid| snid != own.snid));
+        let peers = alone.or(peers);
         let trial = self.directory.rollback().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read the stored rollback policy; a server will resend it");
             None

@@ -42,6 +42,8 @@ const JOINING: &str = "joining.key";
 const COPY: &str = "is-a-copy";
 /// Exists if the node has joined by its cloud identity.
 const CLOUD: &str = "is-a-cloud-member";
+/// Holds the name of the node that has left its pool.
+pub(crate) const DEPARTED: &str = "departed";
 const ANCHOR: &str = "anchor.der";
 const POLICY: &str = "policy.bin";
 /// The selectors of the stored policy, for the boot guard.
@@ -161,6 +163,12 @@ impl Directory {
     /// Whether the node has joined.
     pub fn has_joined(&self) -> bool {
         self.0.join(NODE).exists()
+    }
+
+    /// This machine's node, if it has left its pool.
+    pub(crate) fn departed(&self) -> Option<NodeDescription> {
+        let name = std::fs::read_to_string(self.0.join(DEPARTED)).ok()?;
+        Some(self.identity().ok()?.node).filter(|node| node.name == name)
     }
 
     /// Stores the identity and credentials of a node that has joined.
