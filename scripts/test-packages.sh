@@ -98,7 +98,7 @@ calls_in() {
     for directory in /proc /sys /run; do mount -t tmpfs mock $directory; done
     mkdir -p /proc/1 /proc/self/ns /run/dsi /run/systemd/system
     [ -n "$0" ] || mkdir -p /sys/module/dsm
-    touch /run/dsi/perimeter /run/dsi/tunnel
+    touch /run/dsi/perimeter /run/dsi/tunnel /run/dsi/kube-proxy
     ln -s /mnt/self/fd /proc/self/fd
     if [ "$1" = chroot ]; then ln -s /srv /proc/1/root; else ln -s / /proc/1/root; fi
     if [ "$1" = container ]; then number=4026532000; else number=4026531836; fi

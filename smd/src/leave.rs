@@ -19,6 +19,7 @@ use serde::Serialize;
 pub use self::manager::ManagerLock;
 use self::module::Module;
 pub use self::reset::reset;
+use crate::config::RUNTIME;
 use crate::distribution::Family;
 use crate::store::directory::{Directory, PersistError};
 use crate::{boot, mesh, perimeter};
@@ -173,12 +174,12 @@ pub async fn leave(directory: &Directory, release: Option<&Path>) -> Result<Repo
     manager::stop(directory.path())?;
     // A manager that was restarted before that has loaded the module again.
     module::unload()?;
-    let removed = mesh::remove_tunnel(&Path::new(files::RUNTIME).join("tunnel")).await;
+    let removed = mesh::remove_tunnel(Path::new(RUNTIME)).await;
     removed.map_err(LeaveError::step("remove the tunnel"))?;
-    let removed = perimeter::remove(Path::new(files::RUNTIME)).await;
+    let removed = perimeter::remove(Path::new(RUNTIME)).await;
     removed.map_err(LeaveError::step("remove the perimeter"))?;
     let is_deleted = files::delete_node(directory.path())?;
-    files::delete_runtime(Path::new(files::RUNTIME))?;
+    files::delete_runtime(Path::new(RUNTIME))?;
     Ok(Report {
         unloaded,
         deleted: is_deleted.then(|| directory.path().to_owned()),

@@ -1,7 +1,7 @@
 //! The transport between nodes (docs/operate/network.md): probes each path, and maintains the WireGuard tunnel where it is needed.
 //!
 //! `paths`, `path`, `measurement` and `endpoint` decide and do no I/O. `service` connects them to `sockets`, to the
-//! server, to `tcp_probe`, to `rpfilter`, and to `tunnel`, which configures the kernel through `wireguard`, `addresses`,
+//! server, to `tcp_probe`, to `marks`, and to `tunnel`, which configures the kernel through `wireguard`, `addresses`,
 //! `routing` and `rules`.
 
 mod addresses;
@@ -9,6 +9,7 @@ mod endpoint;
 mod error;
 mod keys;
 mod labelling;
+mod marks;
 mod measurement;
 mod message;
 mod netlink;
@@ -16,7 +17,6 @@ mod path;
 mod paths;
 mod removal;
 mod routing;
-mod rpfilter;
 mod rules;
 mod service;
 mod settings;

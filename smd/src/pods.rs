@@ -95,6 +95,12 @@ struct Local {
 }
 
 impl Pods {
+    /// Whether the last scan has found a kubelet; `None` before the first scan.
+    pub(crate) fn found_kubelet(&self) -> Option<bool> {
+        let local = self.local.borrow();
+        local.scanned.map(|_| local.found.has_kubelet)
+    }
+
     /// Takes the result of a scan. `mapped` are the node's networks in the map.
     pub(crate) fn found(&self, scanned: Instant, found: Found, mapped: &[IpNet]) {
         // Another node may take an address that is gone, so its confirmation must not admit a later pod.

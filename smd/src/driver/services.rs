@@ -88,7 +88,10 @@ impl<F: FnOnce()> Driver<F> {
         let mesh = Mesh {
             snid,
             directory: self.directory.path().to_owned(),
-            marker: self.marker.as_ref().map(|it| it.with_file_name("tunnel")),
+            runtime: self
+                .marker
+                .as_ref()
+                .and_then(|it| Some(it.parent()?.to_owned())),
             link: self.links.link("mesh"),
             demanded: demand.subscribe(),
             pods: self.pods.clone(),

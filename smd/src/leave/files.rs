@@ -5,9 +5,6 @@ use std::{fs, io};
 
 use super::LeaveError;
 
-/// The manager's and the boot guard's state for this boot.
-pub(super) const RUNTIME: &str = "/run/dsi";
-
 /// The file without which neither the manager nor the boot guard starts.
 const NODE: &str = "node.json";
 /// Its name while the other files are deleted. It marks the directory as a node's for a repeated run.

@@ -28,7 +28,7 @@ const END: u32 = 1053;
 /// The mark of an IPv6 packet from the tunnel, while a firewall checks its reverse path.
 pub(super) const MARK_FROM_TUNNEL: u32 = 0x1052;
 /// The bit with which kube-proxy marks a packet that it will masquerade.
-const MARK_KUBE_MASQUERADE: u32 = 0x4000;
+pub(super) const MARK_KUBE_MASQUERADE: u32 = 0x4000;
 
 /// The most source networks of one family that get a rule. Each route lookup passes them in turn.
 const MAX_SOURCES: usize = 128;

@@ -17,10 +17,10 @@ use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 use super::error::MeshError;
 use super::labelling::ModuleLoad;
+use super::marks;
 use super::message::{Datagram, Reason, Via};
 use super::path::Mode;
 use super::paths::Paths;
-use super::rpfilter;
 use super::settings::{Demand, Settings};
 use super::sockets::Sockets;
 use super::tunnel::{Applied, Outcome, Plan, Tunnel, block};
@@ -43,8 +43,8 @@ const TCP_PROBES: usize = 64;
 pub(crate) struct Mesh {
     pub(crate) snid: u16,
     pub(crate) directory: PathBuf,
-    /// A file that exists whenever the nftables table of the tunnel may exist.
-    pub(crate) marker: Option<PathBuf>,
+    /// The directory of the files that say which of the tunnel's nftables tables may exist.
+    pub(crate) runtime: Option<PathBuf>,
     pub(crate) link: ServiceLink,
     /// Whether the server demands the tunnel.
     pub(crate) demanded: watch::Receiver<bool>,
@@ -59,10 +59,17 @@ impl Mesh {
     /// management sockets must be opened after that.
     pub(crate) async fn run(mut self) {
         let (has_device, receiver) = watch::channel(None);
-        let marks = rpfilter::keep(receiver, self.marker.clone());
+        let runtime = self.runtime.clone();
+        let pods = self.pods.clone();
+        let firewalld = marks::FIREWALLD.keep(receiver.clone(), runtime.as_deref(), || {
+            Some(marks::has_ipv6_filter())
+        });
+        let kube_proxy =
+            marks::KUBE_PROXY.keep(receiver, runtime.as_deref(), || pods.found_kubelet());
         tokio::select! {
             () = self.follow_module(&has_device) => {}
-            never = marks => match never {},
+            never = firewalld => match never {},
+            never = kube_proxy => match never {},
         }
     }
 
