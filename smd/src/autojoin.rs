@@ -4,18 +4,21 @@
 
 mod logins;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use dsi_netlink::Netlink;
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
 use tokio::time::{sleep, timeout};
 
 use crate::boot::log_to_console;
-use crate::config::{Config, MARKER};
+use crate::config::{Config, MARKER, RUNTIME};
 use crate::identity::join::{JoinOptions, PoolOptions, enrol};
 use crate::identity::membership::{self, MembershipError};
 use crate::identity::token_file;
+use crate::mesh;
 use crate::preflight::{self, Severity};
 use crate::store::directory::{DEPARTED, Directory, NodeDescription};
 use crate::systemctl::systemctl;
@@ -106,6 +109,9 @@ async fn become_member(directory: &Directory, options: &JoinOptions) -> Result<(
     }
     if let Some(obstacle) = &obstacle {
         report(&format!("{obstacle}; joining as a new node"));
+        if let Err(error) = forget_nodes(directory).await {
+            tracing::warn!(%error, "cannot forget the other nodes, so nobody can log in from them");
+        }
     }
     if obstacle.is_some() || !directory.has_joined() {
         let node = retry("cannot join the cluster", async || {
@@ -132,6 +138,19 @@ async fn become_member(directory: &Directory, options: &JoinOptions) -> Result<(
         Err(error) if !error.is_not_found() => Err(error.into()),
         _ => Ok(()),
     }
+}
+
+/// Makes the other nodes `outside` to the kernel, as this machine is to them. Otherwise it would answer them in a tunnel
+/// that they have closed.
+async fn forget_nodes(directory: &Directory) -> Result<(), Failure> {
+    let own = u32::from(directory.identity()?.node.snid);
+    let mut module = Netlink::open()?;
+    let nodes = module.node_list()?;
+    let others: BTreeSet<u32> = nodes.iter().map(|node| node.snid).collect();
+    for snid in others.into_iter().filter(|snid| *snid != own) {
+        module.node_del(snid)?;
+    }
+    Ok(mesh::remove_tunnel(Path::new(RUNTIME)).await?)
 }
 
 /// Why this machine can no longer connect as its node, if it cannot.

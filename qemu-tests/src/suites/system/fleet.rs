@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::support::deployment::{PORT, wait_connected};
 use crate::support::machines::{COLBY, MUNSTER, SETTLE, apply, in_parallel, provisioning};
 use crate::support::packages::{join, show};
+use crate::support::policies::until;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
@@ -29,9 +30,9 @@ pub const SUITE: Suite = Suite {
         "copy-is-refused-without-a-token-and-joins-with-one" => copy,
         "join-that-systemd-skips-is-reported-and-runs-late" => ordering_cycle,
         "stopped-machine-waits-without-a-token-and-joins-again-with-one" => stopped,
-        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 106),
-        "joins-and-leaves-under-dhcpcd-behind-a-vpn" => |c| with_network(c, DHCPCD, 107),
-        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 108),
+        "joins-and-leaves-under-ifupdown" => |c| with_network(c, IFUPDOWN, 107),
+        "joins-and-leaves-under-dhcpcd-behind-a-vpn" => |c| with_network(c, DHCPCD, 108),
+        "joins-and-leaves-under-network-manager-and-firewalld" => |c| with_network(c, NETWORK_MANAGER, 109),
         "image-that-opts-out-starts-unconfined-and-says-so" => opt_out,
     },
 };
@@ -203,6 +204,17 @@ fn stopped(cluster: &mut Cluster) -> TestResult {
     waits_with_a_login(cluster, "joining as a new node")?;
     give_token(cluster, TOKEN)?;
     serves_as(cluster, 105)?;
+    // The pool drops it while it is off.
+    cluster.node("colby")?.sh("sync")?.ok()?;
+    cluster.power_off("colby");
+    until("the pool to drop colby", || {
+        json(cluster.node("munster")?, "pool prune web")?;
+        Ok(snids(cluster)? == [1])
+    })?;
+    cluster.power_on("colby")?;
+    waits_with_a_login(cluster, "was removed from the cluster")?;
+    give_token(cluster, TOKEN)?;
+    serves_as(cluster, 106)?;
     let colby = cluster.node("colby")?;
     colby.run(&["smd", "depart"])?.ok()?;
     check_eq!(snids(cluster)?, [1], "the nodes");
