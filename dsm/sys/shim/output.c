@@ -134,7 +134,7 @@ static __always_inline unsigned int datagram_departs(struct sk_buff *skb, const 
 
 	/* What a tunnel sends in the name of a TCP socket misses the caches. */
 	if (is_encrypted(skb, ipv4) || dsm_by_ipvs(skb) || !dsm_may_grow_tail(skb, by))
-		return departs(skb, state);
+		return uncached_departs(skb, state);
 	known = (ipv4 ? dsm_insert_known4 : dsm_insert_known6)(state->sk, skb->data, skb->len + by);
 	if (unlikely(known != DSM_KNOWN_LABELLED))
 		return known == DSM_KNOWN_OUTSIDE && !is_redirected(skb) ? NF_ACCEPT : uncached_departs(skb, state);

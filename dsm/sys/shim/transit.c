@@ -25,9 +25,18 @@
 /* In dsm/sys/transit.rs. */
 extern bool dsm_nat_loaded, dsm_encrypting, dsm_has_fetched;
 
-static bool is_kind(const struct net_device *dev, const char *kind)
+/* The compiler unrolls this for a literal `kind`. The kernel's strcmp() would cost three times as much. */
+static __always_inline bool is_kind(const struct net_device *dev, const char *kind)
 {
-	return dev->rtnl_link_ops && !strcmp(dev->rtnl_link_ops->kind, kind);
+	const char *own = dev->rtnl_link_ops ? dev->rtnl_link_ops->kind : "";
+	const size_t len = __builtin_strlen(kind);
+	size_t i;
+
+#pragma GCC unroll 16
+	for (i = 0; i <= len; i++)
+		if (own[i] != kind[i])
+			return false;
+	return true;
 }
 
 static bool is_pipe(const struct net_device *dev)
@@ -235,8 +244,8 @@ struct hook_set {
 	bool registered;
 };
 
-HOOK_SET(late_hooks, BOTH_FAMILIES(on_local_in, NF_INET_LOCAL_IN, NF_IP_PRI_LAST),
-	 BOTH_FAMILIES(on_post_routing, NF_INET_POST_ROUTING, NF_IP_PRI_LAST));
+HOOK_SET(late_hooks, BOTH_FAMILIES(on_post_routing, NF_INET_POST_ROUTING, NF_IP_PRI_LAST));
+HOOK_SET(nat_hooks, BOTH_FAMILIES(on_local_in, NF_INET_LOCAL_IN, NF_IP_PRI_LAST));
 HOOK_SET(ipvs_hooks, BOTH_FAMILIES(before_ipvs, NF_INET_LOCAL_IN, NF_IP_PRI_FIRST),
 	 BOTH_FAMILIES(before_ipvs, NF_INET_FORWARD, NF_IP_PRI_FIRST));
 
@@ -276,7 +285,7 @@ static int follow_modules(void)
 	if (DSM_MAY_REASSEMBLE)
 		ret = enable(&defrag_hooks);
 	if (!ret && nat)
-		ret = enable(&late_hooks);
+		ret = enable(&late_hooks) ?: enable(&nat_hooks);
 	if (!ret && ipvs)
 		ret = enable(&ipvs_hooks);
 	if (ret)
@@ -316,6 +325,8 @@ void dsm_transit_unwatch(void)
 		unregister_pernet_subsys(&defrag_hooks.ops);
 	if (ipvs_hooks.registered)
 		unregister_pernet_subsys(&ipvs_hooks.ops);
+	if (nat_hooks.registered)
+		unregister_pernet_subsys(&nat_hooks.ops);
 	if (late_hooks.registered)
 		unregister_pernet_subsys(&late_hooks.ops);
 }
