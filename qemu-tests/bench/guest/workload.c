@@ -548,6 +548,8 @@ static void measure_tunnel(void)
 	socklen_t len = sizeof(client);
 	int one = 1;
 
+	// WireGuard's threads would preempt an ordinary process at times that differ between builds.
+	must(sched_setscheduler(0, SCHED_FIFO, &(struct sched_param){ .sched_priority = 1 }));
 	measure_path("wg_", "10.9.0.2", 200);
 	tcp_connect(way.far);
 	measure("tcp_bulk_kib", 20, BULK / 1024, tcp_bulk);
