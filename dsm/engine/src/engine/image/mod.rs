@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! The policy image, versions 3 to 11: its layout and validation. Normative together with `docs/internals/policy-image.md`.
+//! The policy image, versions 3 to 12: its layout and validation. Normative together with `docs/internals/policy-image.md`.
 //!
 //! An image is a header, the section descriptors and the sections, all little-endian. Most sections are hash tables.
 //!
