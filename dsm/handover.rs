@@ -2,7 +2,7 @@
 
 //! The state that passes from a running module to its successor (docs/internals/module-replacement.md), as records of words and bytes.
 //!
-//! The records are a format between releases. A successor reads those of every earlier one, so a kind keeps its number and
+//! The records are a format between releases. A successor reads those of the previous release, so a kind keeps its number and
 //! the meaning of its words; a change adds words or kinds, and raises `VERSION` in `sys/shim/handover.c`. Caches are not passed.
 #![forbid(unsafe_code)]
 
@@ -65,7 +65,6 @@ fn index(record: &Record<'_>) -> Option<usize> {
     let of = |kind| TABLES.iter().position(|it| it.0 == kind);
     match record.kind {
         kind::SOCKET => Some(of(kind::SOCKET)? + usize::from(!sys::sockets::is_stream(record))),
-        kind::REPLY => of(kind::FLOW),
         kind => of(kind),
     }
 }
@@ -73,8 +72,7 @@ fn index(record: &Record<'_>) -> Option<usize> {
 /// Counts a record of a trial run of the predecessor's [`export_objects`].
 pub(crate) fn count(record: &Record<'_>) {
     if let Some(count) = index(record).and_then(|index| CENSUS.get(index)) {
-        let second = objects::for_overlay_file(record);
-        count.fetch_add(1 + u64::from(second.is_some()), Ordering::Relaxed);
+        count.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -89,9 +87,6 @@ pub(crate) fn reserve() -> Result {
 
 /// Takes a record of the predecessor.
 pub(crate) fn import(record: &Record<'_>) -> Result {
-    if let Some(words) = &objects::for_overlay_file(record) {
-        objects::TABLE.import(&Record { words, ..*record })?;
-    }
     match record.kind {
         kind::IDENTITY..=kind::NETWORKS | kind::POD | kind::BLOCKED => {
             nodes::handover::import(record).map_err(|it| it.errno())?
@@ -104,10 +99,9 @@ pub(crate) fn import(record: &Record<'_>) -> Result {
         kind::LEVELS => levels::import(record),
         kind::TRANSPORT | kind::VERIFIED => transport::import(record)?,
         kind::HOST => hosts::import(record).map_err(|it| it.errno())?,
-        kind::ROOM => {}
         kind::LAST_SOCKET => sockets::handover::import(record),
         kind::LOST_OWNERS => owners::import(record),
-        kind::FLOW_KEYS | kind::REPLY_KEY | kind::REPLY => udp::import(record)?,
+        kind::FLOW_KEYS => udp::import(record),
         kind::AUDIT => audit::import(record),
         kind::COUNTER => counters::import(record),
         _ => index(record)

@@ -10,7 +10,7 @@
 
 use crate::engine::files::Creator;
 use crate::engine::ScId;
-use crate::sys::files::{Dentry, Inode, Pinned, OVERLAY_FILE};
+use crate::sys::files::{Dentry, Inode, Pinned};
 use crate::sys::handover::{kind, Entry, Record, Sink, Table};
 use crate::sys::net::Sleeper;
 use crate::sys::sync::ptrmap::{self, Context, Held, PtrMap};
@@ -197,15 +197,6 @@ pub(crate) fn forget(id: u64) {
 /// The table that associates files and System V IPC objects with zones. It is passed to the new
 /// module during an upgrade.
 pub(crate) static TABLE: &dyn Table = &OBJECTS;
-
-/// Returns the words of the second entry that a record of export format 3 needs. That format gave
-/// an overlay's files the IDs that only its directories have now, and does not say which of the two
-/// a record is for. So the record applies to both, as it did in the old module.
-pub(crate) fn for_overlay_file(record: &Record<'_>) -> Option<[u64; 7]> {
-    let mut words = <[u64; 7]>::try_from(record.words).ok()?;
-    words[0] ^= OVERLAY_FILE;
-    (record.kind == kind::OBJECT).then_some(words)
-}
 
 impl Entry for Object {
     fn export(&self, kind: u32, id: u64, sink: &mut Sink) {

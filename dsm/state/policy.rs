@@ -22,9 +22,9 @@ static INSTALL: Guarded<lock::INSTALL, Option<Stay>> = Guarded::new(&lock::INSTA
 /// therefore cannot use another node's permission by changing this node's ID. Written under
 /// [`INSTALL`].
 static PINNED_SNID: AtomicU32 = AtomicU32::new(0);
-/// The value of [`PINNED_SNID`] after an upgrade in which the old module did not say which node ID
-/// a signed permission to unload must name. With this value, every such permission is rejected
-/// while the policy forbids unloading.
+/// The value of [`PINNED_SNID`] that a module of 1.1.0 passes on if its own predecessor did not say
+/// which node ID a signed permission to unload must name. With this value, every such permission is
+/// rejected while the policy forbids unloading.
 const UNPINNED: u32 = u32::MAX;
 
 /// The active policy's binary image, with its metadata and its epoch, which counts the policies
@@ -350,18 +350,10 @@ pub(crate) fn export(sink: &mut Sink) {
 /// Restores the policy and the related settings that the old module's [`export`] passes on during
 /// an upgrade. The policy's signatures are not checked, because the old module has verified them.
 pub(crate) fn import(record: &Record<'_>) -> Result<(), Refusal> {
-    let [phase, epoch] = record.first();
+    let [phase, epoch, pinned, guards_metadata] = record.first();
     PHASE.store(phase as u32, Ordering::Relaxed);
-    // The third word is the node ID that a signed permission to unload must name. Older modules
-    // omit it. Do not use the node's current ID in its place, because root may have changed that
-    // ID.
-    let pinned = match record.words.get(2) {
-        Some(pinned) => *pinned as u32,
-        None if nodes::own().is_none() => 0,
-        None => UNPINNED,
-    };
-    PINNED_SNID.store(pinned, Ordering::Relaxed);
-    GUARDS_METADATA.store(record.words.get(3) == Some(&1), Ordering::Relaxed);
+    PINNED_SNID.store(pinned as u32, Ordering::Relaxed);
+    GUARDS_METADATA.store(guards_metadata == 1, Ordering::Relaxed);
     if record.bytes.is_empty() {
         return Ok(());
     }

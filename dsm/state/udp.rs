@@ -11,15 +11,13 @@ use super::clock;
 use super::sockets::{self, Flow, Udp};
 use crate::counters::{self, Event as Counted};
 use crate::engine::counting;
-use crate::engine::flow::udp::{Aging, Endpoint, Event, Fate, Side, UdpFlow, LIFETIME};
+use crate::engine::flow::udp::{Aging, Endpoint, Event, Fate, Side, UdpFlow};
 use crate::engine::outside::Address;
-use crate::engine::Prf;
 use crate::sys::handover::{kind, Record, Sink, Table};
-use crate::sys::prf::{self, KernelPrf};
 use crate::sys::sync::ptrmap::{self, Held, Object, PtrMap};
 use crate::sys::sync::size::Size;
-use crate::sys::{count, params};
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use crate::sys::{count, params, prf};
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use kernel::prelude::*;
 
 /// The wildcard that is stored as the remote address when a socket sends to a multicast or
@@ -31,8 +29,7 @@ const ANYWHERE: Address = Address(0, 0);
 /// stored peer match, the entry belongs to the right socket.
 struct Further {
     flow: Flow,
-    /// The kernel address of the UDP socket that this flow belongs to; 0 if the flow was taken over
-    /// during an upgrade from an older module that did not pass on the address.
+    /// The kernel address of the UDP socket that this flow belongs to.
     socket: usize,
 }
 
@@ -107,7 +104,7 @@ impl<'a> Pair<'a> {
     /// Looks up the flow between a socket and a peer. Any context.
     #[inline(always)]
     pub(crate) fn of(udp: &'a Udp, peer: Endpoint, held: &'a Held<'_>) -> Self {
-        Self::with(udp, peer, candidate(udp, peer, held), held)
+        Self::with(udp, peer, candidate(udp, peer, held))
     }
 
     /// Looks up the UDP flow between a socket and a peer, for a caller that has already searched
@@ -117,20 +114,13 @@ impl<'a> Pair<'a> {
         udp: &'a Udp,
         (address, port): Endpoint,
         candidate: Option<&'a Flow>,
-        held: &'a Held<'_>,
     ) -> Self {
         let flow = match candidate {
             _ if udp.first.state.is_with((address, port)) => Some(&udp.first),
             Some(flow) if flow.state.is_with((address, port)) => Some(flow),
             _ => None,
         };
-        let side = match flow {
-            Some(flow) => flow.state.side(clock::now()),
-            None if clock::now() < INHERITED_UNTIL.load(Relaxed) => {
-                inherited_side(udp, address, port, held)
-            }
-            None => None,
-        };
+        let side = flow.and_then(|flow| flow.state.side(clock::now()));
         Self {
             udp,
             address,
@@ -247,9 +237,7 @@ pub(crate) fn age(now: u32) {
     let fate = |key_of_flow, Further { flow, socket }: &Further| {
         let is_owner = |udp: &Udp| key(udp, flow.state.peer()) == key_of_flow;
         match aging.fate(&flow.state) {
-            _ if *socket != 0
-                && !ptrmap::read(|held| sockets::udp_at(*socket, held).is_some_and(is_owner)) =>
-            {
+            _ if !ptrmap::read(|held| sockets::udp_at(*socket, held).is_some_and(is_owner)) => {
                 Fate::Expired
             }
             Fate::Evicted if flow.state.side(now) == Some(Side::Client) => {
@@ -274,32 +262,6 @@ pub(crate) fn age(now: u32) {
         (clients * BUCKETS / aging.buckets(BUCKETS).len().max(1)) as u64,
         Relaxed,
     );
-}
-
-/// The SipHash key for finding UDP flows that were taken over during an upgrade from a module that
-/// writes version 2 of the record format. That version identifies a flow only by a hash with this
-/// key, so such flows stay in the table under that hash until they expire.
-static INHERITED_KEY: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
-static INHERITED_UNTIL: AtomicU32 = AtomicU32::new(0);
-/// The bit that marks a UDP flow's hash as valid, when the old module passes on its flows in
-/// version 2 of the record format during an upgrade. It is clear if that module had discarded the
-/// flow.
-const INHERITED: u64 = 1 << 63;
-
-#[cold]
-fn inherited_side(udp: &Udp, Address(a, b): Address, port: u16, held: &Held<'_>) -> Option<Side> {
-    let [low, high] = INHERITED_KEY
-        .each_ref()
-        .map(|word| u128::from(word.load(Relaxed)));
-    let hash = KernelPrf::siphash_u64x4(
-        &(high << 64 | low).to_le_bytes(),
-        [udp.id, a, b, port.into()],
-    );
-    FURTHER
-        .get(((hash | INHERITED) & !0xFF) as usize, held)?
-        .flow
-        .state
-        .side(clock::now())
 }
 
 /// Passes the UDP flow table to the new module during an upgrade. Flows keep their table keys, so
@@ -342,70 +304,21 @@ impl Table for Passed {
 /// Passes the secret hash seeds of the UDP flow table, its size limit and its current number of
 /// flows to the new module during an upgrade.
 pub(crate) fn export(sink: &mut Sink) {
-    let [a, b, low, high] =
-        [&SEED[0], &SEED[1], &INHERITED_KEY[0], &INHERITED_KEY[1]].map(|word| word.load(Relaxed));
-    let left = INHERITED_UNTIL.load(Relaxed).saturating_sub(clock::now());
-    sink.put(
-        kind::FLOW_KEYS,
-        &[
-            low,
-            high,
-            left.into(),
-            a,
-            b,
-            params::flows(),
-            Size::Flows.exact(),
-        ],
-        &[],
-    );
+    let [a, b] = SEED.each_ref().map(|word| word.load(Relaxed));
+    // The first three words are unused.
+    let words = [0, 0, 0, a, b, params::flows(), Size::Flows.exact()];
+    sink.put(kind::FLOW_KEYS, &words, &[]);
 }
 
-/// Restores one record that the old module passes on during an upgrade. It holds either the hash
-/// seeds and size limit of the UDP flow table, or one UDP flow in version 2 of the record format.
-pub(crate) fn import(record: &Record<'_>) -> Result {
-    let [low, high, left, a, b, limit, flows] = record.first();
-    if record.kind == kind::REPLY {
-        let [is_server, _, hash] = record.first();
-        let flow = UdpFlow::of((ANYWHERE, 0), 0);
-        flow.apply(
-            if is_server != 0 {
-                Event::Receive
-            } else {
-                Event::Send
-            },
-            None,
-            0,
-        );
-        let ([state, ..], key) = (flow.to_words(0), hash & !0xFF);
-        let is_new =
-            hash & INHERITED != 0 && ptrmap::read(|held| FURTHER.get(key as usize, held).is_none());
-        return if is_new {
-            Passed.import(&Record {
-                words: &[key, 0, state],
-                ..*record
-            })
-        } else {
-            Ok(())
-        };
-    }
-    let is_current = record.kind == kind::FLOW_KEYS;
-    INHERITED_KEY
-        .iter()
-        .zip([low, high])
+/// Restores what the old module's [`export`] passes on during an upgrade.
+pub(crate) fn import(record: &Record<'_>) {
+    let [_, _, _, a, b, limit, flows] = record.first();
+    SEED.iter()
+        .zip([a, b])
         .for_each(|(to, from)| to.store(from, Relaxed));
-    INHERITED_UNTIL.store(
-        clock::now() + if is_current { left as u32 } else { LIFETIME },
-        Relaxed,
+    params::set_flows(limit);
+    count::add_many(
+        Counted::FlowsEvicted as u32,
+        flows.saturating_sub(Size::Flows.exact()),
     );
-    if is_current {
-        SEED.iter()
-            .zip([a, b])
-            .for_each(|(to, from)| to.store(from, Relaxed));
-        params::set_flows(limit);
-        count::add_many(
-            Counted::FlowsEvicted as u32,
-            flows.saturating_sub(Size::Flows.exact()),
-        );
-    }
-    Ok(())
 }

@@ -15,9 +15,6 @@ use kernel::prelude::*;
 
 const _: () = assert!(NFS == bindings::DSM_NFS_DEVICE);
 
-/// The bits in which the ID of an overlay's directory differs from that of another file with the same number.
-pub(crate) const OVERLAY_FILE: u64 = bindings::DSM_OVERLAY_FILE;
-
 /// What the kernel knows of a file.
 pub(crate) type Inode = bindings::dsm_inode;
 

@@ -63,8 +63,6 @@ pub(crate) mod kind {
     pub(crate) const LEVELS: u32 = 10;
     pub(crate) const TRANSPORT: u32 = 11;
     pub(crate) const VERIFIED: u32 = 12;
-    /// Only version 2 sends this kind, [`REPLY_KEY`] and [`REPLY`].
-    pub(crate) const ROOM: u32 = 13;
     pub(crate) const HOST: u32 = 14;
     pub(crate) const LINKS: u32 = 15;
     pub(crate) const POD: u32 = 16;
@@ -78,8 +76,6 @@ pub(crate) mod kind {
     pub(crate) const OTHER_SOCKET: u32 = 37;
     pub(crate) const LAST_SOCKET: u32 = 38;
     pub(crate) const LOST_OWNERS: u32 = 39;
-    pub(crate) const REPLY_KEY: u32 = 40;
-    pub(crate) const REPLY: u32 = 41;
     pub(crate) const AUDIT: u32 = 42;
     pub(crate) const COUNTER: u32 = 43;
     pub(crate) const OBJECT: u32 = 44;

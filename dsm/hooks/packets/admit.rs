@@ -152,7 +152,7 @@ pub(super) fn accept_verified<const IPV4: bool>(
     {
         return None;
     }
-    let pair = Pair::with(udp, headers.source(), flow, held);
+    let pair = Pair::with(udp, headers.source(), flow);
     let kind = match pair.side {
         Some(Side::Client) => Kind::Reply,
         _ if pair.has_asked_group(held) => return None,

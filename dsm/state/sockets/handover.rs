@@ -115,7 +115,7 @@ impl Entry for Udp {
     }
 
     /// Restores a UDP socket's state from the record that the old module passes on during an
-    /// upgrade. A module that writes version 2 of the record format omits the last six words.
+    /// upgrade.
     fn import(record: &Record<'_>) -> Self {
         let [key, id, .., state, idle, high, low, has_no_groups, host] = record.first::<20>();
         let first = Flow::new(UdpFlow::from_words([state, idle, high, low], clock::now()));

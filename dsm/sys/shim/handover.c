@@ -15,8 +15,11 @@
 #include "inet.h"
 #include "shim.h"
 
-/* Rises with any change to the structures below or to the records. A module takes over from every earlier version. */
+/* Rises with any change to the structures below or to the records. */
 #define VERSION 5
+/* The version of the previous release, which is the oldest that this module takes over from. */
+#define PREVIOUS_VERSION 4
+#define PREVIOUS_RELEASE "1.1.0"
 /* How long the old module may stay busy. */
 #define PATIENCE (10 * HZ)
 /* How long a task may stay in the kernel without sleeping. The old module takes commands meanwhile. */
@@ -179,7 +182,10 @@ int dsm_predecessor_find(void)
 
 	old = (const void *)dsm_find_symbol(is_next ? "dsm:dsm_handover" : "dsm_next:dsm_handover", hold);
 	if (old) {
-		ret = old->version > VERSION ? -EPROTO : old->begin(&parameters);
+		if (old->version < PREVIOUS_VERSION)
+			ret = -EOPNOTSUPP;
+		else
+			ret = old->version > VERSION ? -EPROTO : old->begin(&parameters);
 		if (ret)
 			module_put(old->module);
 	}
@@ -187,6 +193,8 @@ int dsm_predecessor_find(void)
 		return 0;
 	if (ret == -ENOENT)
 		pr_err("no running module can be replaced: load dsm, or reboot if it is of an older release\n");
+	else if (ret == -EOPNOTSUPP)
+		pr_err("cannot replace the running module, which is too old: upgrade to " PREVIOUS_RELEASE " first, or reboot\n");
 	else if (ret)
 		pr_err("cannot replace the running module, which is %s\n",
 		       ret == -EPROTO ? "of a newer release: reboot to downgrade" : "busy, or loaded with hooks_only");

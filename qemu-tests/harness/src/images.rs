@@ -57,7 +57,7 @@ fn prepare_fault(what: &str, detail: impl Into<String>) -> Fault {
 }
 
 /// Runs a program whose messages the user is to see, and returns its standard output.
-pub(crate) fn run(command: &mut Command) -> Result<String, Fault> {
+pub fn run(command: &mut Command) -> Result<String, Fault> {
     let what = command.get_program().to_string_lossy().into_owned();
     let output = command
         .stdin(Stdio::null())
