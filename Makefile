@@ -66,9 +66,6 @@ check-all: setup ## run every suite that has not passed since its sources change
 check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last release) to this one
 	@kernel=$$(scripts/former-release --kernel) && KERNEL=$$kernel FILTER=upgrade/ scripts/check qemu
 
-check-semver: setup ## compare the interface of the library crates (or CRATES) with each release
-	@scripts/check-semver $(CRATES)
-
 check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
 	@scripts/check-kernels
 

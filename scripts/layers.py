@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that no import runs upward through the layers of ARCHITECTURE.md, "Code map".
 
-It also checks that nothing imports the released items of `dsp-schema/src/compat/`. Tests and the aliases of earlier releases (`compat.rs`, `#[doc(hidden)]`) are exempt.
+Tests are exempt.
 usage: scripts/lint layers
 """
 
@@ -83,11 +83,8 @@ COMMENT_OR_LITERAL = re.compile(
     r"""//[^\n]*|/\*.*?\*/|\b[bc]?r(\#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""",
     re.DOTALL,
 )
-EXEMPT = re.compile(r"#\[(?:cfg\(test\)|doc\(hidden\))\]")
+EXEMPT = re.compile(r"#\[cfg\(test\)\]")
 PATH_START = re.compile(r"(?<![\w:])(?:crate|super|smd|ssd)::")
-SCHEMA = Path("dsp-schema/src")
-SCHEMA_PATH = re.compile(r"(?<![\w:])dsp_schema::")
-RE_EXPORT = re.compile(r"^pub use ((?:crate::)?compat::)[^;]*;", re.MULTILINE)
 TOKEN = re.compile(r"\s*(\w+|::|\S)")
 
 
@@ -161,7 +158,7 @@ def depth_of(layers: list[str], name: str) -> int | None:
 def check_file(root: str, file: str, source: str) -> Iterator[str]:
     """The errors in one source file of the crate at `root`."""
     module = [part for part in Path(file).relative_to(root).with_suffix("").parts if part != "mod"]
-    if module[0] in ("compat", "stand-in", "engine") or any(part.endswith("tests") for part in module):
+    if module[0] in ("stand-in", "engine") or any(part.endswith("tests") for part in module):
         return
     layers = MODULES[root]
     own = 0 if module[0] in ("lib", "main") else depth_of(layers, module[0])
@@ -183,62 +180,6 @@ def check_file(root: str, file: str, source: str) -> Iterator[str]:
                 )
         elif root == "dsictl/src" and not any(f"{name}::".startswith(f"{it}::") for it in DAEMON_PATHS):
             yield f"{file}:{line}: dsictl imports `{name}`; move that item to lib/, and re-export it in {path[0]}"
-
-
-def module_of(root: Path, file: Path) -> list[str]:
-    """The path of a file's module within its crate."""
-    return [part for part in file.relative_to(root).with_suffix("").parts if part not in ("mod", "lib")]
-
-
-def released_items(methods_elsewhere: set[str]) -> tuple[set[str], re.Pattern[str]]:
-    """The paths at which `dsp-schema` re-exports its `compat`, and a pattern for calls of the methods that it adds.
-
-    A method whose name other types have too is found only by its path.
-    """
-    paths = {"compat"}
-    for file in SCHEMA.rglob("*.rs"):
-        code = checked_code(file.read_text("utf-8"))
-        for found in RE_EXPORT.finditer(code):
-            for _, path in expand(code, found.start(1)):
-                name = path[-2] if path[-1] == "self" else path[-1]
-                paths.add("::".join([*module_of(SCHEMA, file), name]))
-    calls = []
-    for file in sorted(SCHEMA.glob("compat/*.rs")):
-        blocks = re.findall(r"^impl (Compiled|Diagnostics|Names) \{(.*?)^\}", file.read_text("utf-8"), re.MULTILINE | re.DOTALL)
-        for owner, block in blocks:
-            for name, takes_self in re.findall(r"pub fn (\w+)\(\s*(&self)?", block):
-                calls.append(rf"\b{owner}::{name}\b")
-                if takes_self and name not in methods_elsewhere:
-                    calls.append(rf"\.{name}\(")
-    return paths, re.compile("|".join(calls))
-
-
-def check_compat(file: Path, source: str, paths: set[str], calls: re.Pattern[str]) -> Iterator[str]:
-    """The uses of released items in one source file."""
-    code = RE_EXPORT.sub(lambda found: line_breaks(found[0]), checked_code(source))
-    if file.is_relative_to(SCHEMA):
-        found = list(imports(module_of(SCHEMA, file), code))
-    else:
-        trees = (path for start in SCHEMA_PATH.finditer(code) for path in expand(code, start.start()))
-        found = [(code.count("\n", 0, at) + 1, path) for at, path in trees]
-    uses = [(code.count("\n", 0, call.start()) + 1, call[0]) for call in calls.finditer(code)]
-    for line, (_, *path) in found:
-        # The functions `parse` and `compile` share their names with modules.
-        prefixes = ["::".join(path[:end]) for end in range(1 + (len(path) > 1 and path[0] in ("parse", "compile")), len(path) + 1)]
-        uses += [(line, it) for it in prefixes if it in paths][:1]
-    for line, name in sorted(uses):
-        yield f"{file}:{line}: `{name}` is kept only for earlier releases; use what {SCHEMA}/compat converts it to"
-
-
-def check_all_compat() -> Iterator[str]:
-    """The uses of released items in the programs and libraries."""
-    files = (file for crate in " ".join(CRATES[:-1]).split() for file in sorted(Path(crate, "src").rglob("*.rs")))
-    exempt = re.compile(r"/compat\b|tests\b")
-    sources = {file: file.read_text("utf-8") for file in files if not exempt.search(str(file))}
-    methods = {name for text in sources.values() for name in re.findall(r"fn (\w+)(?:<.*?>)?\(\s*&?(?:mut )?self", text)}
-    paths, calls = released_items(methods)
-    for file, source in sources.items():
-        yield from check_compat(file, source, paths, calls)
 
 
 def check_manifest(crate: str, manifest: str, directories: dict[str, str]) -> Iterator[str]:
@@ -265,7 +206,6 @@ def check_repository() -> Iterator[str]:
     for root in MODULES:
         for file in sorted(Path(root).rglob("*.rs")):
             yield from check_file(root, str(file), file.read_text("utf-8"))
-    yield from check_all_compat()
     workspace = Path("Cargo.toml").read_text("utf-8")
     directories = dict(re.findall(r'^([\w-]+) = \{ path = "([^"]+)"', workspace, re.MULTILINE))
     crates = {*" ".join(CRATES).split(), *(str(it.parent) for it in Path("lib").glob("*/Cargo.toml"))}
@@ -289,16 +229,6 @@ def test_the_check() -> None:
     ]
     for root, file, source, lines in cases:
         found = [int(error.split(":")[1]) for error in check_file(root, file, source)]
-        assert found == lines, (source, found)
-    check = "dsp-schema/src/check/size.rs"
-    for file, source, lines in [
-        (command, "use dsp_schema::{Policy,\nDocument,\nmodel::Scope, policy::Rule};", [2, 3]),
-        (command, 'dsp_schema::Policy::parse("");\ndsp_schema::parse("");', [2]),
-        (command, "use dsp_schema::analysis::{Compiled,\ndifference};\nCompiled::new(a)\n.scopes()", [2, 3, 4]),
-        (check, "use crate::parse::Reader;\nuse crate::compat::dsp::Dsp;\nuse crate::compile::image::Contents;", [2, 3]),
-        (check, "pub use crate::compat::model::Dsp;", []),
-    ]:
-        found = [int(error.split(":")[1]) for error in check_compat(Path(file), source, *released_items(set()))]
         assert found == lines, (source, found)
     for section, count in ("dependencies", 1), ("dev-dependencies", 0):
         errors = check_manifest("lib/api", f"[{section}]\ndsi-ssd.workspace = true", {"dsi-ssd": "ssd"})

@@ -47,7 +47,6 @@ subjects() {
     kernels/mixed) echo module "${between_nodes//[,\/]/ }" ;;
     */32-bit | arm64/suites) echo module "$("$repo_root/scripts/check-arm64" --list "${1#*/}")" ;;
     kernels/*) echo module ;;
-    semver) echo host ;;
     posix | selftests | soak) ;;
     *) if [[ " ${standard[*]} " == *" $1 "* ]]; then echo standard; else echo machines; fi ;;
   esac

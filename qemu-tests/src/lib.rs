@@ -1,10 +1,6 @@
 //! The QEMU [`suites`], and the [`scenarios`] of the demo. `dsi_harness` boots their nodes.
 
 pub mod attack;
-mod compat;
 pub mod scenarios;
 pub mod suites;
 pub mod support;
-
-#[doc(hidden)]
-pub use compat::*;

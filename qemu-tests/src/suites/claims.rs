@@ -148,7 +148,8 @@ fn the_map_names_every_long_suite_and_no_unknown_one() {
         .flat_map(|(_, parts)| parts.split_whitespace())
         .collect();
     for part in &parts {
-        let others = "standard own all machines packages semver sign-in source arm64/* debug/* faults/* kernels/*";
+        let others =
+            "standard own all machines packages sign-in source arm64/* debug/* faults/* kernels/*";
         let is_known = is_suite(part) || others.split(' ').any(|it| it == *part);
         assert!(is_known, "suites.map names the unknown part {part}");
     }
