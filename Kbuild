@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0
 # dsm.ko: Rust from dsm/main.rs, and the C shim in dsm/sys/shim. It holds no paths of any machine and never downloads anything.
 # There are two kinds of build (docs/internals/kernels.md). In a checkout, the Rust is compiled against the kernel's own crate.
-# In the tree that scripts/module-source makes, which DKMS builds, it is prebuilt with the stand-in.
+# In the tree that scripts/build/module-source makes, which DKMS builds, it is prebuilt with the stand-in.
 
 obj-m := dsm.o dsm_next.o
 

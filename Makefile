@@ -23,70 +23,70 @@ suites = $(@:check-%=%)
 
 ##@ Start here
 
-demo: setup ## run the demo step by step: the two telecom operators of 2004, then nginx and PostgreSQL under a short policy
+demo: setup ### run the demo: two operators, then nginx and PostgreSQL
 	@scripts/demo
 
-build: setup ## build smd, ssd and dsictl into target/release
+build: setup ### build smd, ssd and dsictl into target/release
 	@cargo build --locked --release --workspace --exclude dsi-qemu-tests --exclude dsi-demo
 
-check-host: setup ## run only the checks that need no QEMU: formatting, lints, host tests
+check-host: setup ### run only the checks that need no QEMU
 	@scripts/check host
 
-check-qemu: setup ## run only the QEMU suites, with their slow tests (FILTER=<part of a name> selects tests)
+check-qemu: setup ### run the QEMU suites, or the tests that FILTER=<text> selects
 	@scripts/check qemu
 
-check-changed: setup ## run the suites that the changes since BASE touch (default: the upstream branch), long ones included
+check-changed: setup ### run the suites that the changes since BASE touch
 	@scripts/check-changed $(BASE)
 
-check: setup ## run the standard checks: formatting, lints, host tests, module build, QEMU suites
+check: setup ### run the lints, the host tests and the standard QEMU suites
 	@scripts/check
 
 ##@ Build and release
 
-module: $(if $(KDIR),,setup) ## build dsm.ko into target/module, for KERNEL or against the kernel build directory KDIR (docs/getting-started/requirements.md)
-	@$(if $(KDIR),scripts/build-module-kdir "$$KDIR",scripts/build-module $(KERNEL))
+module: $(if $(KDIR),,setup) ### build dsm.ko into target/module, for KERNEL or against KDIR
+	@$(if $(KDIR),scripts/build/module-kdir "$$KDIR",scripts/build-module $(KERNEL))
 
-package: setup ## build the Debian and RPM packages: the programs, dsi-dkms, and a prebuilt module for KERNEL (docs/getting-started/install.md); SIGNING_KEY and SIGNING_CERTIFICATE sign them (docs/integrations/trusted-boot.md)
-	@scripts/package --dkms --rpm --metapackages $(KERNEL)
+package: setup ### build the Debian and RPM packages
+	@scripts/packaging/package --dkms --rpm --metapackages $(KERNEL)
 
-repo: setup ## build the APT and dnf repositories in target/repo, signed with REPO_KEY, with dsi-dkms, and with prebuilt modules for KERNELS (docs/getting-started/install.md)
-	@scripts/repo
+repo: setup ### build the APT and dnf repositories, signed with REPO_KEY
+	@scripts/packaging/repo
 
-ansible: ## build the Ansible collection's archive in target/ansible (docs/integrations/ansible.md)
-	@scripts/ansible-collection
+ansible: ### build the Ansible collection
+	@scripts/packaging/ansible-collection
 
-release: setup ## build a release of URL (default: this checkout) at REF into target/dist, signed with REPO_KEY (docs/internals/releases.md)
-	@scripts/release
+release: setup ### build a release into target/dist
+	@scripts/packaging/release
 
 ##@ Test everything, or other kernels and releases
 
-check-all: setup ## run every suite that has not passed since its sources changed (or PARTS), the fault matrix and the debug kernel; takes many hours
+check-all: setup ### run all suites that have not passed, or PARTS; takes hours
 	@set -f; scripts/check-all $(PARTS)
 
-check-upgrade: setup ## test a rolling upgrade under traffic, from an earlier revision (FROM, or the last release) to this one
-	@kernel=$$(scripts/former-release --kernel) && KERNEL=$$kernel FILTER=upgrade/ scripts/check qemu
+check-upgrade: setup ### test a rolling upgrade from the last release, or from FROM
+	@kernel=$$(scripts/build/former-release --kernel) && KERNEL=$$kernel FILTER=upgrade/ scripts/check qemu
 
 check-kernels: setup ## run the QEMU suites on each series and flavour of kernel in Debian's archives (FILTER, KERNELS)
-	@scripts/check-kernels
+	@scripts/checks/kernels
 
 check-custom-kernel: setup ## build a small kernel from the source tree SOURCE and the configuration CONFIG, and run the QEMU suites on it (FILTER)
-	@kernel=$$(scripts/custom-kernel "$$SOURCE" "$$CONFIG") && KERNEL=$$kernel scripts/check qemu
+	@kernel=$$(scripts/kernel/custom "$$SOURCE" "$$CONFIG") && KERNEL=$$kernel scripts/check qemu
 
 check-arm64: setup ## run the module's suites on arm64, some also with 32-bit programs, and the tutorial in a mixed cluster
-	@scripts/check-arm64
+	@scripts/checks/arm64
 
 check-debug: setup ## run the QEMU suites on a kernel with KASAN, lockdep, kmemleak and UBSAN (FILTER); takes hours
-	@scripts/check-debug
+	@scripts/checks/debug
 
 ##@ Test packages and installation
 
 check-packages: setup ## test the repositories, DKMS and kernel upgrades with Debian's apt and dnf in temporary roots, and builds with KDIR
-	@scripts/check-kdir
-	@scripts/check-apt
-	@scripts/check-dnf
+	@scripts/checks/kdir
+	@scripts/checks/apt
+	@scripts/checks/dnf
 
 check-tutorial: setup ## build the release packages, check them with lintian, and run the tutorial with them
-	@scripts/package --lint --dkms --metapackages $(KERNEL)
+	@scripts/packaging/package --lint --dkms --metapackages $(KERNEL)
 	@DSI_RELEASE_PACKAGES=1 $(LONG) FILTER=tutorial/ scripts/check qemu
 
 check-dkms: ## on Debian 13 with its cloud kernel: apt install dsi, confine a service, upgrade the module and the kernel, and reboot
@@ -125,7 +125,7 @@ check-attack: setup ## send a million forged packets (PACKETS=<number>) to a tes
 	@DSI_ATTACK_PACKETS=$(PACKETS) $(LONG) FILTER=attack/ scripts/check qemu
 
 check-faults: setup ## inject every fault (or TURNS="0 3") at every step of apply, election, replacement and upgrade (FROM), JOBS runs at a time
-	@scripts/check-faults $(TURNS)
+	@scripts/checks/faults $(TURNS)
 
 check-schedules: setup ## run 10,000 seeded simulations (SCHEDULES=<number>) of three or five servers with network, power and disk failures
 	@DSI_SCHEDULES=$(SCHEDULES) cargo test --locked --workspace --lib -- store::tests::schedules --nocapture
@@ -140,7 +140,7 @@ soak: setup ## load and unload the module 500 times (CYCLES), then run traffic f
 	@DSI_SOAK_CYCLES=$(CYCLES) DSI_SOAK_MINUTES=$(MINUTES) $(LONG) FILTER=soak/ scripts/check qemu
 
 fuzz: setup ## run coverage-guided fuzzing of the parsers of untrusted input for SECONDS (default 60)
-	@env -u SECONDS scripts/fuzz $(SECONDS)
+	@env -u SECONDS scripts/checks/fuzz $(SECONDS)
 
 ##@ Measure
 
@@ -153,21 +153,21 @@ bench-pods: setup ## measure a new pod's wait and the cost to established flows,
 	@scripts/bench-kernel --config pods
 
 bench-failover: setup ## measure how long dsictl waits when the leader is killed or falls silent
-	@scripts/bench-failover
+	@scripts/bench/failover
 
 bench-files: setup ## measure instructions per opened file under file rules, compared with AppArmor; writes target/bench/files.json
 	@scripts/bench-kernel --files
 
 bench-history: setup ## measure two servers that store and query ten million flow records; writes target/bench/history.json
-	@scripts/bench-scale --flows 10000000
+	@scripts/bench/scale --flows 10000000
 
 bench-identity: setup ## measure the Workload API with 1,000 clients; writes target/bench/identity.json
-	@scripts/bench-identity
+	@scripts/bench/identity
 
 bench-joins: ## measure 500 machines that join at once, and a policy change on real nodes meanwhile
 bench-joins: suites = join-burst
 
-bench-kernel: setup ## measure instructions per operation, compared with other systems; writes target/bench/kernel.json
+bench-kernel: setup ### measure instructions per operation, beside other systems
 	@scripts/bench-kernel
 
 bench-node-map: setup ## measure how long a real node takes for one join into a map of 65,535 nodes
@@ -175,13 +175,13 @@ bench-node-map: setup ## measure how long a real node takes for one join into a 
 	@bash -c '. scripts/lib.sh; "$${CARGO_TARGET_DIR:-target}/release/dsi-qemu-tests" --no-build --bound 1800 --filter large-map/'
 
 bench-policy: setup ## measure time and memory for policies of up to a million rules, compared with other systems; writes target/bench/policy.json
-	@scripts/bench-policy
+	@scripts/bench/policy
 
 bench-programs: setup ## measure instructions per request of nginx, Redis and unbound, with and without DSI; writes target/bench/programs.json
 	@scripts/bench-kernel --programs
 
 bench-scale: setup ## measure two servers with up to 10,000 simulated managers; writes target/bench/scale.json
-	@scripts/bench-scale
+	@scripts/bench/scale
 
 bench-shared-writes: setup ## find cache lines that the module writes from several CPUs, and fail if one is hot; writes target/bench/shared-writes.json
 	@scripts/bench-kernel --shared-writes
@@ -191,27 +191,30 @@ bench-wire: suites = wire
 
 ##@ Maintain the checkout
 
-help: ## list the targets
-	@awk -F ':.*## ' '/^##@ / {print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  make %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help: ## list the usual targets, which are marked with ###
+	@awk -F ':.*### ' '/^[a-z0-9-]+:.* ### / {printf "make %-14s%s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "KERNEL=<release>, newest or arm64 selects another kernel than Debian 13's own (make kernels lists them)."
+	@echo "make help-all also lists the long suites and the benchmarks."
 	@echo "DSI_CACHE=<dir> selects the cache."
+
+help-all: ## list all targets
+	@awk -F ':[^#]*###? ' '/^##@ / {print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  make %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: ## install the packages that the other targets need
 	@scripts/setup
 
-kernels: setup ## list the stock kernels in the archive for which the module can be built
-	@scripts/kernel-tree --list
+kernels: setup ### list the kernels that KERNEL=<release> can select
+	@scripts/kernel/tree --list
 
 guest: setup ## build the disk images of the test nodes
-	@scripts/guest-image $(KERNEL)
+	@scripts/guests/image $(KERNEL)
 
-reference: ## regenerate the reference pages in docs/, and the netlink numbers
+reference: ### regenerate the reference pages in docs/
 	@mkdir -p docs/reference && DSP_REFERENCE=write cargo test --locked --quiet --workspace --bins --test reference -- reference_page generated_numbers
 
-fmt: ## format the Rust sources
+fmt: ### format the Rust sources
 	@cargo fmt --all
 	@scripts/lint module-format --write
 
-clean: ## remove build output from the checkout (keeps the cache)
+clean: ### remove the build output, and keep the cache
 	@rm -rf target

@@ -3,7 +3,7 @@ namespace: dsi
 name: cluster
 version: 2.0.0
 description: Installs, enrols and upgrades a DSI cluster, and applies its policy
-# scripts/ansible-collection takes it from scripts/contact.conf.
+# scripts/packaging/ansible-collection takes it from scripts/contact.conf.
 repository: ""
 readme: README.md
 authors: [The DSI authors]

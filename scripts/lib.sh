@@ -10,7 +10,7 @@ cache=${DSI_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/dsi}
 # The exit status of a check that cannot run on this machine.
 skip_status=77
 
-# For programs that the host could not install; see scripts/qemu.
+# For programs that the host could not install; see scripts/tools/qemu.
 export PATH=$PATH:$cache/bin
 
 # say TEXT: one line of progress on standard error, with the seconds since the script began.
@@ -84,7 +84,7 @@ compiler_of() {
   if grep -q '^CONFIG_CC_IS_CLANG=y' "$1"; then echo clang; else sed -n 's/^CONFIG_CC_VERSION_TEXT="\([^ ]*\).*/\1/p' "$1"; fi
 }
 
-# variant_for CONFIG: the variant of scripts/build-object that a kernel takes.
+# variant_for CONFIG: the variant of scripts/build/object that a kernel takes.
 variant_for() {
   if grep -q '^CONFIG_ARM64=y' "$1"; then
     echo arm64

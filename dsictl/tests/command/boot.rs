@@ -74,7 +74,10 @@ fn second_signer_completes_a_boot_policy_that_matches_its_source() {
 fn packaged_programs_are_signed_only_with_a_key_and_its_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let sh = |script: &str| -> Run {
-        let sign = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/sign-package");
+        let sign = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../scripts/packaging/sign-package"
+        );
         let mut command = Command::new("sh");
         command.args(["-ec", script]).env("sign", sign);
         command.current_dir(&directory).output().unwrap().into()

@@ -15,7 +15,7 @@ from pathlib import Path
 port, redirect_port = sys.argv[1:]
 url = f"https://127.0.0.1:{port}"
 issuer = f"{url}/api/oidc"
-unpack = Path(__file__).parents[3] / "scripts/unpack"
+unpack = Path(__file__).parents[3] / "scripts/tools/unpack"
 home = subprocess.check_output([unpack, "glewlwyd"], text=True).strip()
 
 shutil.copytree(f"{home}/usr/share/glewlwyd/webapp", "webapp", ignore=lambda at, names: [it for it in names if not os.path.exists(f"{at}/{it}") or it == "config.json"])

@@ -13,7 +13,7 @@ use crate::{
 #[test]
 fn service_account() {
     let site = site();
-    let programs = Run::from(script("kubernetes").arg("host").output().unwrap())
+    let programs = Run::from(script("tools/kubernetes").arg("host").output().unwrap())
         .ends(0)
         .stdout;
     let program = |name: &str| Command::new(format!("{}/{name}", programs.trim()));
@@ -33,7 +33,7 @@ fn service_account() {
         "admin,admin,admin,system:masters\n",
     )
     .unwrap();
-    let _etcd = start(script("unpack"), format!(
+    let _etcd = start(script("tools/unpack"), format!(
         "etcd --listen-client-urls http://127.0.0.1:{etcd} --advertise-client-urls http://127.0.0.1:{etcd}
          --listen-peer-urls http://127.0.0.1:{peer}"
     ));

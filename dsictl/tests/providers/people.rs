@@ -138,7 +138,7 @@ fn beside(name: &str) -> String {
 
 #[test]
 fn oidc_provider() {
-    let ((_port, address), mut node) = (reserve(), script("oidc-provider"));
+    let ((_port, address), mut node) = (reserve(), script("tools/oidc-provider"));
     node.arg(beside("oidc-provider.cjs"))
         .arg(address.port().to_string());
     logs_in_with(node, "scopes = ['email', 'groups']\nuserinfo = true");

@@ -23,7 +23,7 @@ pub enum Failure {
     #[error("invalid image: {0}")]
     Image(String),
     /// A program cannot be run.
-    #[error("cannot run {program}: {source}; `scripts/bench-policy` installs the required tools")]
+    #[error("cannot run {program}: {source}; `scripts/bench/policy` installs the required tools")]
     Run { program: String, source: io::Error },
     /// A program failed.
     #[error("{command} failed:\n{said}")]

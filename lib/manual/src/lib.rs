@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
 //! Man pages and shell completions, from a program's clap definition. Each program has the hidden command `manual`, which
-//! `scripts/package` runs.
+//! `scripts/packaging/package` runs.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -23,8 +23,8 @@ pub struct Guest {
     pub init: PathBuf,
     /// The workload (`guest/workload.c`, statically linked).
     pub workload: PathBuf,
-    /// What the systems need that DSI is compared with (`scripts/bench-peers`), or the real programs
-    /// (`scripts/bench-servers`).
+    /// What the systems need that DSI is compared with (`scripts/bench/peers`), or the real programs
+    /// (`scripts/bench/servers`).
     pub peers: Option<PathBuf>,
     /// What the guest measures.
     pub mode: Mode,

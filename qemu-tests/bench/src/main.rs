@@ -209,7 +209,7 @@ fn arguments() -> Result<Arguments, Fault> {
     }
 }
 
-/// `scripts/bench-peers` cannot make an SELinux policy for every kernel. Without one, `cipso` is an error if the command
+/// `scripts/bench/peers` cannot make an SELinux policy for every kernel. Without one, `cipso` is an error if the command
 /// line names it, and is left out otherwise.
 fn check_cipso(arguments: &mut Arguments, is_named: bool) -> Result<(), Fault> {
     let peers = arguments.guest.peers.as_ref();

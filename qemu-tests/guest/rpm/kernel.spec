@@ -1,4 +1,4 @@
-# A Debian kernel, packaged with the names and scripts of Enterprise Linux's (scripts/rpm-root).
+# A Debian kernel, packaged with the names and scripts of Enterprise Linux's (scripts/guests/rpm-root).
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none

@@ -52,7 +52,7 @@ const CLOCK_TRIES: u32 = 5;
 /// By which factor they may run too fast.
 const CLOCK_ERROR: f64 = 1.25;
 
-/// How much more memory a kernel with its checkers on (`scripts/debug-kernel`) wants.
+/// How much more memory a kernel with its checkers on (`scripts/kernel/debug`) wants.
 const DEBUG_MEMORY: u32 = 3;
 
 /// Further arguments for the debug kernel.

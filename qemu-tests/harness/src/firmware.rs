@@ -1,6 +1,6 @@
 //! A node that boots as a physical machine does: UEFI firmware with Secure Boot, an EFI system partition and a root disk. Its
-//! suite makes these with `scripts/secure-boot-machine` before it powers the node on. A node with a BIOS and GRUB gets its disks
-//! from `scripts/dkms-machine`.
+//! suite makes these with `scripts/guests/secure-boot-machine` before it powers the node on. A node with a BIOS and GRUB gets its disks
+//! from `scripts/guests/dkms-machine`.
 
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -40,15 +40,15 @@ pub(crate) fn grub_args(name: &str) -> Vec<String> {
     words.split_whitespace().map(String::from).collect()
 }
 
-/// Runs `scripts/dkms-machine` for a node, and returns its output.
+/// Runs `scripts/guests/dkms-machine` for a node, and returns its output.
 pub fn prepare_with_grub(node: &Node, args: &[&str]) -> Result<String, Fault> {
-    let script = repository().join("scripts/dkms-machine");
+    let script = repository().join("scripts/guests/dkms-machine");
     run(Command::new(script).arg(node.dir()).args(args))
 }
 
-/// Runs `scripts/secure-boot-machine` for a node, and returns its output.
+/// Runs `scripts/guests/secure-boot-machine` for a node, and returns its output.
 pub fn prepare(node: &Node, args: &[&str]) -> Result<String, Fault> {
-    let script = repository().join("scripts/secure-boot-machine");
+    let script = repository().join("scripts/guests/secure-boot-machine");
     run(Command::new(script).arg(node.dir()).args(args))
 }
 

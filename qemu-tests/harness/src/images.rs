@@ -1,4 +1,4 @@
-//! The guests' boot images. The kernel and the root file system come from `scripts/guest-image`. The payload holds what
+//! The guests' boot images. The kernel and the root file system come from `scripts/guests/image`. The payload holds what
 //! this checkout builds, and is rebuilt here only when its contents change.
 
 use std::collections::BTreeMap;
@@ -76,7 +76,7 @@ pub fn run(command: &mut Command) -> Result<String, Fault> {
 impl Images {
     /// Makes or finds the images for a kernel release, `default` or `newest`.
     pub fn prepare(release: &str) -> Result<Self, Fault> {
-        let script = repository().join("scripts/guest-image");
+        let script = repository().join("scripts/guests/image");
         let output = run(Command::new(&script).arg(release))?;
         let values: BTreeMap<&str, &str> = output
             .lines()
@@ -88,7 +88,7 @@ impl Images {
                 .map(|value| (*value).to_owned())
                 .ok_or_else(|| {
                     prepare_fault(
-                        "scripts/guest-image",
+                        "scripts/guests/image",
                         format!("it printed no {name}=; it said: {output}"),
                     )
                 })
@@ -106,7 +106,7 @@ impl Images {
 }
 
 impl Images {
-    /// Whether the kernel is one of `scripts/debug-kernel`, with its checkers on.
+    /// Whether the kernel is one of `scripts/kernel/debug`, with its checkers on.
     pub fn is_debug(&self) -> bool {
         self.release.contains("-debug-")
     }
@@ -127,7 +127,7 @@ impl Images {
         let has_selinux = std::env::var_os("DSI_SELINUX").is_some();
         let machine = |kind| {
             made_by(
-                "machine-image",
+                "guests/machine-image",
                 &[kind, "selinux"][..1 + usize::from(has_selinux)],
             )
         };
@@ -138,10 +138,12 @@ impl Images {
                     "there is none for arm64",
                 ));
             }
-            [true, false] if self.is_arm64() => self.base = made_by("machine-image", &["arm64"])?,
+            [true, false] if self.is_arm64() => {
+                self.base = made_by("guests/machine-image", &["arm64"])?
+            }
             [true, true] => self.base = machine("applications")?,
             [true, false] => self.base = machine("plain")?,
-            [false, true] => self.programs = Some(made_by("guest-programs", &[])?),
+            [false, true] => self.programs = Some(made_by("guests/programs", &[])?),
             [false, false] => {}
         }
         Ok(self)
@@ -219,7 +221,7 @@ pub const GUEST_FORMER_MODULE: &str = "/opt/dsi/former/dsm.ko";
 pub const GUEST_SPEC: &str = "/opt/ynl/specs/dsi.yaml";
 /// Where the policies of the tests and of the documentation are in the guest.
 pub const GUEST_POLICIES: &str = "/opt/dsi/policies";
-/// Where the packages of `scripts/package` are in the guest.
+/// Where the packages of `scripts/packaging/package` are in the guest.
 pub const GUEST_PACKAGES: &str = "/opt/dsi/packages";
 /// Where the files of `qemu-tests/guest/services` are in the guest.
 pub const GUEST_SERVICES: &str = "/opt/dsi/services";
@@ -231,7 +233,7 @@ impl Payload {
     pub fn for_needs(needs: &[Need], release: &str) -> Result<Self, Fault> {
         let repository = repository();
         let programs = match is_arm64(release) {
-            true => made_by("build-programs", &["arm64", "--tests"])?,
+            true => made_by("build/programs", &["arm64", "--tests"])?,
             false => program_dir()?,
         };
         let mut payload = Self::default();
@@ -261,7 +263,7 @@ impl Payload {
         }
         if needs.contains(&Need::Servers) {
             if is_arm64(release) {
-                made_by("build-programs", &["arm64"])?;
+                made_by("build/programs", &["arm64"])?;
             }
             names.extend(["smd", "ssd", "dsictl"]);
         }
@@ -270,7 +272,7 @@ impl Payload {
         }
         if std::env::var_os("DSI_32_BIT").is_some() {
             let arch = if is_arm64(release) { "armhf" } else { "i386" };
-            let programs = made_by("build-programs", &[arch])?;
+            let programs = made_by("build/programs", &[arch])?;
             for name in ["dsi-escape", "dsi-sock-probe"] {
                 payload.add(&format!("{GUEST_BIN}/{name}"), programs.join(name));
             }
@@ -286,23 +288,26 @@ impl Payload {
             payload.add(GUEST_SPEC, repository.join("proto/netlink/dsi.yaml"));
         }
         if needs.contains(&Need::Former) {
-            payload.add_dir("/usr/sbin", &made_by("former-release", &[])?)?;
-            payload.add(GUEST_FORMER_MODULE, made_by("former-release", &[release])?);
+            payload.add_dir("/usr/sbin", &made_by("build/former-release", &[])?)?;
+            payload.add(
+                GUEST_FORMER_MODULE,
+                made_by("build/former-release", &[release])?,
+            );
         }
         if needs.contains(&Need::Spiffe) {
-            payload.add_dir("/opt/spiffe", &made_by("spiffe-clients", &[])?)?;
+            payload.add_dir("/opt/spiffe", &made_by("guests/spiffe-clients", &[])?)?;
             payload.add(
                 "/opt/spiffe/client.py",
                 repository.join("qemu-tests/guest/spiffe/client.py"),
             );
         }
         if needs.contains(&Need::Kubernetes) {
-            payload.add_dir("/opt/kubernetes/bin", &made_by("kubernetes", &[])?)?;
+            payload.add_dir("/opt/kubernetes/bin", &made_by("tools/kubernetes", &[])?)?;
             let files = repository.join("qemu-tests/guest/kubernetes");
             payload.add_dir("/opt/kubernetes", &files)?;
         }
         if needs.contains(&Need::Selftests) {
-            payload.add_dir(GUEST_SELFTESTS, &made_by("selftests", &[release])?)?;
+            payload.add_dir(GUEST_SELFTESTS, &made_by("guests/selftests", &[release])?)?;
         }
         if needs.contains(&Need::Machine) {
             payload.add_dir(
@@ -319,7 +324,7 @@ impl Payload {
                 Some(_) => &[release][..],
                 None => &["--test", release],
             };
-            for path in printed_by("package", args)? {
+            for path in printed_by("packaging/package", args)? {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 payload.add(&format!("{GUEST_PACKAGES}/{name}"), &path);
             }

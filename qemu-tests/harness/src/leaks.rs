@@ -1,4 +1,4 @@
-//! Reads the memory leaks that a kernel with kmemleak (`scripts/debug-kernel`) has found.
+//! Reads the memory leaks that a kernel with kmemleak (`scripts/kernel/debug`) has found.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@
 //!   quarter of the cycles: what one cycle leaves makes that half of them. Counts rise and fall with the traffic, and
 //!   those of caches without notes go by whole slabs, so the bound is never below [`NOISE`]: a run of less than four
 //!   hundred cycles finds by this look only what leaves several objects a cycle. On a kernel with KASAN caches do not count
-//!   exactly, and are left out: there kmemleak looks for what is lost (`scripts/check-debug`).
+//!   exactly, and are left out: there kmemleak looks for what is lost (`scripts/checks/debug`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -118,7 +118,7 @@ pub(crate) fn leaves_nothing() -> Outcome<()> {
 /// the cache `vmap_area`.
 const UNPURGED: &str = "unpurged";
 
-/// Whether the kernel is one of `scripts/debug-kernel`, by its name. With KASAN it keeps objects for a while after they are freed,
+/// Whether the kernel is one of `scripts/kernel/debug`, by its name. With KASAN it keeps objects for a while after they are freed,
 /// and caches count them as used; to ask them takes minutes.
 fn keeps_what_is_free() -> bool {
     let release = rustix::system::uname();

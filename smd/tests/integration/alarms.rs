@@ -105,7 +105,9 @@ async fn two_managers_with_one_certificate_raise_an_alarm_and_no_quarantine() {
 
 #[test]
 fn promtool_accepts_the_rules_and_they_fire_as_described() {
-    let found = Command::new("../scripts/prometheus").output().unwrap();
+    let found = Command::new("../scripts/tools/prometheus")
+        .output()
+        .unwrap();
     assert!(found.status.success(), "{found:?}");
     let prometheus = String::from_utf8(found.stdout).unwrap();
     let promtool = Path::new(prometheus.trim()).with_file_name("promtool");

@@ -326,7 +326,9 @@ async fn secondary_cas_are_rate_limited_and_shared_between_programs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_scrapes_server_and_manager() {
-    let found = Command::new("../scripts/prometheus").output().unwrap();
+    let found = Command::new("../scripts/tools/prometheus")
+        .output()
+        .unwrap();
     assert!(found.status.success(), "{found:?}");
     let cluster = Cluster::start().await;
     let munster = cluster.node("munster", "192.0.2.1").await;

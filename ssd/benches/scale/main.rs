@@ -37,7 +37,7 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
-/// The number of local ports that `scripts/bench-scale` allows for connections.
+/// The number of local ports that `scripts/bench/scale` allows for connections.
 const PORTS: u64 = 64_512;
 
 /// The number of file descriptors and ports reserved for everything but the managers' streams.

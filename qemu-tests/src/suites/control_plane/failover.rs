@@ -57,7 +57,7 @@ pub const SUITE: Suite = Suite {
     },
 };
 
-/// The same cluster, made by the programs and module of an earlier revision (`scripts/former-release`). Each test goes on from the one before.
+/// The same cluster, made by the programs and module of an earlier revision (`scripts/build/former-release`). Each test goes on from the one before.
 pub const UPGRADE: Suite = Suite {
     name: "upgrade",
     proves: "servers, managers, modules and dsictl of two revisions work together, with either as the leader and under faults",

@@ -1,6 +1,6 @@
 //! Tests the Ansible collection as docs/integrations/ansible.md describes it. `ansible-playbook` runs on the host.
 //!
-//! All three machines are servers. munster and colby are nodes too, with prebuilt modules. `scripts/check-apt ansible` tests both
+//! All three machines are servers. munster and colby are nodes too, with prebuilt modules. `scripts/checks/apt ansible` tests both
 //! choices of packages with Debian's kernels and DKMS.
 
 use std::fmt::Write as _;
@@ -66,7 +66,7 @@ struct Site {
 
 fn setup(cluster: &mut Cluster) -> TestResult {
     let (dir, release) = (cluster.dir().join("site"), &cluster.images.release);
-    let dir = made_by("ansible-site", &[&dir.to_string_lossy(), release])?;
+    let dir = made_by("guests/ansible-site", &[&dir.to_string_lossy(), release])?;
     let flavour = release.split_once('-').map_or("", |it| it.1);
     let (port, key) = (
         host::free_port()?,

@@ -44,7 +44,7 @@ fn setup(cluster: &mut Cluster) -> TestResult {
     cluster.power_off("munster");
     let (dir, programs) = (cluster.dir().to_string_lossy(), program_dir()?);
     made_by(
-        "pool-image",
+        "guests/pool-image",
         &[&dir, &cluster.images.release, &programs.to_string_lossy()],
     )?;
     cluster.power_on("munster")?;

@@ -53,7 +53,7 @@ macro_rules! programs {
 
 /// Not among them: what wants tools that guests lack, such as `cmsg_so_priority.sh` (jq) and the parts of `udpgro.sh` that
 /// translate addresses (iptables). Of `tls` only two of thirteen ciphers: all take many minutes under emulation.
-/// `scripts/selftests` tells what could not be built.
+/// `scripts/guests/selftests` tells what could not be built.
 const TESTS: &[Test] = programs! {
     "reuseport-bpf": "./reuseport_bpf",
     "reuseport-bpf-cpu": "./reuseport_bpf_cpu",

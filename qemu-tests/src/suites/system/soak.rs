@@ -7,7 +7,7 @@
 //! finds objects that the module left behind, and no object count may grow with the cycles.
 //!
 //! The same checks then run for `DSI_SOAK_MINUTES` (60) with the module loaded, while policies, keys and processes
-//! change. Under `scripts/check-debug`, whose kernel detects memory leaks, this is the one-hour mixed load.
+//! change. Under `scripts/checks/debug`, whose kernel detects memory leaks, this is the one-hour mixed load.
 //! `qemu-tests/soak` does the work in the guest. The suite uses no servers.
 
 use std::time::{Duration, Instant};

@@ -157,7 +157,7 @@ impl Receivers {
     }
 
     fn unpacked(program: &str) -> Command {
-        let script = repository("scripts/unpack");
+        let script = repository("scripts/tools/unpack");
         run(Command::new(&script).arg(program));
         let mut command = Command::new(script);
         command.arg(program);

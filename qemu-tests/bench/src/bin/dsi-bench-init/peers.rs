@@ -1,6 +1,6 @@
 //! The configurations `nft_map`, `bpf_lsm` and `cipso`: what DSI is compared with, each in force as its own
 //! administrator would have it, and the proof of that. Their programs and policies are in `/peers`, made by
-//! `scripts/bench-peers`.
+//! `scripts/bench/peers`.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -136,7 +136,7 @@ pub fn load(name: &str) -> Result<(), Failure> {
     Ok(finit_module(&module, c"", 0).map_err(|e| format!("{name}.ko was not loaded: {e}"))?)
 }
 
-/// Loads the kernel modules of a list that `scripts/bench-peers` has written.
+/// Loads the kernel modules of a list that `scripts/bench/peers` has written.
 pub fn load_all(list: &str) -> Result<(), Failure> {
     fs::read_to_string(format!("/peers/{list}.modules"))?
         .lines()

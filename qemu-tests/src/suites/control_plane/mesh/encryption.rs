@@ -254,7 +254,7 @@ pub(super) fn start(cluster: &mut Cluster) -> TestResult {
     let key = public_key(munster)?;
     stop_manager(cluster, "munster")?;
     unload(munster)?;
-    let postrm = include_str!("../../../../../scripts/debian/dsi.postrm");
+    let postrm = include_str!("../../../../../scripts/packaging/debian/dsi.postrm");
     munster
         .run(&["sh", "-c", postrm, "postrm", "remove"])?
         .ok()?;

@@ -43,7 +43,7 @@ const ZONES: &str = r#"<zone name="web" ScID="10"><files private="/srv/ext4/web 
     <zone name="db" ScID="20"><files private="/srv/btrfs/db"/></zone>"#;
 
 fn setup(cluster: &mut Cluster) -> TestResult {
-    let (node, archive) = (cluster.node("munster")?, made_by("pjdfstest", &[])?);
+    let (node, archive) = (cluster.node("munster")?, made_by("guests/pjdfstest", &[])?);
     node.write(
         "/run/pjdfstest.tar.gz",
         std::fs::read(&archive).map_err(Fault::host("read", &archive))?,

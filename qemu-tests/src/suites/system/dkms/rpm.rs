@@ -1,6 +1,6 @@
 //! The same machine with the RPM packages, from `dnf install dsi` through a boot into the boot policy to `dnf remove dsi`.
 //!
-//! It has Debian's dnf, rpm and dracut, and Debian's kernel in packages like those of Enterprise Linux (`scripts/rpm-root`).
+//! It has Debian's dnf, rpm and dracut, and Debian's kernel in packages like those of Enterprise Linux (`scripts/guests/rpm-root`).
 
 use dsi_harness::{Cluster, Suite, TestResult, check, check_eq, tests};
 

@@ -31,7 +31,7 @@ impl ControlPlane {
         let (etcd, peers) = (host::free_port()?, host::free_port()?);
         let mut this = Self {
             port: host::free_port()?,
-            programs: made_by("kubernetes", &["host"])?,
+            programs: made_by("tools/kubernetes", &["host"])?,
             dir: dir.join("control-plane"),
             daemons: Vec::new(),
         };
@@ -47,7 +47,7 @@ impl ControlPlane {
         }
         let keys = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api -keyout api.key -out api.crt";
         host::run(&mut this.command(Path::new("openssl"), keys))?;
-        let store = made_by("unpack", &["etcd"])?.join("usr/bin/etcd");
+        let store = made_by("tools/unpack", &["etcd"])?.join("usr/bin/etcd");
         this.spawn(
             &store,
             &format!(
