@@ -63,6 +63,8 @@ struct Node {
     stream: Option<Stream>,
     /// The version that its manager has confirmed.
     loaded: u64,
+    /// The tick at which its manager connected, until it has confirmed a version. Connecting again does not change it.
+    arrived: Option<u64>,
     /// The tick at which its last stream ended.
     left: u64,
 }
@@ -161,6 +163,7 @@ impl Directory {
         };
         let node = self.nodes.entry(snid).or_default();
         node.stream = Some(stream);
+        node.arrived.get_or_insert(self.ticks);
         self.awaited
             .remove(&(std::mem::take(&mut node.loaded), snid));
         self.awaited.insert((0, snid));
@@ -215,7 +218,9 @@ impl Directory {
         if self.stream(snid, id).is_none() {
             return;
         }
-        let before = std::mem::replace(&mut self.nodes.entry(snid).or_default().loaded, version);
+        let node = self.nodes.entry(snid).or_default();
+        node.arrived = None;
+        let before = std::mem::replace(&mut node.loaded, version);
         self.awaited.remove(&(before, snid));
         if version >= self.overdue() {
             self.awaited.insert((version, snid));
@@ -254,10 +259,15 @@ impl Directory {
         self.recent.truncate(PATIENCE + 1);
         let overdue = self.overdue();
         let awaited = self.awaited.split_off(&(overdue, 0));
-        // One that has only just connected has confirmed nothing.
-        let skipped = std::mem::replace(&mut self.awaited, awaited)
-            .range((1, 0)..)
-            .count();
+        let behind = std::mem::replace(&mut self.awaited, awaited);
+        let skipped = behind.range((1, 0)..).count();
+        // A manager that has just connected has confirmed nothing, and gets as much time as for a change.
+        let has_just_arrived = |(_, snid): &&(u64, SnId)| {
+            let arrived = self.nodes.get(snid).and_then(|node| node.arrived);
+            arrived.is_some_and(|tick| self.ticks <= tick + PATIENCE as u64)
+        };
+        let arrivals = behind.range(..(1, 0)).filter(has_just_arrived);
+        self.awaited.extend(arrivals);
         if self.ticks.is_multiple_of(LINGER) {
             let (mut changes, last) = (PodChanges::default(), self.ticks - LINGER);
             let rules = self.rules.as_ref();

@@ -104,6 +104,30 @@ fn silent_or_absent_manager_delays_pods_only_for_a_while() {
 }
 
 #[test]
+fn manager_that_connects_late_gets_time_to_load_but_not_for_ever() {
+    let after_a_late_connection = || {
+        let mut leader = Leader::with(&[1, 2]);
+        leader.claim(1, &["1.0.5"]);
+        leader.load(&[1, 2]);
+        leader.pass(2 * PATIENCE as u64);
+        leader.streams.insert(3, leader.directory.connect(3));
+        leader.pass(2);
+        assert!(!leader.may_start(1, "1.0.5"));
+        leader
+    };
+    let mut leader = after_a_late_connection();
+    leader.load(&[3]);
+    assert!(leader.may_start(1, "1.0.5"));
+
+    let mut leader = after_a_late_connection();
+    for _ in 0..PATIENCE {
+        leader.directory.connect(3);
+        leader.pass(1);
+    }
+    assert!(leader.may_start(1, "1.0.5"));
+}
+
+#[test]
 fn address_moves_once_its_node_has_released_it_or_stays_offline() {
     let mut leader = Leader::with(&[1, 2]);
     leader.claim(1, &["1.0.5", "1.0.6"]);
