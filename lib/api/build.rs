@@ -19,10 +19,6 @@ const FILES: [&str; 14] = [
     "spiffe/workload.proto",
 ];
 
-/// The messages and enums that were released without `#[non_exhaustive]`, one to a line. All others get that attribute,
-/// so that a later release can add fields and values to them. Add nothing to this list.
-const EXHAUSTIVE: &str = include_str!("exhaustive.txt");
-
 const STORED: &str =
     "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, deny_unknown_fields)]";
 
@@ -40,20 +36,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .open_files(FILES)?;
     let encoded = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(encoded, compiler.encode_file_descriptor_set())?;
-    let files = compiler.file_descriptor_set().file;
-    let types = files.iter().flat_map(|file| {
-        let messages = file.message_type.iter().map(|it| it.name());
-        let names = messages.chain(file.enum_type.iter().map(|it| it.name()));
-        names.map(|name| match file.package() {
-            "" => format!(".{name}"),
-            package => format!(".{package}.{name}"),
-        })
-    });
-    types
-        .filter(|name| !EXHAUSTIVE.lines().any(|it| it == name))
-        .fold(tonic_prost_build::configure(), |builder, name| {
-            builder.type_attribute(name, "#[non_exhaustive]")
-        })
+    tonic_prost_build::configure()
         .codec_path("crate::codec::SmallBuffers")
         // Servers store `SignerChange` unchanged, so it needs serde.
         .type_attribute(

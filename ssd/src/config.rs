@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use dsi_daemon::config::ConfigError;
+use dsi_daemon::config::ConfigError;
 use dsi_daemon::config::{MetricsSetting, Off, Sources};
 use serde::Deserialize;
 

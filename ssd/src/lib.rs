@@ -17,7 +17,6 @@ mod api;
 pub mod app;
 pub mod audit;
 pub mod clock;
-mod compat;
 pub mod config;
 mod context;
 mod controllers;
@@ -33,6 +32,3 @@ mod session;
 pub mod state;
 pub mod store;
 pub mod vitals;
-
-#[doc(hidden)]
-pub use compat::*;

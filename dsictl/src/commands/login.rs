@@ -118,9 +118,11 @@ pub fn run(arguments: Login, profile: &Path, output: &Output) -> Result<(), Fail
     files::create_private_directory(profile)?;
 
     let key = PrivateKey::generate().map_err(Failure::Key)?;
-    let mut request = v1::FinishLoginRequest::default();
-    request.csr_der = key.signing_request("login").map_err(Failure::Key)?;
-    request.provider = arguments.provider.clone().unwrap_or_default();
+    let mut request = v1::FinishLoginRequest {
+        csr_der: key.signing_request("login").map_err(Failure::Key)?,
+        provider: arguments.provider.clone().unwrap_or_default(),
+        ..Default::default()
+    };
     // Takes the management ScID first, while the process has one thread and no socket. No browser may inherit it.
     let (management, place) = management::assume();
     let is_privileged = matches!(management, Management::Ready) && place.scid.is_some();

@@ -142,8 +142,7 @@ pub fn run(command: LoginsCommand, profile: &Path, output: &Output) -> Result<()
             })
         }
         LoginsCommand::Revoke { who } => {
-            let mut request = v1::RevokeLoginsRequest::default();
-            request.who = who;
+            let request = v1::RevokeLoginsRequest { who };
             let answer = session.logins().revoke_logins(request).await;
             output.report(&Ended::of(answer.map_err(failure("revoking the login"))?))
         }

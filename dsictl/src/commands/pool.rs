@@ -160,19 +160,14 @@ fn seconds_offline(text: &str) -> Result<u64, &'static str> {
 /// Runs a `dsictl pool` command.
 pub fn run(command: PoolCommand, profile: &Path, output: &Output) -> Result<(), Failure> {
     let session = Session::open(profile)?;
-    let named = |name| {
-        let mut request = v1::PoolName::default();
-        request.name = name;
-        request
-    };
+    let named = |name| v1::PoolName { name };
     session.with_leader(async |_| match command {
         PoolCommand::Create(arguments) => create(arguments, &session, output).await,
         PoolCommand::Set(arguments) => set(arguments, &session, output).await,
         PoolCommand::List => output.report(&Pools::of(list(&session).await?)),
         PoolCommand::Token(arguments) => token(arguments, &session, profile, output).await,
         PoolCommand::Revoke { id } => {
-            let mut request = v1::RevokePoolTokenRequest::default();
-            request.id = id;
+            let request = v1::RevokePoolTokenRequest { id };
             let answer = session.pools().revoke_pool_token(request).await;
             let joined = answer.map_err(failure("revoking the token"))?.into_inner();
             output.report(&Machines::of(joined))?;
@@ -183,8 +178,7 @@ pub fn run(command: PoolCommand, profile: &Path, output: &Output) -> Result<(), 
             Ok(())
         }
         PoolCommand::Unblock { instance } => {
-            let mut request = v1::UnblockPoolInstanceRequest::default();
-            request.instance = instance;
+            let request = v1::UnblockPoolInstanceRequest { instance };
             let answer = session.pools().unblock_pool_instance(request).await;
             answer.map_err(failure("unblocking the instance"))?;
             output.report(&Pools::of(list(&session).await?))

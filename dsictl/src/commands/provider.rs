@@ -127,8 +127,7 @@ pub fn run(command: ProviderCommand, profile: &Path, output: &Output) -> Result<
             output.report(&Providers { providers })
         }
         ProviderCommand::Remove { name } => {
-            let mut request = v1::RemoveProviderRequest::default();
-            request.name = name;
+            let request = v1::RemoveProviderRequest { name };
             let answer = session.logins().remove_provider(request).await;
             output.report(&Ended::of(answer.map_err(failure("removing the provider"))?))
         }

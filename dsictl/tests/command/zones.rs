@@ -220,12 +220,14 @@ fn an_unselected_container_is_only_a_warning() {
     let world = World::start();
     let colby = world.join("colby", 1, Temper::Willing);
     apply(&world, WEB, &[]).ends(0);
-    let mut unselected = v1::UnselectedContainer::default();
-    unselected.container = Some(v1::Container {
-        name: "job\nFORGED".into(),
-        image: "docker.io/library/nginx:1".into(),
-        ..v1::Container::default()
-    });
+    let unselected = v1::UnselectedContainer {
+        container: Some(v1::Container {
+            name: "job\nFORGED".into(),
+            image: "docker.io/library/nginx:1".into(),
+            ..v1::Container::default()
+        }),
+        ..Default::default()
+    };
     report(&world, &colby, (1, 1), |it| {
         (it.unselected, it.more_unselected) = (vec![unselected; 40], 5)
     });
@@ -380,9 +382,11 @@ fn on_a_terminal_only_a_yes_restarts() {
 #[test]
 fn restart_does_not_free_a_service_whose_zone_still_exists() {
     let (world, colby) = serving();
-    let mut waiting = v1::ZoneReport::default();
-    waiting.policy_version = 2;
-    waiting.units = vec![unit(ZoneUnitKind::Stranded, "nginx.service", 10)];
+    let waiting = v1::ZoneReport {
+        policy_version: 2,
+        units: vec![unit(ZoneUnitKind::Stranded, "nginx.service", 10)],
+        ..Default::default()
+    };
     let mut client = ZoneReportsClient::new(colby.channel.clone());
     let order = world
         .runtime

@@ -16,9 +16,9 @@ use dsi_transport::tls;
 use smd::store::directory::Directory;
 use ssd::clock::Clock;
 use ssd::config;
+use ssd::error::StoreError;
 use ssd::ops::backup::{RestoreError, restore};
 use ssd::ops::recover::{RecoverError, recover_within};
-use ssd::store::StoreError;
 use tonic::Code;
 
 use crate::inspection::{setting, until_levels};

@@ -43,8 +43,10 @@ async fn findings(
     holds: impl Fn(&v1::ZoneFindings) -> bool,
 ) -> v1::ZoneFindings {
     until_ok("the findings are as expected", async || {
-        let mut request = v1::GetZoneFindingsRequest::default();
-        request.policy_version = version;
+        let request = v1::GetZoneFindingsRequest {
+            policy_version: version,
+            ..Default::default()
+        };
         let mut client = ZonesClient::new(cluster.leader().await);
         let found = client
             .get_zone_findings(request)

@@ -61,13 +61,11 @@ pub(super) fn refused(state: &State, node: &Node) -> Vec<v1::NodeAddress> {
 
 /// Describes the addresses and networks of quarantined and removed nodes.
 pub(super) fn blocked(state: &State) -> Vec<v1::BlockedAddress> {
-    let describe = |net, name: &str, snid, removed| {
-        let mut blocked = v1::BlockedAddress::default();
-        blocked.address = text(net);
-        blocked.node = name.to_owned();
-        blocked.snid = snid;
-        blocked.removed = removed;
-        blocked
+    let describe = |net, name: &str, snid, removed| v1::BlockedAddress {
+        address: text(net),
+        node: name.to_owned(),
+        snid,
+        removed,
     };
     let quarantined = state.blocked_by_quarantine();
     let quarantined = quarantined.map(|(net, node)| describe(net, &node.name, node.snid, false));

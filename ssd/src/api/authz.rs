@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context as Task, Poll};
 use std::time::{Duration, Instant};
 
+use dsi_api::roles::{self, Role};
 use dsi_pki::PkiError;
 use http_body::Frame;
 use parking_lot::Mutex;
@@ -28,7 +29,6 @@ use crate::state::journal::Act;
 use crate::state::kubernetes::{Kubernetes, KubernetesRequest};
 use crate::state::logins::{LoginCommand, LoginRequest, certified_name};
 use crate::state::pools::{PoolCommand, PoolRequest};
-use crate::state::roles::{self, Role};
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
 

@@ -82,8 +82,10 @@ impl KubernetesService {
     }
 
     fn state(&self) -> Response<v1::KubernetesState> {
-        let mut shown = v1::KubernetesState::default();
-        shown.pod_addresses = self.0.pods.lock().addresses() as u32;
+        let mut shown = v1::KubernetesState {
+            pod_addresses: self.0.pods.lock().addresses() as u32,
+            ..Default::default()
+        };
         let settings = self.0.store.state().kubernetes().cloned();
         shown.settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
         Response::new(shown)

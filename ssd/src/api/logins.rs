@@ -146,8 +146,9 @@ impl Logins for LoginService {
         &self,
         _: Request<v1::ListLoginsRequest>,
     ) -> Result<Response<v1::ListLoginsResponse>, Status> {
-        let mut response = v1::ListLoginsResponse::default();
-        response.logins = self.active().into_values().collect();
+        let mut response = v1::ListLoginsResponse {
+            logins: self.active().into_values().collect(),
+        };
         response.logins.sort_by_key(|it| it.since_unix_ms);
         Ok(Response::new(response))
     }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta;
-pub use dsi_bundle::policy::lost;
 use dsi_bundle::policy::{self, VerifiedPolicy};
 use dsi_bundle::signers::Signers;
 use dsi_engine::image::{Image, header};
@@ -419,7 +418,7 @@ mod tests {
     #[test]
     fn a_version_follows_the_newest_that_the_server_or_a_node_has() {
         let is = |offered, of_nodes: &[u64]| {
-            let lost = lost(5, of_nodes.iter().copied());
+            let lost = dsi_bundle::policy::lost(5, of_nodes.iter().copied());
             match follows(offered, 5, lost) {
                 Ok(()) => "taken",
                 Err(PolicyError::Passed { .. }) => "passed",

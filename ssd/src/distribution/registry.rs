@@ -14,7 +14,6 @@ use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::policy_check;
 use crate::metrics::Metrics;
 use crate::state::{Node, SnId, State};
 
@@ -342,7 +341,7 @@ impl ManagerRegistry {
         let members = state.nodes().keys();
         let reports = members.filter_map(|snid| shared.nodes.get(snid));
         let versions = reports.map(|live| live.report.policy_version);
-        policy_check::lost(state.highest_policy(), versions)
+        dsi_bundle::policy::lost(state.highest_policy(), versions)
     }
 
     /// The rollout progress of a policy among these nodes, or all. `highest` is this server's highest policy version.

@@ -3,6 +3,3 @@
 pub mod ca;
 pub mod credentials;
 pub(crate) mod zone_roots;
-
-#[doc(hidden)]
-pub use dsp_schema::analysis::identities as zone_policy;

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dsi_api::roles::{Role, named};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
 use super::Outcome;
-use super::roles::{Role, named};
 
 /// An administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

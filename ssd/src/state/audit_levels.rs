@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use dsi_api::audit_level::Level;
+use dsi_api::audit_level::Level;
 use dsi_api::inspection::MAX_ZONE_LEVELS;
 use dsi_api::v1;
 use serde::{Deserialize, Serialize};

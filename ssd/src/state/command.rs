@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use dsi_api::audit_level::Level;
+use dsi_api::roles::Role;
 use dsi_api::v1::SignerChange;
 use dsi_engine::Phase;
 use ipnet::IpNet;
@@ -14,7 +16,6 @@ use uuid::Uuid;
 
 use super::administrators::AdministratorsCommand;
 use super::approval::Newcomer;
-use super::audit_levels::Level;
 use super::certificates::Certificate;
 use super::demands::Demands;
 use super::identities::IdentityCommand;
@@ -22,7 +23,6 @@ use super::journal::{Act, shortened};
 use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
 use super::quarantine::Quarantine;
-use super::roles::Role;
 use super::servers::{ServerId, ServersCommand};
 use super::{NodeSecret, PolicyRecord, SnId, Trial};
 

@@ -4,9 +4,10 @@
 //! its format, and a store takes a format with the first command that has it. A new command, field or value, and any
 //! change in what a command does, needs a new format.
 
+use dsi_api::roles::Role;
+
 use super::Command;
 use super::administrators::AdministratorsCommand;
-use super::roles::Role;
 
 /// The first store format with Raft replication.
 pub const BASE: u32 = 2;

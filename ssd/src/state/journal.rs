@@ -51,11 +51,6 @@ impl Act {
         self
     }
 
-    #[doc(hidden)]
-    pub fn saying(self, name: &str, value: impl ToString) -> Self {
-        self.with_argument(name, value)
-    }
-
     /// A hash of what stays the same when a request is repeated.
     pub fn digest(&self) -> String {
         // Leave out the policy signers' names: they depend on the state, which the first attempt may have changed.
@@ -114,11 +109,6 @@ impl Line {
 
 fn sha256(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
-}
-
-#[doc(hidden)]
-pub fn hex(bytes: &[u8]) -> String {
-    hex::encode(bytes)
 }
 
 /// The number and hash of the last entry of the journal's hash chain. A verifier that knows them detects any change or

@@ -1,10 +1,10 @@
 //! The settings that `dsictl net kubernetes` stores.
 
+use dsi_api::roles::Role;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::journal::Act;
-use super::roles::Role;
 use super::rows::Row;
 use super::{Change, Command, Rejection, State};
 

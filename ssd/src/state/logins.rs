@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dsi_api::roles::Role;
 use dsi_api::v1::{Grant, Provider};
 use serde::{Deserialize, Serialize};
 
 use super::administrators::NotAllowed;
 use super::journal::Act;
 use super::pools::PoolToken;
-use super::roles::Role;
 use super::rows::Row;
 use super::{Change, Command, Rejection, State};
 
@@ -104,7 +104,6 @@ pub(crate) fn basis(provider: &Provider) -> [String; 3] {
 
 /// Why the state machine rejects a [`LoginRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoginRejection {
     /// There is no provider of this name.
     #[error("provider `{}` not found; see `dsictl provider list`", .0.escape_debug())]

@@ -38,7 +38,6 @@ mod touched;
 
 pub use change::Change;
 pub use command::{Command, Outcome};
-pub use dsi_api::roles;
 pub(crate) use keys::NODES_AT_ONCE;
 pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret, Renewal};
 pub use kubernetes::KubernetesRequest;

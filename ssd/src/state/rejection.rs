@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use dsi_api::MIN_KEPT;
 use dsi_bundle::signers::SignersError;
 use uuid::Uuid;
 
 use super::administrators::{AdministratorsRejection, NotAllowed};
 use super::audit_levels::LevelRejection;
 use super::network::NetworkRejection;
-use super::retention::MIN_KEPT;
 use super::servers::ServersRejection;
 use super::{MAX_ADDRESSES, MAX_SNID, SnId};
 

@@ -1,6 +1,6 @@
 //! Retention: how many policy versions the history keeps. It keeps all until an administrator sets a number.
 
-pub use dsi_api::MIN_KEPT;
+use dsi_api::MIN_KEPT;
 
 use super::{Change, Outcome, Rejection, State};
 

@@ -183,11 +183,6 @@ impl Servers {
         (last, replaced)
     }
 
-    #[doc(hidden)]
-    pub fn anew(&self, server: Server) -> (ServerId, Self) {
-        self.replaced_by(server)
-    }
-
     /// A copy of the server set without the tokens that this administrator created.
     pub(super) fn without_tokens_of(&self, is_meant: &dyn Fn(&str) -> bool) -> Self {
         let mut after = self.clone();

@@ -217,11 +217,6 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
-    /// The released name of [`Store::await_removal`]. Callers use this one, so that a store may implement either.
-    async fn parted_from(&self, id: ServerId) -> bool {
-        self.await_removal(id).await
-    }
-
     /// Stops the store, which releases the database file.
     async fn close(&self) {}
 }

@@ -25,6 +25,3 @@ pub use raft::group::GroupStore;
 pub use raft::network::{Credentials, MAX_FROM_SERVER};
 pub use raft::service::{CallingServer, Certifier, PeersService};
 pub use snapshot::format::{ImageError, Received};
-
-pub use crate::config::HEARTBEAT;
-pub use crate::error::StoreError;

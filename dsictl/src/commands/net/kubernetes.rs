@@ -75,8 +75,7 @@ pub async fn services(session: &Session) -> Result<Vec<String>, Failure> {
 }
 
 async fn set(session: &Session, settings: Option<KubernetesSettings>) -> Result<(), Failure> {
-    let mut request = v1::SetKubernetesRequest::default();
-    request.settings = settings;
+    let request = v1::SetKubernetesRequest { settings };
     let answer = session.kubernetes().set_kubernetes(request).await;
     answer
         .map(drop)

@@ -194,8 +194,7 @@ fn evidence_works_once_and_only_for_its_challenge_and_key() {
         staged.pool(cloud, &format!("{number}00-{number}99"));
         staged.runtime.block_on(async {
             let mut client = SignInClient::new(staged.cluster.leader().await);
-            let mut pool = v1::PoolName::default();
-            pool.name = cloud.into();
+            let pool = v1::PoolName { name: cloud.into() };
             let offer = client
                 .begin_cloud_join(pool.clone())
                 .await

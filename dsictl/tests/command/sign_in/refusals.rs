@@ -144,12 +144,14 @@ fn a_persons_token_must_be_for_this_login() {
 #[test]
 fn a_token_works_for_one_key_and_not_after_its_revocation() {
     let staged = Staged::with_providers("");
-    let mut request = v1::FinishLoginRequest::default();
-    request.id_token = staged.job_token(json!({}), "");
-    request.csr_der = PrivateKey::generate()
-        .unwrap()
-        .signing_request("x")
-        .unwrap();
+    let request = v1::FinishLoginRequest {
+        id_token: staged.job_token(json!({}), ""),
+        csr_der: PrivateKey::generate()
+            .unwrap()
+            .signing_request("x")
+            .unwrap(),
+        ..Default::default()
+    };
     let send = || {
         let sent = async {
             SignInClient::new(staged.cluster.leader().await)

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dsi_api::roles::{Role, named};
 use dsi_api::v1;
 use dsi_enrolment::token::TokenSecret;
 use dsi_transport::tls;
@@ -15,7 +16,6 @@ use super::tokens::{MAX_SERVER_TTL, life_of_token};
 use crate::api::authz::AdminAction;
 use crate::api::status::{invalid, status_of};
 use crate::state::administrators::AdministratorsCommand;
-use crate::state::roles::{Role, named};
 use crate::state::{Command, State};
 
 /// Parses and checks the roles to grant to an administrator, before they reach the Raft log.

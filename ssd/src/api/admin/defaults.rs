@@ -25,8 +25,10 @@ impl AdminService {
 
     /// Whether the active policy has the former defaults, and what keeps the cluster from the safe ones.
     pub(super) async fn policy_defaults(&self) -> v1::PolicyDefaults {
-        let mut report = v1::PolicyDefaults::default();
-        report.former = self.active_defaults().await == Some(Defaults::Former);
+        let mut report = v1::PolicyDefaults {
+            former: self.active_defaults().await == Some(Defaults::Former),
+            ..Default::default()
+        };
         if !report.former {
             return report;
         }

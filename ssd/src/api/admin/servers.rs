@@ -134,7 +134,7 @@ impl AdminService {
         // returns. Check all removed ids, since a repeated request can no longer find the id by name.
         let removed = store.state().servers().removed();
         for id in removed {
-            if !store.parted_from(id).await {
+            if !store.await_removal(id).await {
                 return Err(Status::deadline_exceeded(format!(
                     "server `{name}` was removed, but its vote has not been transferred yet, which requires a \
                      reachable majority of the voters; leave it running until `dsictl server ls` shows a leader and \

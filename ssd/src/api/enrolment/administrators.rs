@@ -1,5 +1,6 @@
 //! Enrols an administrator.
 
+use dsi_api::roles::named;
 use dsi_api::v1::{JoinAdministratorRequest, JoinAdministratorResponse};
 use dsi_enrolment::token::TokenSecret;
 use dsi_pki::{Identity, PkiError};
@@ -11,7 +12,6 @@ use super::service::EnrolmentService;
 use crate::api::status::{invalid, status_of, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::administrators::{AdministratorsCommand, AdministratorsRejection};
-use crate::state::roles::named;
 use crate::state::{Command, Rejection};
 
 fn refused(rejection: AdministratorsRejection) -> Status {

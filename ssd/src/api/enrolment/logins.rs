@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use dsi_api::roles::named;
 use dsi_api::v1::{self, BeginLoginResponse, FinishLoginRequest, FinishLoginResponse};
 use dsi_pki::Identity;
 use dsi_signin::provider::{is_for_people, lifetime};
@@ -15,7 +16,6 @@ use crate::state::journal::Act;
 use crate::state::logins::{
     Login, LoginCommand, LoginRejection, LoginRequest, basis, certified_name, login_id,
 };
-use crate::state::roles::named;
 
 impl From<LoginRejection> for Refused {
     fn from(rejection: LoginRejection) -> Self {

@@ -16,11 +16,11 @@ use super::service::EnrolmentService;
 use crate::api::join_requirements;
 use crate::api::status::{invalid, status_of, status_of_pools};
 use crate::controllers::pools;
+use crate::error::StoreError;
 use crate::state::SnId;
 use crate::state::certificates::Certificate;
 use crate::state::demands::{Demands, Machine};
 use crate::state::pools::{Joiner, PoolCommand, PoolRejection, PoolRequest, PoolToken, token_id};
-use crate::store::StoreError;
 
 /// How long a member must be gone before a machine gets an address of its that the machine has not connected from.
 const GONE_BEHIND_NAT: Duration = Duration::from_secs(120);

@@ -1,5 +1,6 @@
 //! Shows and sets the audit levels.
 
+use dsi_api::audit_level::Level;
 use dsi_api::v1::{self, inspection_request::Body};
 use dsi_engine::ScId;
 use tokio::time::{Instant, timeout_at};
@@ -10,7 +11,7 @@ use crate::api::authz::AdminAction;
 use crate::api::status::{invalid, status_of, status_of_rejection};
 use crate::distribution::format_check::listed;
 use crate::state::Command;
-use crate::state::audit_levels::{Level, Setting};
+use crate::state::audit_levels::Setting;
 
 impl InspectionService {
     pub(super) fn levels(&self) -> v1::AuditLevels {

@@ -16,10 +16,10 @@ use super::key_renewal;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::detection::AlarmStore;
+use crate::error::StoreError;
 use crate::state::SnId;
 use crate::state::journal::Act;
 use crate::state::pools::{Pool, PoolCommand, PoolRejection, PoolRequest};
-use crate::store::StoreError;
 
 const TICK: Duration = Duration::from_secs(1);
 /// A wait of SnIDs that lasts longer raises an alarm.

@@ -155,11 +155,6 @@ impl NodeReport {
         new.named.retain(|net, _| !has(net));
         !learned.is_empty() || new != *old
     }
-
-    #[doc(hidden)]
-    pub fn is_news(&self, state: &State, now_unix_ms: i64) -> bool {
-        self.may_change_state(state, now_unix_ms)
-    }
 }
 
 /// The addresses and networks that a node claims after a report. Claims that the report repeats keep their age and

@@ -13,6 +13,7 @@ mod token_keys;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use dsi_api::roles::Role;
 use dsi_api::v1::CloudIdentity;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,6 @@ pub(crate) use self::instances::Instance;
 pub use self::rejection::PoolRejection;
 pub(super) use self::token_keys::Rollover;
 use super::logins::provider_of;
-use super::roles::Role;
 use super::rows::Row;
 use super::{Node, SnId, State};
 

@@ -5,7 +5,6 @@ use crate::state::{MAX_SNID, Rejection, SnId};
 
 /// Why the state machine rejects a [`PoolRequest`](super::PoolRequest).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PoolRejection {
     /// There is no pool of this name.
     #[error("pool `{}` not found; see `dsictl pool list`", .0.escape_debug())]

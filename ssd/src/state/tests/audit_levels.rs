@@ -1,9 +1,10 @@
 //! The limits of the audit levels, and their removal with a node.
 
+use dsi_api::audit_level::Level;
 use dsi_api::inspection::MAX_ZONE_LEVELS;
 
 use super::{NOW, create, join, run, state};
-use crate::state::audit_levels::{Level, LevelRejection};
+use crate::state::audit_levels::LevelRejection;
 use crate::state::network::NetworkCommand;
 use crate::state::{Command, State};
 
