@@ -27,8 +27,8 @@ use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
 use crate::state::journal::Act;
 use crate::state::kubernetes::{Kubernetes, KubernetesRequest};
-use crate::state::logins::{LoginCommand, LoginRequest, certified_name};
-use crate::state::pools::{PoolCommand, PoolRequest};
+use crate::state::logins::{LoginCommand, certified_name};
+use crate::state::pools::PoolCommand;
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
 
@@ -129,33 +129,22 @@ impl AdminAction {
     }
 
     /// The same for a command about a pool. Repeating one is harmless, so it needs no receipt.
-    pub(crate) fn for_pools(&self, command: PoolCommand) -> PoolRequest {
-        let (act, takes) = (self.act.clone(), Some(self.takes));
-        PoolRequest {
-            act,
-            takes,
-            command,
-        }
+    pub(crate) fn for_pools(&self, command: PoolCommand) -> Command {
+        command.by(self.act.clone(), Some(self.takes))
     }
 
     /// The same for a command about providers or logins.
-    pub(crate) fn for_logins(&self, command: LoginCommand) -> LoginRequest {
-        let (act, takes) = (self.act.clone(), Some(self.takes));
-        LoginRequest {
-            act,
-            takes,
-            command,
-        }
+    pub(crate) fn for_logins(&self, command: LoginCommand) -> Command {
+        command.by(self.act.clone(), Some(self.takes))
     }
 
     /// The same for the Kubernetes settings.
-    pub(crate) fn for_kubernetes(&self, settings: Option<Kubernetes>) -> KubernetesRequest {
-        let (act, takes) = (self.act.clone(), self.takes);
-        KubernetesRequest {
-            act,
-            takes,
+    pub(crate) fn for_kubernetes(&self, settings: Option<Kubernetes>) -> Command {
+        Command::Kubernetes(Box::new(KubernetesRequest {
+            act: self.act.clone(),
+            takes: self.takes,
             settings,
-        }
+        }))
     }
 
     /// The administrator's name and key.

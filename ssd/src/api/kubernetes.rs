@@ -114,7 +114,7 @@ impl kubernetes_server::Kubernetes for KubernetesService {
             self.check_removal().await?;
         }
         let proposal = action.for_kubernetes(settings);
-        let stored = self.0.store.propose_kubernetes(proposal).await;
+        let stored = self.0.store.propose(proposal, None).await;
         stored.map_err(|error| status_of(&error))?;
         Ok(self.state())
     }

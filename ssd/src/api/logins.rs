@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of, status_of_logins};
+use super::status::{invalid, status_of};
 use crate::context::Context;
 use crate::state::logins::{Login, LoginCommand, login_id};
 
@@ -49,13 +49,12 @@ impl LoginService {
         command: LoginCommand,
     ) -> Result<Response<v1::EndedLogins>, Status> {
         let mut before = self.active();
-        let result = self
+        let stored = self
             .context
             .store
-            .propose_logins(act.for_logins(command))
+            .propose(act.for_logins(command), None)
             .await;
-        let result = result.map_err(|error| status_of(&error.into()))?;
-        result.map_err(|rejection| status_of_logins(&rejection))?;
+        stored.map_err(|error| status_of(&error))?;
         let (after, mut ended) = (self.active(), v1::EndedLogins::default());
         before.retain(|id, _| !after.contains_key(id));
         ended.logins = before.into_values().collect();

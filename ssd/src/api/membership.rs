@@ -69,12 +69,9 @@ impl Membership for MembershipService {
             pool.filter(|(_, it)| it.settings.leave_at_shutdown)
                 .map(|(name, _)| name.clone())
         };
-        let removed = match pool {
-            Some(pool) => pools::remove_for(context, (&pool, caller.snid), "shutdown").await,
-            None => Ok(Err(PoolRejection::MustStay(caller.snid))),
-        };
-        let removed = removed.map_err(|error| status_of(&error.into()))?;
-        removed.map_err(|rejection| status_of_pools(&rejection))?;
+        let pool = pool.ok_or_else(|| status_of_pools(&PoolRejection::MustStay(caller.snid)))?;
+        let removed = pools::remove_for(context, (&pool, caller.snid), "shutdown").await;
+        removed.map_err(|error| status_of(&error))?;
         Ok(Response::new(v1::DepartResponse::default()))
     }
 }

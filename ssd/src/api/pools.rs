@@ -18,7 +18,8 @@ use crate::identity::ca;
 use crate::state::pools::{
     Holder, Pool, PoolCommand, PoolRejection, PoolToken, Settings, token_id,
 };
-use crate::state::{MAX_ADDRESSES, SnId, State};
+use crate::state::{MAX_ADDRESSES, Rejection, SnId, State};
+use crate::store::ProposeError;
 
 /// The longest lifetime of a token.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -32,13 +33,12 @@ pub struct PoolService {
 
 impl PoolService {
     async fn propose(&self, act: &AdminAction, command: PoolCommand) -> Result<(), Status> {
-        let result = self
+        let stored = self
             .context
             .store
-            .propose_pools(act.for_pools(command))
+            .propose(act.for_pools(command), None)
             .await;
-        let result = result.map_err(|error| status_of(&error.into()))?;
-        result.map_err(|rejection| status_of_pools(&rejection))
+        stored.map(drop).map_err(|error| status_of(&error))
     }
 
     async fn put(
@@ -209,10 +209,11 @@ impl Pools for PoolService {
             let request =
                 |command, name: &str| act.clone().with_argument("name", name).for_pools(command);
             match pools::remove(context, machine.snid, request).await {
-                Ok(Ok(())) => machine.is_member = false,
-                Ok(Err(PoolRejection::MustStay(_))) => continue,
-                Ok(Err(rejection)) => return Err(status_of_pools(&rejection)),
-                Err(error) => return Err(status_of(&error.into())),
+                Ok(()) => machine.is_member = false,
+                Err(ProposeError::Rejected(Rejection::Pool(PoolRejection::MustStay(_)))) => {
+                    continue;
+                }
+                Err(error) => return Err(status_of(&error)),
             }
             removed.machines.push(machine);
         }

@@ -100,6 +100,8 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
             | NetworkRejection::LastAddress(_)
             | NetworkRejection::TooMany(_) => Status::failed_precondition(message),
         },
+        Rejection::Pool(rejection) => status_of_pools(rejection),
+        Rejection::Login(rejection) => status_of_logins(rejection),
         Rejection::NotAllowed(_)
         | Rejection::NotApproved { .. }
         | Rejection::OtherSource { .. } => Status::permission_denied(message),
@@ -125,7 +127,6 @@ pub(super) fn status_of_rejection(rejection: &Rejection) -> Status {
 pub(super) fn status_of_pools(rejection: &PoolRejection) -> Status {
     let message = rejection.to_string();
     match rejection {
-        PoolRejection::Other(other) => status_of_rejection(other),
         PoolRejection::NoSuchPool(_)
         | PoolRejection::NoSuchToken(_)
         | PoolRejection::NotBlocked(_) => Status::not_found(message),
@@ -148,10 +149,9 @@ pub(super) fn status_of_pools(rejection: &PoolRejection) -> Status {
     }
 }
 
-pub(super) fn status_of_logins(rejection: &LoginRejection) -> Status {
+fn status_of_logins(rejection: &LoginRejection) -> Status {
     let message = rejection.to_string();
     match rejection {
-        LoginRejection::Other(other) => status_of_rejection(other),
         LoginRejection::NoSuchProvider(_) | LoginRejection::NoSuchLogin(_) => {
             Status::not_found(message)
         }

@@ -1,19 +1,25 @@
 //! The changes that an accepted command makes, and how they are applied to the state.
 
+use std::collections::BTreeMap;
+
+use dsi_api::v1::Provider;
 use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
 use super::audit_levels::Setting;
 use super::identities::Record;
 use super::journal::Line;
+use super::kubernetes::Kubernetes;
+use super::logins::Login;
 use super::network::{Network, NodeNetwork};
+use super::pools::{Holder, Pool, PoolToken, Rollover};
 use super::receipts::{self, Receipt};
 use super::servers::Servers;
 use super::{KeyEpochs, Node, Pending, PolicyRecord, SnId, State, Token};
 
 /// One change of the state; the unit of storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// Adds or updates a join token.
     PutToken {
         /// The name of the node that the token is for.
@@ -88,6 +94,22 @@ pub enum Change {
         /// The request's id and outcome.
         receipt: Receipt,
     },
+    /// Stores or deletes the pool with this name.
+    Pool(String, Option<Pool>),
+    /// Stores or deletes the pool token with this id.
+    PoolToken(String, Option<PoolToken>),
+    /// Stores or deletes the holder of an SnID in a pool.
+    Holder(SnId, Option<Holder>),
+    /// Stores or deletes the replacement of the token key with this id.
+    Rollover(String, Option<Rollover>),
+    /// Blocks an instance, with the name of its node, or unblocks it.
+    BlockedInstance(String, Option<String>),
+    /// Stores or deletes the Kubernetes settings.
+    Kubernetes(Option<Kubernetes>),
+    /// Stores or deletes the provider with this name.
+    Provider(String, Option<Provider>),
+    /// Stores or deletes the login with this key.
+    Login(String, Option<Login>),
 }
 
 impl Change {
@@ -103,6 +125,8 @@ impl Change {
             | Self::Servers(_)
             | Self::AuditLevels(_)
             | Self::Roots(_) => true,
+            // An SnID that a pool releases leaves the list of revoked nodes.
+            Self::Holder(_, holder) => holder.is_none(),
             Self::PutToken { .. }
             | Self::DropToken { .. }
             | Self::UseSnId { .. }
@@ -115,6 +139,13 @@ impl Change {
             | Self::Identity(_)
             | Self::Receipt { .. }
             | Self::Retention(_)
+            | Self::Pool(..)
+            | Self::PoolToken(..)
+            | Self::Rollover(..)
+            | Self::BlockedInstance(..)
+            | Self::Kubernetes(_)
+            | Self::Provider(..)
+            | Self::Login(..)
             | Self::Network(_)
             | Self::NodeNetwork { .. } => false,
         }
@@ -123,7 +154,7 @@ impl Change {
 
 impl State {
     /// Applies a change. This cannot fail: a change from [`State::decide`] or from the store is always valid.
-    pub fn absorb(&mut self, change: Change) {
+    pub(crate) fn absorb(&mut self, change: Change) {
         match change {
             Change::PutToken { name, token } => {
                 self.tokens.insert(name, token);
@@ -168,11 +199,16 @@ impl State {
             Change::Network(network) => self.network = Some(network),
             Change::NodeNetwork { snid, record } => {
                 self.touch(snid);
-                match record {
-                    Some(record) => self.node_networks.insert(snid, *record),
-                    None => self.node_networks.remove(&snid),
-                };
+                set(&mut self.node_networks, snid, record.map(|record| *record));
             }
+            Change::Pool(name, pool) => set(&mut self.pools.by_name, name, pool),
+            Change::PoolToken(id, token) => set(&mut self.pools.tokens, id, token),
+            Change::Holder(snid, holder) => set(&mut self.pools.holders, snid, holder),
+            Change::Rollover(key, rollover) => set(&mut self.pools.rollovers, key, rollover),
+            Change::BlockedInstance(id, node) => set(&mut self.pools.blocked, id, node),
+            Change::Kubernetes(settings) => self.kubernetes = settings,
+            Change::Provider(name, provider) => set(&mut self.logins.providers, name, provider),
+            Change::Login(key, login) => set(&mut self.logins.by_key, key, login),
         }
     }
 
@@ -188,4 +224,11 @@ impl State {
             }
         }
     }
+}
+
+fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }

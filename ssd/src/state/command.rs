@@ -24,7 +24,7 @@ use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
 use super::quarantine::Quarantine;
 use super::servers::{ServerId, ServersCommand};
-use super::{NodeSecret, PolicyRecord, SnId, Trial};
+use super::{KubernetesRequest, LoginRequest, NodeSecret, PolicyRecord, PoolRequest, SnId, Trial};
 
 /// A request to change the state. The proposing server has already checked what it can check alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,6 +255,12 @@ pub enum Command {
         /// The command to carry out.
         command: Box<Command>,
     },
+    /// Changes a pool.
+    Pools(Box<PoolRequest>),
+    /// Replaces or removes the Kubernetes settings.
+    Kubernetes(Box<KubernetesRequest>),
+    /// Changes the providers or the logins.
+    Logins(Box<LoginRequest>),
 }
 
 /// The result of an accepted command. Receipts store it, so it is part of the store format.

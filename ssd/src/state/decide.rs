@@ -1,12 +1,15 @@
 //! Dispatches each command to the module of its subject.
 
+use dsi_api::roles::Role;
+
 use super::administrators::AdministratorsCommand;
 use super::approval::Approval;
+use super::journal::Act;
 use super::{Change, Command, Outcome, Rejection, State, Token};
 
 impl State {
     /// Returns a command's outcome and changes, or why it is rejected.
-    pub fn decide(&self, command: &Command) -> Result<(Outcome, Vec<Change>), Rejection> {
+    pub(crate) fn decide(&self, command: &Command) -> Result<(Outcome, Vec<Change>), Rejection> {
         match command {
             Command::WithDeltas(command) => self.decide(command),
             Command::CreateToken {
@@ -130,13 +133,9 @@ impl State {
                 takes,
                 command,
             } => {
-                if let Some(role) = takes {
-                    // The administrator may have lost the role since the request was authorized.
-                    let allowed = self.check_role((&act.by, &act.key), *role, act.unix_ms);
-                    allowed.map_err(Rejection::NotAllowed)?;
-                }
+                let entry = self.authorize(act, *takes)?;
                 let (outcome, mut changes) = self.decide(command)?;
-                changes.push(Change::Journal(self.journal.next(act, None)));
+                changes.push(entry);
                 Ok((outcome, changes))
             }
             Command::Network(command) => self.decide_network(command),
@@ -155,12 +154,29 @@ impl State {
                 Ok((outcome, changes))
             }
             Command::SetRetention { keep } => self.set_retention(*keep),
+            Command::Pools(request) => Ok((Outcome::Noted, self.decide_pools(request)?)),
+            Command::Logins(request) => Ok((Outcome::Noted, self.decide_logins(request)?)),
+            Command::Kubernetes(request) => {
+                let entry = self.authorize(&request.act, Some(request.takes))?;
+                let settings = Change::Kubernetes(request.settings.clone());
+                Ok((Outcome::Noted, vec![entry, settings]))
+            }
             Command::Nothing => Ok((Outcome::Noted, Vec::new())),
             Command::Refused { act, why } => {
                 let line = self.journal.next(act, Some(why));
                 Ok((Outcome::Noted, vec![Change::Journal(line)]))
             }
         }
+    }
+
+    /// Checks that the author of an action has this role, and returns the action's journal entry. The author may have
+    /// lost the role since the request was authorized.
+    pub(super) fn authorize(&self, act: &Act, role: Option<Role>) -> Result<Change, Rejection> {
+        if let Some(role) = role {
+            let allowed = self.check_role((&act.by, &act.key), role, act.unix_ms);
+            allowed.map_err(Rejection::NotAllowed)?;
+        }
+        Ok(Change::Journal(self.journal.next(act, None)))
     }
 
     fn administer(

@@ -73,6 +73,9 @@ impl Command {
                 AdministratorsCommand::CreateToken { roles, .. }
                 | AdministratorsCommand::SetRoles { roles, .. },
             ) if roles.contains(&Role::Ids) => NETWORK,
+            Self::Pools(request) => request.format(),
+            Self::Kubernetes(_) => KUBERNETES,
+            Self::Logins(_) => SIGN_IN,
             Self::Identity(_) => IDENTITIES,
             Self::KeysTakenBy(_) => KEY_REPORTS,
             Self::RenewKeys { .. } => KEY_RENEWALS,

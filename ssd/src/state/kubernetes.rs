@@ -4,9 +4,8 @@ use dsi_api::roles::Role;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::State;
 use super::journal::Act;
-use super::rows::Row;
-use super::{Change, Command, Rejection, State};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kubernetes {
@@ -27,15 +26,5 @@ pub struct KubernetesRequest {
 impl State {
     pub(crate) fn kubernetes(&self) -> Option<&Kubernetes> {
         self.kubernetes.as_ref()
-    }
-
-    pub(crate) fn decide_kubernetes(
-        &self,
-        request: &KubernetesRequest,
-    ) -> Result<(Vec<Change>, Vec<Row>), Rejection> {
-        // This checks the role, and makes the journal entry.
-        let act = request.act.clone();
-        let (_, entry) = self.decide(&act.command(Some(request.takes), Command::Nothing))?;
-        Ok((entry, vec![Row::Kubernetes(request.settings.clone())]))
     }
 }

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::administrators::NotAllowed;
 use super::journal::Act;
 use super::pools::PoolToken;
-use super::rows::Row;
 use super::{Change, Command, Rejection, State};
 
 const MAX_PROVIDERS: usize = 32;
@@ -97,6 +96,18 @@ pub(crate) enum LoginCommand {
     Revoke(String),
 }
 
+impl LoginCommand {
+    /// The command that makes this change on behalf of the author of `act`, who needs the role `takes`.
+    pub(crate) fn by(self, act: Act, takes: Option<Role>) -> Command {
+        let command = self;
+        Command::Logins(Box::new(LoginRequest {
+            act,
+            takes,
+            command,
+        }))
+    }
+}
+
 /// What a token's verification depends on, besides the grants.
 pub(crate) fn basis(provider: &Provider) -> [String; 3] {
     [&provider.issuer, &provider.client_id, &provider.audience].map(String::clone)
@@ -122,13 +133,10 @@ pub enum LoginRejection {
     /// The provider has changed since the token was verified.
     #[error("the provider's settings were changed during the login; try again")]
     Overtaken,
-    /// A rule for all requests rejects it.
-    #[error(transparent)]
-    Other(#[from] Rejection),
 }
 
 /// What an accepted request changes.
-type Decided = Result<(Vec<Change>, Vec<Row>), LoginRejection>;
+type Decided = Result<Vec<Change>, Rejection>;
 
 impl State {
     pub(crate) fn logins(&self) -> &Logins {
@@ -157,24 +165,23 @@ impl State {
         }
     }
 
-    pub(crate) fn decide_logins(&self, request: &LoginRequest) -> Decided {
+    pub(super) fn decide_logins(&self, request: &LoginRequest) -> Decided {
         let act = &request.act;
-        // This checks the role, and makes the journal entry.
-        let (_, entry) = self.decide(&act.clone().command(request.takes, Command::Nothing))?;
-        let (mut changes, mut rows) = match &request.command {
+        let entry = self.authorize(act, request.takes)?;
+        let mut changes = match &request.command {
             LoginCommand::SetProvider(name, provider) => self.set_provider(name, provider.as_ref()),
             LoginCommand::Add(login, verified) => self.add_login(&act.key, login, verified),
             LoginCommand::Revoke(who) => self.revoke_logins(who),
         }?;
-        changes.extend(entry);
+        changes.push(entry);
         let all = self.logins.by_key.iter();
         let over =
             all.filter(|(_, it)| it.token.1.max(it.expires_unix_ms) + MARGIN_MS < act.unix_ms);
-        rows.extend(over.map(|(key, _)| Row::Login(key.clone(), None)));
-        Ok((changes, rows))
+        changes.extend(over.map(|(key, _)| Change::Login(key.clone(), None)));
+        Ok(changes)
     }
 
-    fn end_logins(&self, is_meant: impl Fn(&str, &Login) -> bool) -> Vec<Row> {
+    fn end_logins(&self, is_meant: impl Fn(&str, &Login) -> bool) -> Vec<Change> {
         let meant = self
             .logins
             .by_key
@@ -185,7 +192,7 @@ impl State {
             ..it.clone()
         };
         meant
-            .map(|(key, it)| Row::Login(key.clone(), Some(revoked(it))))
+            .map(|(key, it)| Change::Login(key.clone(), Some(revoked(it))))
             .collect()
     }
 
@@ -193,33 +200,33 @@ impl State {
         let providers = &self.logins.providers;
         let former = providers.get(name);
         match (former, provider) {
-            (None, None) => return Err(LoginRejection::NoSuchProvider(name.to_owned())),
-            (None, _) if providers.len() >= MAX_PROVIDERS => return Err(LoginRejection::TooMany),
+            (None, None) => return Err(LoginRejection::NoSuchProvider(name.to_owned()).into()),
+            (None, _) if providers.len() >= MAX_PROVIDERS => {
+                return Err(LoginRejection::TooMany.into());
+            }
             _ => {}
         }
-        let mut rows = self.end_logins(|_, login| {
+        let mut changes = self.end_logins(|_, login| {
             let holds = provider
                 .zip(former)
                 .is_some_and(|(new, old)| admits(new, login, &basis(old)));
             login.is_of(name) && !login.is_revoked && !holds
         });
-        rows.push(Row::Provider(name.to_owned(), provider.cloned()));
+        changes.push(Change::Provider(name.to_owned(), provider.cloned()));
         let is_gone = former.map(|it| &it.issuer) != provider.map(|it| &it.issuer);
-        let changes = self.revoke_tokens(
-            &|creator| is_gone && provider_of(creator) == Some(name),
-            &mut rows,
-        );
-        Ok((changes, rows))
+        changes
+            .extend(self.revoke_tokens(&|creator| is_gone && provider_of(creator) == Some(name)));
+        Ok(changes)
     }
 
     fn add_login(&self, key: &str, login: &Login, verified: &[String; 3]) -> Decided {
         let name = provider_of(&login.name).unwrap_or_default();
         let (provider, all) = (self.logins.providers.get(name), &self.logins.by_key);
         if !provider.is_some_and(|it| admits(it, login, verified)) {
-            return Err(LoginRejection::Overtaken);
+            return Err(LoginRejection::Overtaken.into());
         }
         if all.contains_key(key) || all.values().any(|it| it.token.0 == login.token.0) {
-            return Err(LoginRejection::Replayed);
+            return Err(LoginRejection::Replayed.into());
         }
         let counts = |it: &&Login| {
             it.is_of(name)
@@ -233,12 +240,9 @@ impl State {
             >= MAX_OF_SUBJECT
             || counted.count() >= MAX_LOGINS
         {
-            return Err(LoginRejection::TooMany);
+            return Err(LoginRejection::TooMany.into());
         }
-        Ok((
-            Vec::new(),
-            vec![Row::Login(key.to_owned(), Some(login.clone()))],
-        ))
+        Ok(vec![Change::Login(key.to_owned(), Some(login.clone()))])
     }
 
     fn revoke_logins(&self, who: &str) -> Decided {
@@ -256,17 +260,17 @@ impl State {
                 .map(|it| it.name.as_str())
                 .chain(provider.and(Some(who))),
         );
-        let mut rows = self
+        let mut changes = self
             .end_logins(|key, login| login_id(key) == who || names.contains(login.name.as_str()));
-        let changes = self.revoke_tokens(&|creator| names.contains(creator), &mut rows);
-        match rows.is_empty() && changes.is_empty() {
-            true => Err(LoginRejection::NoSuchLogin(who.to_owned())),
-            false => Ok((changes, rows)),
+        changes.extend(self.revoke_tokens(&|creator| names.contains(creator)));
+        if changes.is_empty() {
+            return Err(LoginRejection::NoSuchLogin(who.to_owned()).into());
         }
+        Ok(changes)
     }
 
     /// Revokes the tokens of every kind whose creators are meant.
-    fn revoke_tokens(&self, is_meant: &dyn Fn(&str) -> bool, rows: &mut Vec<Row>) -> Vec<Change> {
+    fn revoke_tokens(&self, is_meant: &dyn Fn(&str) -> bool) -> Vec<Change> {
         let tokens = self
             .pools
             .tokens
@@ -276,8 +280,9 @@ impl State {
             is_revoked: true,
             ..it.clone()
         };
-        rows.extend(tokens.map(|(id, it)| Row::Token(id.clone(), Some(revoked(it)))));
         let mut changes = self.drop_tokens_of(is_meant);
+        changes
+            .extend(tokens.map(|(id, token)| Change::PoolToken(id.clone(), Some(revoked(token)))));
         changes.retain(|it| !matches!(it, Change::Servers(servers) if *servers == self.servers));
         changes.extend(self.released_snids(&changes));
         let administrators = self.administrators.without_tokens_of(is_meant);

@@ -27,7 +27,6 @@ pub mod quarantine;
 pub mod receipts;
 mod rejection;
 pub mod retention;
-pub(crate) mod rows;
 pub mod servers;
 mod signers;
 mod snids;
@@ -36,7 +35,7 @@ mod tests;
 mod tokens;
 mod touched;
 
-pub use change::Change;
+pub(crate) use change::Change;
 pub use command::{Command, Outcome};
 pub(crate) use keys::NODES_AT_ONCE;
 pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret, Renewal};

@@ -195,7 +195,7 @@ impl State {
             name: name.to_owned(),
         })?;
         let (snid, node_map_version) = (node.snid, self.node_map_version + 1);
-        let changes = vec![
+        let mut changes = vec![
             // Drop the spent token, so that the name can join again with a new SnID.
             Change::DropToken {
                 name: name.to_owned(),
@@ -203,6 +203,7 @@ impl State {
             Change::DropNode { snid },
             Change::NodeMapVersion(node_map_version),
         ];
+        changes.extend(self.block_instance(snid));
         let removed = Outcome::Removed {
             snid,
             node_map_version,

@@ -10,7 +10,7 @@ use super::administrators::{AdministratorsRejection, NotAllowed};
 use super::audit_levels::LevelRejection;
 use super::network::NetworkRejection;
 use super::servers::ServersRejection;
-use super::{MAX_ADDRESSES, MAX_SNID, SnId};
+use super::{LoginRejection, MAX_ADDRESSES, MAX_SNID, PoolRejection, SnId};
 
 /// Why the state machine rejects a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -299,6 +299,12 @@ pub enum Rejection {
     /// The change to the network state is rejected.
     #[error(transparent)]
     Network(#[from] NetworkRejection),
+    /// The change to a pool is rejected.
+    #[error(transparent)]
+    Pool(#[from] PoolRejection),
+    /// The change to the providers or logins is rejected.
+    #[error(transparent)]
+    Login(#[from] LoginRejection),
     /// The audit level cannot be set.
     #[error(transparent)]
     AuditLevel(#[from] LevelRejection),

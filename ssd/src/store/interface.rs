@@ -11,10 +11,7 @@ use tokio::sync::{mpsc, watch};
 use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{
-    Command, KubernetesRequest, LoginRejection, LoginRequest, Outcome, PoolRejection, PoolRequest,
-    Rejection, State, format,
-};
+use crate::state::{Command, Outcome, Rejection, State};
 
 /// Files of a policy as they were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +122,7 @@ impl ServerStatus {
     }
 }
 
-/// An ordered log of commands and the state that they lead to. The default methods suit a store that is not replicated.
+/// An ordered log of commands and the state that they lead to.
 #[tonic::async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Carries out a command, and returns when its changes are durable. `files` accompany [`Command::AddPolicy`], and
@@ -135,28 +132,6 @@ pub trait Store: Send + Sync + 'static {
         command: Command,
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError>;
-
-    /// The same for a request about a pool. The inner result is the state machine's.
-    async fn propose_pools(&self, _: PoolRequest) -> Result<Result<(), PoolRejection>, StoreError> {
-        Err(StoreError::OldServers {
-            format: format::POOLS,
-        })
-    }
-
-    /// The same for a request about providers or logins.
-    async fn propose_logins(
-        &self,
-        _: LoginRequest,
-    ) -> Result<Result<(), LoginRejection>, StoreError> {
-        let format = format::SIGN_IN;
-        Err(StoreError::OldServers { format })
-    }
-
-    /// The same for the Kubernetes settings.
-    async fn propose_kubernetes(&self, _: KubernetesRequest) -> Result<Outcome, ProposeError> {
-        let format = format::KUBERNETES;
-        Err(StoreError::OldServers { format }.into())
-    }
 
     /// The current state. Hold the guard only briefly, because it blocks proposals.
     fn state(&self) -> RwLockReadGuard<'_, State>;
@@ -172,51 +147,33 @@ pub trait Store: Send + Sync + 'static {
     async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError>;
 
     /// A policy's delta, if it was stored as one.
-    async fn policy_delta(&self, _version: u64) -> Result<Option<PolicyDelta>, StoreError> {
-        Ok(None)
-    }
+    async fn policy_delta(&self, version: u64) -> Result<Option<PolicyDelta>, StoreError>;
 
     /// Entries of the journal from this number on, but not more than `most` at once.
-    async fn journal(&self, _from: u64, _most: usize) -> Result<Vec<Line>, StoreError> {
-        Ok(Vec::new())
-    }
+    async fn journal(&self, from: u64, most: usize) -> Result<Vec<Line>, StoreError>;
 
     /// Watches whether this server is the leader. Only the leader serves managers and administrators.
-    fn standing(&self) -> watch::Receiver<Standing> {
-        watch::channel(Standing::Leads).1
-    }
+    fn standing(&self) -> watch::Receiver<Standing>;
 
     /// Confirms with a majority of the voters that this server is still the leader.
-    async fn confirm(&self) -> bool {
-        true
-    }
+    async fn confirm(&self) -> bool;
 
     /// The cluster's servers, as this one sees them. Only the leader knows the others' replication progress.
-    fn servers(&self) -> Vec<ServerStatus> {
-        Vec::new()
-    }
+    fn servers(&self) -> Vec<ServerStatus>;
 
     /// The [format](crate::state::format) version that the store has reached. Every server must support that version.
-    fn format_in_use(&self) -> u32 {
-        format::NEWEST
-    }
+    fn format_in_use(&self) -> u32;
 
     /// The newest store format that a command may have: the one in use, or a newer one that every server has announced
     /// to this leader. Do not call this method while holding [`Store::state`].
-    fn usable_format(&self) -> u32 {
-        format::NEWEST
-    }
+    fn usable_format(&self) -> u32;
 
     /// A snapshot of the current state, in pieces, for a backup.
-    fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
-        mpsc::channel(1).1
-    }
+    fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>>;
 
     /// Waits until a removed server is no longer a voter and another server is the leader; false on timeout.
-    async fn await_removal(&self, _: ServerId) -> bool {
-        true
-    }
+    async fn await_removal(&self, id: ServerId) -> bool;
 
     /// Stops the store, which releases the database file.
-    async fn close(&self) {}
+    async fn close(&self);
 }

@@ -11,21 +11,11 @@ use tonic::Status;
 use super::nodes::Refused;
 use super::service::EnrolmentService;
 use crate::api::logins::describe;
-use crate::api::status::{invalid, status_of_logins};
+use crate::api::status::invalid;
+use crate::state::Rejection;
 use crate::state::journal::Act;
-use crate::state::logins::{
-    Login, LoginCommand, LoginRejection, LoginRequest, basis, certified_name, login_id,
-};
-
-impl From<LoginRejection> for Refused {
-    fn from(rejection: LoginRejection) -> Self {
-        let cause = match rejection {
-            LoginRejection::Replayed => "replayed",
-            _ => "other",
-        };
-        Self(status_of_logins(&rejection), cause)
-    }
-}
+use crate::state::logins::{Login, LoginCommand, LoginRejection, basis, certified_name, login_id};
+use crate::store::ProposeError;
 
 impl EnrolmentService {
     /// The provider with this name. Without a name, the only one for people or for jobs.
@@ -108,23 +98,23 @@ impl EnrolmentService {
             .with_argument("id", login_id(&key))
             .with_argument("subject", &login.subject)
             .with_argument("roles", named(&login.roles()));
-        let command = LoginCommand::Add(login, basis(&provider));
-        let proposal = LoginRequest {
-            act,
-            takes: None,
-            command,
-        };
+        let command = LoginCommand::Add(login, basis(&provider)).by(act, None);
         // A spent token must not cause a write each time that it is presented.
-        let foreseen = store.state().decide_logins(&proposal).map(drop);
-        let added = match foreseen {
-            Ok(()) => store.propose_logins(proposal).await?,
-            refused => refused,
-        };
+        let mut rejection = store.state().decide(&command).err();
+        if rejection.is_none() {
+            match store.propose(command, None).await {
+                Ok(_) => {}
+                Err(ProposeError::Rejected(found)) => rejection = Some(found),
+                Err(error) => return Err(error.into()),
+            }
+        }
         // A client that has lost the response repeats its request, perhaps to the next leader.
         let stored = store.state().logins().by_key.get(&key).cloned();
         match stored.filter(|it| it.token.0 == token && it.is_active(now * 1000)) {
             Some(login) => self.certify_login(&key, &login, &request.csr_der),
-            None => Err(added.err().unwrap_or(LoginRejection::Overtaken).into()),
+            None => Err(rejection
+                .unwrap_or(Rejection::Login(LoginRejection::Overtaken))
+                .into()),
         }
     }
 

@@ -19,7 +19,7 @@ use crate::distribution::label_keys;
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
-use crate::state::{Command, NodeSecret, Rejection, SnId};
+use crate::state::{Command, LoginRejection, NodeSecret, PoolRejection, Rejection, SnId};
 use crate::store::ProposeError;
 
 /// A failed join, and the cause by which the metrics count it.
@@ -34,6 +34,20 @@ impl From<Rejection> for Refused {
             Rejection::AddressTaken { .. } => "address-taken",
             Rejection::NotApproved { .. } => "not-approved",
             Rejection::OtherSource { .. } => "other-source",
+            Rejection::Login(LoginRejection::Replayed) => "replayed",
+            Rejection::Pool(rejection) => match rejection {
+                PoolRejection::TokenRevoked(_) => "revoked-token",
+                PoolRejection::TokenExpired(_) => "expired-token",
+                PoolRejection::TokenUsedUp(_) => "spent-token",
+                PoolRejection::NameTaken(_) => "name-taken",
+                PoolRejection::Exhausted(_) => "pool-exhausted",
+                PoolRejection::InstanceTaken(..) => "instance-taken",
+                PoolRejection::InstanceQuarantined(..) | PoolRejection::InstanceBlocked(_) => {
+                    "instance-quarantined"
+                }
+                PoolRejection::Replayed => "replayed",
+                _ => "other",
+            },
             _ => "other",
         };
         Self(status_of_rejection(&rejection), cause)

@@ -14,13 +14,13 @@ use tonic::Status;
 use super::nodes::{Refused, draw_secret};
 use super::service::EnrolmentService;
 use crate::api::join_requirements;
-use crate::api::status::{invalid, status_of, status_of_pools};
+use crate::api::status::{invalid, status_of};
 use crate::controllers::pools;
-use crate::error::StoreError;
-use crate::state::SnId;
 use crate::state::certificates::Certificate;
 use crate::state::demands::{Demands, Machine};
-use crate::state::pools::{Joiner, PoolCommand, PoolRejection, PoolRequest, PoolToken, token_id};
+use crate::state::pools::{Joiner, PoolCommand, PoolRejection, PoolToken, token_id};
+use crate::state::{Rejection, SnId};
+use crate::store::ProposeError;
 
 /// How long a member must be gone before a machine gets an address of its that the machine has not connected from.
 const GONE_BEHIND_NAT: Duration = Duration::from_secs(120);
@@ -48,27 +48,16 @@ impl Drop for Reservation<'_> {
 
 impl From<PoolRejection> for Refused {
     fn from(rejection: PoolRejection) -> Self {
-        let cause = match &rejection {
-            PoolRejection::Other(other) => return other.clone().into(),
-            PoolRejection::TokenRevoked(_) => "revoked-token",
-            PoolRejection::TokenExpired(_) => "expired-token",
-            PoolRejection::TokenUsedUp(_) => "spent-token",
-            PoolRejection::NameTaken(_) => "name-taken",
-            PoolRejection::Exhausted(_) => "pool-exhausted",
-            PoolRejection::InstanceTaken(..) => "instance-taken",
-            PoolRejection::InstanceQuarantined(..) | PoolRejection::InstanceBlocked(_) => {
-                "instance-quarantined"
-            }
-            PoolRejection::Replayed => "replayed",
-            _ => "other",
-        };
-        Self(status_of_pools(&rejection), cause)
+        Rejection::Pool(rejection).into()
     }
 }
 
-impl From<StoreError> for Refused {
-    fn from(error: StoreError) -> Self {
-        Self(status_of(&error.into()), "other")
+impl From<ProposeError> for Refused {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Rejected(rejection) => rejection.into(),
+            ProposeError::Store(_) => Self(status_of(&error), "other"),
+        }
     }
 }
 
@@ -167,8 +156,8 @@ impl EnrolmentService {
                     true => "its instance joins again",
                     false => "a new machine has its address",
                 };
-                let _ =
-                    pools::remove_for(&self.context, (&former.pool, former.snid), reason).await?;
+                pools::remove_unless_changed(&self.context, (&former.pool, former.snid), reason)
+                    .await?;
             }
         }
         let (snid, cluster) = (reservation.1, store.state().cluster().uuid);
@@ -199,13 +188,7 @@ impl EnrolmentService {
         }));
         self.context.managers.forget(snid);
         let _permit = self.context.limits.store.acquire().await;
-        store
-            .propose_pools(PoolRequest {
-                act,
-                takes: None,
-                command,
-            })
-            .await??;
+        store.propose(command.by(act, None), None).await?;
         tracing::info!(node = name, snid, pool, "node joined");
         Ok(self.welcome(snid, certificate_der))
     }

@@ -16,10 +16,10 @@ use super::key_renewal;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::detection::AlarmStore;
-use crate::error::StoreError;
-use crate::state::SnId;
 use crate::state::journal::Act;
-use crate::state::pools::{Pool, PoolCommand, PoolRejection, PoolRequest};
+use crate::state::pools::{Pool, PoolCommand, PoolRejection};
+use crate::state::{Command, Rejection, SnId};
+use crate::store::ProposeError;
 
 const TICK: Duration = Duration::from_secs(1);
 /// A wait of SnIDs that lasts longer raises an alarm.
@@ -79,18 +79,15 @@ pub fn act(context: &Context, pool: &str, does: &str) -> Act {
 pub async fn remove(
     context: &Context,
     snid: SnId,
-    request: impl FnOnce(PoolCommand, &str) -> PoolRequest,
-) -> Result<Result<(), PoolRejection>, StoreError> {
-    let Some(holder) = context.store.state().pools().holders.get(&snid).cloned() else {
-        return Ok(Err(PoolRejection::MustStay(snid)));
-    };
-    let request = request(PoolCommand::Depart(snid, holder.certified), &holder.name);
-    let removed = context.store.propose_pools(request).await?;
-    if removed.is_ok() {
-        context.managers.disconnect(snid);
-        tracing::info!(node = holder.name, snid, "node has left its pool");
-    }
-    Ok(removed)
+    request: impl FnOnce(PoolCommand, &str) -> Command,
+) -> Result<(), ProposeError> {
+    let holder = context.store.state().pools().holders.get(&snid).cloned();
+    let holder = holder.ok_or(Rejection::Pool(PoolRejection::MustStay(snid)))?;
+    let command = request(PoolCommand::Depart(snid, holder.certified), &holder.name);
+    context.store.propose(command, None).await?;
+    context.managers.disconnect(snid);
+    tracing::info!(node = holder.name, snid, "node has left its pool");
+    Ok(())
 }
 
 /// The same, by a pool and for this reason.
@@ -98,14 +95,23 @@ pub async fn remove_for(
     context: &Context,
     (pool, snid): (&str, SnId),
     reason: &str,
-) -> Result<Result<(), PoolRejection>, StoreError> {
+) -> Result<(), ProposeError> {
     let act = act(context, pool, "RemoveNode").with_argument("reason", reason);
-    let request = |command, name: &str| PoolRequest {
-        act: act.with_argument("name", name),
-        takes: None,
-        command,
-    };
+    let request =
+        |command: PoolCommand, name: &str| command.by(act.with_argument("name", name), None);
     remove(context, snid, request).await
+}
+
+/// The same, but it is no error if the member has been removed or quarantined meanwhile.
+pub async fn remove_unless_changed(
+    context: &Context,
+    member: (&str, SnId),
+    reason: &str,
+) -> Result<(), ProposeError> {
+    match remove_for(context, member, reason).await {
+        Err(ProposeError::Rejected(_)) => Ok(()),
+        removed => removed,
+    }
 }
 
 impl Controller<'_> {
@@ -141,8 +147,7 @@ impl Controller<'_> {
         match offline.due(&members, clock.elapsed(), Duration::from_secs(limit)) {
             Ok(due) => {
                 for snid in due {
-                    // A rejection means that it has been removed or quarantined meanwhile.
-                    let _ = remove_for(self.context, (name, snid), "offline").await?;
+                    remove_unless_changed(self.context, (name, snid), "offline").await?;
                 }
             }
             Err(count) => {
@@ -158,15 +163,8 @@ impl Controller<'_> {
 
     async fn free_snids(&mut self, name: &str, pool: &Pool) -> Result<(), Failure> {
         let (context, store) = (self.context, &self.context.store);
-        let propose = async |does, command| -> Result<(), Failure> {
-            let (act, takes) = (act(context, name, does), None);
-            Ok(store
-                .propose_pools(PoolRequest {
-                    act,
-                    takes,
-                    command,
-                })
-                .await??)
+        let propose = |does, command: PoolCommand| {
+            store.propose(command.by(act(context, name, does), None), None)
         };
         // A request that was cancelled after it had removed a member may have left that one's stream open.
         let waiting = Vec::from_iter(store.state().waiting_snids(pool));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Failure, act};
 use crate::context::Context;
 use crate::identity::zone_roots;
-use crate::state::pools::{PoolCommand, PoolRequest};
+use crate::state::pools::PoolCommand;
 
 /// The longest step. It exceeds the default lifetime of a token.
 const STEP: Duration = Duration::from_secs(6 * 60);
@@ -47,11 +47,9 @@ impl Rollovers {
             return Ok(());
         }
         let steps = due.into_iter().map(|it| Ok((it, zone_roots::token_key()?)));
-        let request = PoolRequest {
-            act: act(context, "members", "ReplaceTokenKeys"),
-            takes: None,
-            command: PoolCommand::RollOver(steps.collect::<Result<_, Failure>>()?),
-        };
-        Ok(context.store.propose_pools(request).await??)
+        let command = PoolCommand::RollOver(steps.collect::<Result<_, Failure>>()?);
+        let act = act(context, "members", "ReplaceTokenKeys");
+        context.store.propose(command.by(act, None), None).await?;
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use dsi_api::roles::Role;
 use dsi_api::v1::CloudIdentity;
 use serde::{Deserialize, Serialize};
 
-use super::{Holder, Instance, Pool, PoolRejection, PoolToken, Row, Settings, token_id};
+use super::{Holder, Instance, Pool, PoolRejection, PoolToken, Settings, token_id};
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
 use crate::state::identities::{Record, Secret};
@@ -52,6 +52,18 @@ pub(crate) enum PoolCommand {
     RollOver(Vec<(String, Secret)>),
 }
 
+impl PoolCommand {
+    /// The command that makes this change on behalf of the author of `act`, who needs the role `takes`.
+    pub(crate) fn by(self, act: Act, takes: Option<Role>) -> Command {
+        let command = self;
+        Command::Pools(Box::new(PoolRequest {
+            act,
+            takes,
+            command,
+        }))
+    }
+}
+
 impl PoolRequest {
     /// The oldest store format that has this request.
     pub(crate) fn format(&self) -> u32 {
@@ -80,21 +92,20 @@ pub(crate) struct Joiner {
 }
 
 /// What an accepted request changes.
-pub(super) type Decided = Result<(Vec<Change>, Vec<Row>), PoolRejection>;
+pub(super) type Decided = Result<Vec<Change>, Rejection>;
 
 impl State {
-    pub(crate) fn decide_pools(&self, request: &PoolRequest) -> Decided {
+    pub(in crate::state) fn decide_pools(&self, request: &PoolRequest) -> Decided {
         let PoolRequest {
             act,
             takes,
             command,
         } = request;
-        // This checks the role, and makes the journal entry.
-        let (_, entry) = self.decide(&act.clone().command(*takes, Command::Nothing))?;
-        let (mut changes, rows) = match command {
+        let entry = self.authorize(act, *takes)?;
+        let mut changes = match command {
             PoolCommand::Create(name, settings) => match self.pools.by_name.get(name) {
                 Some(pool) if pool.settings != *settings => {
-                    Err(PoolRejection::Exists(name.clone()))
+                    Err(PoolRejection::Exists(name.clone()).into())
                 }
                 _ => self.put_pool(name, settings),
             },
@@ -108,7 +119,7 @@ impl State {
                 let token = self.pools.tokens.get(id).cloned();
                 let mut token = token.ok_or_else(|| PoolRejection::NoSuchToken(id.clone()))?;
                 token.is_revoked = true;
-                Ok((Vec::new(), vec![Row::Token(id.clone(), Some(token))]))
+                Ok(vec![Change::PoolToken(id.clone(), Some(token))])
             }
             PoolCommand::Join(joiner) => self.join_by_token(joiner, act),
             PoolCommand::JoinInstance(pool, identity, instance, joiner) => {
@@ -121,53 +132,54 @@ impl State {
             PoolCommand::Release(name) => self.release(name, act.unix_ms),
             PoolCommand::RollOver(steps) => self.roll_over(steps),
         }?;
-        changes.extend(entry);
-        Ok((changes, rows))
+        changes.push(entry);
+        Ok(changes)
     }
 
     fn put_pool(&self, name: &str, settings: &Settings) -> Decided {
         let (first, last) = settings.snids.clone().into_inner();
         if first == 0 || first > last || last > MAX_SNID {
-            return Err(PoolRejection::BadRange);
+            return Err(PoolRejection::BadRange.into());
         }
         for (other, pool) in &self.pools.by_name {
             let (start, end) = pool.settings.snids.clone().into_inner();
             if other == name && (start < first || end > last) {
-                return Err(PoolRejection::Shrinks(other.clone()));
+                return Err(PoolRejection::Shrinks(other.clone()).into());
             } else if other != name && start <= last && end >= first {
-                return Err(PoolRejection::Overlaps(other.clone()));
+                return Err(PoolRejection::Overlaps(other.clone()).into());
             }
         }
         let mut assigned = self.used_snids.range(first..=last);
         if let Some(snid) = assigned.rfind(|snid| self.pools.of(**snid).is_none()) {
-            return Err(PoolRejection::Assigned(*snid));
+            return Err(PoolRejection::Assigned(*snid).into());
         }
         let former = self.pools.by_name.get(name);
         if former.is_none() && self.pools.by_name.len() >= MAX_POOLS {
-            return Err(PoolRejection::TooMany);
+            return Err(PoolRejection::TooMany.into());
         }
         let pool = Pool {
             settings: settings.clone(),
             retired: former.and_then(|it| it.retired.clone()),
             certified_until: former.map_or(0, |it| it.certified_until),
         };
-        Ok((Vec::new(), vec![Row::Pool(name.to_owned(), Some(pool))]))
+        Ok(vec![Change::Pool(name.to_owned(), Some(pool))])
     }
 
     /// A former holder's certificate may still be valid, so a pool that had members leaves all its SnIDs assigned.
     fn remove_pool(&self, name: &str) -> Decided {
         let pool = self.pools.named(name)?;
         if self.members_of(pool).next().is_some() {
-            return Err(PoolRejection::HasMembers(name.to_owned()));
+            return Err(PoolRejection::HasMembers(name.to_owned()).into());
         }
         let snids = &pool.settings.snids;
         let tokens = self.pools.tokens.iter().filter(|(_, it)| it.pool == name);
-        let mut rows = Vec::from_iter(tokens.map(|(id, _)| Row::Token(id.clone(), None)));
+        let mut changes = Vec::from_iter(tokens.map(|(id, _)| Change::PoolToken(id.clone(), None)));
         let holders = self.pools.holders.range(snids.clone());
-        rows.extend(holders.map(|(snid, _)| Row::Holder(*snid, None)));
-        rows.push(Row::Pool(name.to_owned(), None));
+        changes.extend(holders.map(|(snid, _)| Change::Holder(*snid, None)));
+        changes.push(Change::Pool(name.to_owned(), None));
         let reused = self.free_snids(pool).filter(|_| pool.certified_until != 0);
-        Ok((reused.map(|snid| Change::UseSnId { snid }).collect(), rows))
+        changes.extend(reused.map(|snid| Change::UseSnId { snid }));
+        Ok(changes)
     }
 
     fn create_pool_token(&self, token: &PoolToken, now_unix_ms: i64) -> Decided {
@@ -177,12 +189,16 @@ impl State {
                 && self.pools.holders.values().all(|it| it.token != **id)
         };
         let forgotten = self.pools.tokens.iter().filter(is_forgotten);
-        let mut rows = Vec::from_iter(forgotten.map(|(id, _)| Row::Token(id.clone(), None)));
-        if self.pools.tokens.len() - rows.len() >= MAX_TOKENS {
-            return Err(PoolRejection::TooMany);
+        let mut changes =
+            Vec::from_iter(forgotten.map(|(id, _)| Change::PoolToken(id.clone(), None)));
+        if self.pools.tokens.len() - changes.len() >= MAX_TOKENS {
+            return Err(PoolRejection::TooMany.into());
         }
-        rows.push(Row::Token(token_id(&token.hash), Some(token.clone())));
-        Ok((Vec::new(), rows))
+        changes.push(Change::PoolToken(
+            token_id(&token.hash),
+            Some(token.clone()),
+        ));
+        Ok(changes)
     }
 
     /// Checks that neither a node nor an unused join token has a name.
@@ -206,10 +222,10 @@ impl State {
         let mut token = self.pools.token(&joiner.hash).ok_or_else(unknown)?.clone();
         self.check_pool_token(&token, act.unix_ms)?;
         let id = token_id(&joiner.hash);
-        let (changes, mut rows) = self.join_pool(&token.pool, joiner, (id.clone(), None), act)?;
+        let mut changes = self.join_pool(&token.pool, joiner, (id.clone(), None), act)?;
         token.uses += 1;
-        rows.push(Row::Token(id, Some(token)));
-        Ok((changes, rows))
+        changes.push(Change::PoolToken(id, Some(token)));
+        Ok(changes)
     }
 
     fn join_pool(
@@ -226,7 +242,7 @@ impl State {
             || self.used_snids.contains(&snid)
             || joiner.certificate.made <= pool.certified_until
         {
-            return Err(Rejection::NodesChanged.into());
+            return Err(Rejection::NodesChanged);
         }
         let mut changes = self.add_node(
             (&name, snid),
@@ -238,7 +254,7 @@ impl State {
         changes.insert(0, Change::UseSnId { snid });
         // An expired token for this name must not pass for the new member's.
         changes.push(Change::DropToken { name: name.clone() });
-        let (_, changes) = self.with_network_changes((Outcome::Joined { snid }, changes));
+        let (_, mut changes) = self.with_network_changes((Outcome::Joined { snid }, changes));
         let holder = Holder {
             name,
             token,
@@ -246,7 +262,8 @@ impl State {
             from: act.from.clone(),
             certified: joiner.certificate.made,
         };
-        Ok((changes, vec![Row::Holder(snid, Some(holder))]))
+        changes.push(Change::Holder(snid, Some(holder)));
+        Ok(changes)
     }
 
     fn depart(&self, snid: SnId, certified: i64, now_unix_ms: i64) -> Decided {
@@ -255,7 +272,7 @@ impl State {
         let node = self.admitted_node(snid).filter(|_| is_meant);
         let name = node.ok_or(PoolRejection::MustStay(snid))?.name.clone();
         let (_, mut changes) = self.decide(&Command::RemoveNode { name })?;
-        let rows = self.start_rollovers(&mut changes, now_unix_ms / 1000);
+        let rollovers = self.start_rollovers(&mut changes, now_unix_ms / 1000);
         // A zone's record holds its CRLs, so it can be long.
         changes.retain(|change| match change {
             Change::Identity(Record::Zone(scid, zone)) => {
@@ -263,6 +280,7 @@ impl State {
             }
             _ => true,
         });
-        Ok((changes, rows))
+        changes.extend(rollovers);
+        Ok(changes)
     }
 }

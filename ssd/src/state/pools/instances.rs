@@ -3,9 +3,9 @@
 use dsi_api::v1::CloudIdentity;
 use serde::{Deserialize, Serialize};
 
+use super::PoolRejection;
 use super::command::Decided;
-use super::{PoolRejection, Row};
-use crate::state::{Change, Node, Rejection, State};
+use crate::state::{Change, Node, Rejection, SnId, State};
 
 /// A cloud's instance whose evidence the leader has verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,36 +51,35 @@ impl State {
         pool: &str,
         identity: &CloudIdentity,
         instance: &Instance,
-    ) -> Result<(), PoolRejection> {
+    ) -> Result<(), Rejection> {
         if self.pools.named(pool)?.settings.cloud.as_ref() != Some(identity) {
-            return Err(Rejection::NodesChanged.into());
+            return Err(Rejection::NodesChanged);
         }
         match self.check_instance(instance)? {
-            Some(node) => Err(PoolRejection::InstanceTaken(
-                instance.id.clone(),
-                node.name.clone(),
-            )),
+            Some(node) => {
+                Err(PoolRejection::InstanceTaken(instance.id.clone(), node.name.clone()).into())
+            }
             None => Ok(()),
         }
     }
 
-    /// Blocks the instances that these changes remove during their quarantine. They could otherwise join again at once.
-    pub(crate) fn block_removed(&self, changes: &[Change]) -> Vec<Row> {
-        let blocked = changes.iter().filter_map(|change| {
-            let Change::DropNode { snid } = change else {
-                return None;
-            };
-            let node = self.nodes.get(snid).filter(|it| it.quarantine.is_some())?;
-            let instance = self.pools.holders.get(snid)?.instance.as_ref()?;
-            Some(Row::Blocked(instance.id.clone(), Some(node.name.clone())))
-        });
-        blocked.collect()
+    /// Blocks a node's instance if the node is removed during its quarantine. It could otherwise join again at once.
+    pub(in crate::state) fn block_instance(&self, snid: SnId) -> Option<Change> {
+        let node = self
+            .nodes
+            .get(&snid)
+            .filter(|node| node.quarantine.is_some())?;
+        let instance = self.pools.holders.get(&snid)?.instance.as_ref()?;
+        Some(Change::BlockedInstance(
+            instance.id.clone(),
+            Some(node.name.clone()),
+        ))
     }
 
     pub(super) fn unblock(&self, id: &str) -> Decided {
         match self.pools.blocked.contains_key(id) {
-            true => Ok((Vec::new(), vec![Row::Blocked(id.to_owned(), None)])),
-            false => Err(PoolRejection::NotBlocked(id.to_owned())),
+            true => Ok(vec![Change::BlockedInstance(id.to_owned(), None)]),
+            false => Err(PoolRejection::NotBlocked(id.to_owned()).into()),
         }
     }
 }

@@ -1,8 +1,5 @@
 //! Pools: ranges of SnIDs for machines that join with a shared token, and whose SnIDs are reused
 //! (docs/internals/pools.md).
-//!
-//! Released programs can match [`Command`](super::Command) and [`Change`](super::Change) in full, so pools have their own
-//! requests and rows.
 
 mod command;
 mod instances;
@@ -25,7 +22,6 @@ pub(crate) use self::instances::Instance;
 pub use self::rejection::PoolRejection;
 pub(super) use self::token_keys::Rollover;
 use super::logins::provider_of;
-use super::rows::Row;
 use super::{Node, SnId, State};
 
 /// What an administrator sets.

@@ -1,7 +1,7 @@
 //! Why a request about a pool is rejected, with the message that the client sees.
 
 use super::command::{MAX_POOLS, MAX_TOKENS};
-use crate::state::{MAX_SNID, Rejection, SnId};
+use crate::state::{MAX_SNID, SnId};
 
 /// Why the state machine rejects a [`PoolRequest`](super::PoolRequest).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,7 +82,4 @@ pub enum PoolRejection {
     /// An instance has already joined with this evidence.
     #[error("the machine's evidence was already used for a join")]
     Replayed,
-    /// A rule for all nodes rejects it.
-    #[error(transparent)]
-    Other(#[from] Rejection),
 }

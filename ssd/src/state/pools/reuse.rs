@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Pool;
 use super::command::Decided;
-use super::{Pool, Row};
 use crate::state::{Change, Node, Rejection, SnId, State};
 
 /// How long an SnID waits at least, so that its next holder's certificate is newer than all of the former one's. A server may
@@ -79,7 +79,7 @@ impl State {
             epoch: self.epochs.next.unwrap_or(self.epochs.active),
             since: (now_unix_ms / 1000).max(pool.certified_until),
         });
-        Ok((Vec::new(), vec![Row::Pool(name.to_owned(), Some(pool))]))
+        Ok(vec![Change::Pool(name.to_owned(), Some(pool))])
     }
 
     pub(super) fn release(&self, name: &str, now_unix_ms: i64) -> Decided {
@@ -91,13 +91,13 @@ impl State {
         // The next holders must not inherit audit levels.
         let levels = Vec::from_iter(self.audit_levels().copied());
         changes.extend((levels != self.audit_levels).then_some(Change::AuditLevels(levels)));
-        let mut rows = Vec::from_iter(snids.iter().map(|&snid| Row::Holder(snid, None)));
-        rows.push(Row::Pool(name.to_owned(), Some(pool)));
-        Ok((changes, rows))
+        changes.extend(snids.iter().map(|&snid| Change::Holder(snid, None)));
+        changes.push(Change::Pool(name.to_owned(), Some(pool)));
+        Ok(changes)
     }
 
     /// What a restore changes. Any SnID may have had a holder since the backup was made, so all wait again.
-    pub(crate) fn restored_pools(&self) -> (Vec<Change>, Vec<Row>) {
+    pub(crate) fn restored_pools(&self) -> Vec<Change> {
         let pools = &self.pools.by_name;
         let free = pools.values().flat_map(|pool| self.free_snids(pool));
         let reset = |(name, pool): (&String, &Pool)| {
@@ -105,9 +105,9 @@ impl State {
                 retired: None,
                 ..pool.clone()
             };
-            Row::Pool(name.clone(), Some(pool))
+            Change::Pool(name.clone(), Some(pool))
         };
         let changes = free.map(|snid| Change::UseSnId { snid });
-        (changes.collect(), pools.iter().map(reset).collect())
+        changes.chain(pools.iter().map(reset)).collect()
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::Row;
 use super::command::Decided;
 use crate::state::identities::{Record, Root, Secret, Zone};
 use crate::state::{Change, State};
@@ -68,8 +67,8 @@ impl State {
     }
 
     /// Changes a node's removal so that it starts rollovers, instead of marking the token keys for immediate replacement.
-    pub(super) fn start_rollovers(&self, changes: &mut [Change], now: i64) -> Vec<Row> {
-        let mut rows = Vec::new();
+    pub(super) fn start_rollovers(&self, changes: &mut [Change], now: i64) -> Vec<Change> {
+        let mut started = Vec::new();
         for change in changes {
             let Change::Identity(Record::Zone(scid, Some(zone))) = change else {
                 continue;
@@ -88,16 +87,16 @@ impl State {
                 // No node has the key of a root that does not issue yet.
                 if rollover.left.is_none() && root.issues_since.is_some() {
                     rollover.left = Some(now);
-                    rows.push(Row::Rollover(key, Some(rollover)));
+                    started.push(Change::Rollover(key, Some(rollover)));
                 }
             }
         }
-        rows
+        started
     }
 
     /// Takes the next step of rollovers, each with a new key.
     pub(super) fn roll_over(&self, steps: &[(String, Secret)]) -> Decided {
-        let (mut zones, mut rows) = (BTreeMap::new(), Vec::new());
+        let (mut zones, mut changes) = (BTreeMap::new(), Vec::new());
         for (key, new) in steps {
             let Some(rollover) = self.pools.rollovers.get(key) else {
                 continue;
@@ -106,19 +105,21 @@ impl State {
                 next: Some(new.clone()),
                 ..rollover.clone()
             };
-            rows.push(Row::Rollover(key.clone(), None));
+            changes.push(Change::Rollover(key.clone(), None));
             match (
                 self.rolling_zone(key, rollover),
                 rollover.left,
                 &rollover.next,
             ) {
-                (Some(_), Some(_), None) => rows.push(Row::Rollover(key.clone(), Some(stepped))),
+                (Some(_), Some(_), None) => {
+                    changes.push(Change::Rollover(key.clone(), Some(stepped)))
+                }
                 (Some(zone), Some(left), Some(next)) => {
                     let zone = zones.entry(rollover.scid).or_insert_with(|| zone.clone());
                     if let Some(root) = Arc::make_mut(zone).roots_mut().find(|it| id(it) == *key) {
                         let former = std::mem::replace(&mut root.token_key, next.clone());
                         (stepped.left, stepped.former) = (None, Some((former, left)));
-                        rows.push(Row::Rollover(id(root), Some(stepped)));
+                        changes.push(Change::Rollover(id(root), Some(stepped)));
                     }
                 }
                 _ => {}
@@ -127,6 +128,7 @@ impl State {
         let zones = zones.into_iter();
         let records = zones.map(|(scid, zone)| Record::Zone(scid, Some(zone)));
         let records = records.chain([Record::Epoch(self.identities.epoch + 1)]);
-        Ok((records.map(Change::Identity).collect(), rows))
+        changes.extend(records.map(Change::Identity));
+        Ok(changes)
     }
 }

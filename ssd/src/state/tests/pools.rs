@@ -8,9 +8,7 @@ use crate::state::administrators::AdministratorsCommand;
 use crate::state::certificates::Certificate;
 use crate::state::journal::Act;
 use crate::state::pools::{Joiner, PoolCommand, PoolToken, Settings};
-use crate::state::{
-    Command, NodeSecret, Outcome, PoolRejection, PoolRequest, Rejection, SnId, State,
-};
+use crate::state::{Command, NodeSecret, Outcome, PoolRejection, Rejection, SnId, State};
 
 /// A cluster with the node `fixed` and the pool `web`, and the time in it.
 struct World {
@@ -64,19 +62,12 @@ impl World {
         world
     }
 
-    fn run(&mut self, command: PoolCommand) -> Result<(), PoolRejection> {
+    fn run(&mut self, command: PoolCommand) -> Result<(), Rejection> {
         let act = Act {
             unix_ms: self.now,
             ..Act::default()
         };
-        let (changes, rows) = self.state.decide_pools(&PoolRequest {
-            act,
-            takes: None,
-            command,
-        })?;
-        changes.into_iter().for_each(|it| self.state.absorb(it));
-        rows.into_iter().for_each(|it| self.state.absorb_row(it));
-        Ok(())
+        run(&mut self.state, command.by(act, None)).map(drop)
     }
 
     fn free(&self) -> Vec<SnId> {
@@ -85,7 +76,7 @@ impl World {
             .collect()
     }
 
-    fn join_as(&mut self, name: &str, hash: u8, snid: SnId) -> Result<(), PoolRejection> {
+    fn join_as(&mut self, name: &str, hash: u8, snid: SnId) -> Result<(), Rejection> {
         self.joins += 1;
         self.run(PoolCommand::Join(Box::new(Joiner {
             name: name.into(),
@@ -103,11 +94,11 @@ impl World {
         })))
     }
 
-    fn join(&mut self, snid: SnId) -> Result<(), PoolRejection> {
+    fn join(&mut self, snid: SnId) -> Result<(), Rejection> {
         self.join_as(&format!("web-{}", self.joins), 0, snid)
     }
 
-    fn depart(&mut self, snid: SnId) -> Result<(), PoolRejection> {
+    fn depart(&mut self, snid: SnId) -> Result<(), Rejection> {
         self.run(PoolCommand::Depart(
             snid,
             self.state.pools.holders[&snid].certified,
@@ -158,30 +149,30 @@ fn a_range_has_no_snid_of_another_node_or_pool_and_only_grows() {
         (PoolCommand::Create(web(), settings(2, 10)), Ok(())),
         (
             PoolCommand::Create(web(), settings(2, 11)),
-            Err(PoolRejection::Exists(web())),
+            Err(PoolRejection::Exists(web()).into()),
         ),
         (
             PoolCommand::Create("db".into(), settings(10, 20)),
-            Err(PoolRejection::Overlaps(web())),
+            Err(PoolRejection::Overlaps(web()).into()),
         ),
         (
             PoolCommand::Create("db".into(), settings(20, 65_536)),
-            Err(PoolRejection::BadRange),
+            Err(PoolRejection::BadRange.into()),
         ),
         (
             PoolCommand::Set(web(), settings(1, 10)),
-            Err(PoolRejection::Assigned(1)),
+            Err(PoolRejection::Assigned(1).into()),
         ),
         (
             PoolCommand::Set(web(), settings(3, 10)),
-            Err(PoolRejection::Shrinks(web())),
+            Err(PoolRejection::Shrinks(web()).into()),
         ),
         (PoolCommand::Set(web(), settings(2, 11)), Ok(())),
     ] {
         assert_eq!(world.run(command), expected);
     }
     world.join(2).unwrap();
-    assert_eq!(world.join(12), Err(Rejection::NodesChanged.into()));
+    assert_eq!(world.join(12), Err(Rejection::NodesChanged));
     let chosen = run(&mut world.state, create("a", Some(5), 9));
     assert_eq!(chosen, Err(Rejection::SnIdUsed { snid: 5 }));
     let automatic = run(&mut world.state, create("a", None, 9));
@@ -219,23 +210,23 @@ fn a_token_ends_with_its_uses_its_time_its_revocation_or_its_creator() {
     world.now = LATER;
     assert_eq!(
         world.join_as("b", 1, 5),
-        Err(PoolRejection::TokenUsedUp(web()))
+        Err(PoolRejection::TokenUsedUp(web()).into())
     );
     assert_eq!(
         world.join_as("b", 2, 5),
-        Err(PoolRejection::TokenExpired(web()))
+        Err(PoolRejection::TokenExpired(web()).into())
     );
     assert_eq!(
         world.join_as("b", 3, 5),
-        Err(PoolRejection::TokenRevoked(web()))
+        Err(PoolRejection::TokenRevoked(web()).into())
     );
     assert_eq!(
         world.join_as("b", 4, 5),
-        Err(PoolRejection::TokenRevoked(web()))
+        Err(PoolRejection::TokenRevoked(web()).into())
     );
     assert_eq!(
         world.join_as("fixed", 0, 5),
-        Err(PoolRejection::NameTaken("fixed".into()))
+        Err(PoolRejection::NameTaken("fixed".into()).into())
     );
     world.join_as("b", 0, 5).unwrap();
 }
@@ -245,10 +236,10 @@ fn a_quarantined_member_cannot_leave() {
     let mut world = World::new(2, 3);
     world.join_as("a", 0, 2).unwrap();
     run(&mut world.state, hold("a", true)).unwrap();
-    assert_eq!(world.depart(2), Err(PoolRejection::MustStay(2)));
+    assert_eq!(world.depart(2), Err(PoolRejection::MustStay(2).into()));
     assert_eq!(
         world.run(PoolCommand::Remove("web".into())),
-        Err(PoolRejection::HasMembers("web".into()))
+        Err(PoolRejection::HasMembers("web".into()).into())
     );
     run(&mut world.state, hold("a", false)).unwrap();
     world.depart(2).unwrap();
@@ -277,9 +268,8 @@ fn an_offline_node_blocks_reuse_until_it_has_dropped_the_old_keys() {
 fn after_a_restore_every_snid_waits() {
     let mut world = World::new(2, 4);
     world.join(2).unwrap();
-    let (changes, rows) = world.state.restored_pools();
+    let changes = world.state.restored_pools();
     changes.into_iter().for_each(|it| world.state.absorb(it));
-    rows.into_iter().for_each(|it| world.state.absorb_row(it));
     assert!(world.free().is_empty());
     (0..10).for_each(|_| world.tick(0));
     assert_eq!((world.free(), world.state.epochs.active), (vec![3, 4], 3));

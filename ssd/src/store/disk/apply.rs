@@ -1,5 +1,6 @@
 //! Applies committed Raft log entries: decides each request, stores its changes, and then updates the state in memory.
 
+use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use dsi_api::peers;
@@ -13,11 +14,10 @@ use super::log::{applied, lead_alone, put_membership};
 use super::policies::PolicyPayload;
 use crate::error::StoreError;
 use crate::state::journal::{self, Line};
-use crate::state::rows::Row;
 use crate::state::servers::Server;
-use crate::state::{Change, KeyEpochs, NODES_AT_ONCE, Rejection, receipts};
-use crate::store::log::request::Request;
+use crate::state::{Change, Command, KeyEpochs, NODES_AT_ONCE, Rejection, receipts};
 use crate::store::log::types::{Answer, Entry, Proposal};
+use crate::store::schema::identities;
 use crate::store::schema::network::{CLUSTER_ROW, put_row};
 use crate::store::schema::records::{
     ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, RETENTION, ROOTS, SERVERS,
@@ -26,7 +26,6 @@ use crate::store::schema::records::{
 use crate::store::schema::tables::{
     JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
 };
-use crate::store::schema::{identities, rows};
 
 impl Disk {
     /// Applies committed entries in log order.
@@ -88,53 +87,48 @@ impl Disk {
             self.write(durability, |transaction| applied(transaction, &at))?;
             return Ok(Answer::Incomplete);
         };
-        let request: Request = match request {
+        let command: Box<Command> = match request {
             Some(request) => request,
             None => record("log", at.index, &long)
                 .map_err(|damage| self.damaged(damage.table, damage.key, damage.fault))?,
         };
-        let (answer, update) = {
+        let decided = {
             let state = self.state.read();
             match state.policies().keys().next() {
                 // The policy delta's base version was dropped from the history, and some servers may have deleted its
                 // files.
-                Some(oldest) if files.has_base_before(*oldest) => {
-                    (Answer::Command(Err(Rejection::Overtaken)), None)
-                }
-                _ => request.decide(&state),
+                Some(oldest) if files.has_base_before(*oldest) => Err(Rejection::Overtaken),
+                _ => state.decide(&command),
             }
         };
-        // A rejected request raises the store's format version too, because the Raft log holds the request.
-        let format = request.format();
-        let ahead = update
-            .as_ref()
-            .map_or(Ok(0), |it| self.store_new_secrets(&it.0))?;
+        let (outcome, changes) = match decided {
+            Ok((outcome, changes)) => (Ok(outcome), changes),
+            Err(rejection) => (Err(rejection), Vec::new()),
+        };
+        // A rejected command raises the store's format version too, because the Raft log holds the command.
+        let format = command.format();
+        let ahead = self.store_new_secrets(&changes)?;
         self.write(durability, |transaction| {
             if format > self.format() {
                 raise_format(transaction, format)?;
             }
-            if let Some((changes, rows)) = &update {
-                if parts > 0 {
-                    transaction.open_table(PARTS)?.retain(|_, _| false)?;
-                }
-                persist_update(transaction, (&changes[ahead..], rows), &files)?;
+            if outcome.is_ok() && parts > 0 {
+                transaction.open_table(PARTS)?.retain(|_, _| false)?;
             }
+            persist_all(transaction, &changes[ahead..], &files)?;
             applied(transaction, &at)
         })?;
         self.format.fetch_max(format, Ordering::Relaxed);
-        let (changes, rows) = update.unwrap_or_default();
-        if changes.is_empty() && rows.is_empty() {
-            return Ok(answer);
+        if !changes.is_empty() {
+            self.keep(files.whole);
+            let concerns_managers = changes.iter().any(Change::concerns_managers);
+            {
+                let mut state = self.state.write();
+                changes.into_iter().for_each(|change| state.absorb(change));
+            }
+            self.notify(concerns_managers);
         }
-        self.keep(files.whole);
-        let concerns_managers = changes.iter().any(|it| request.concerns_managers(it));
-        {
-            let mut state = self.state.write();
-            changes.into_iter().for_each(|change| state.absorb(change));
-            rows.into_iter().for_each(|row| state.absorb_row(row));
-        }
-        self.notify(concerns_managers);
-        Ok(answer)
+        Ok(Answer::Command(outcome))
     }
 
     /// If the changes start a key rotation, stores the nodes of a large cluster in several transactions, between which the
@@ -152,7 +146,7 @@ impl Disk {
         }
         for part in nodes.as_chunks::<NODES_AT_ONCE>().0 {
             self.write(Durability::Immediate, |transaction| {
-                persist_update(transaction, (part, &[]), &PolicyPayload::default())
+                persist_all(transaction, part, &PolicyPayload::default())
             })?;
         }
         Ok(nodes.len() / NODES_AT_ONCE * NODES_AT_ONCE)
@@ -209,26 +203,21 @@ impl Disk {
         let entry = journalled(&self.state.read(), "Recover", &own);
         self.write(Durability::Immediate, |transaction| {
             lead_alone(transaction, term, self.own, &own, last.index)?;
-            persist(transaction, &entry, &PolicyPayload::default())?;
-            persist(
-                transaction,
-                &Change::Servers(servers),
-                &PolicyPayload::default(),
-            )
+            let changes = [entry, Change::Servers(servers)];
+            persist_all(transaction, &changes, &PolicyPayload::default())
         })?;
         Ok(own)
     }
 }
 
-pub(super) fn persist_update(
+fn persist_all(
     transaction: &WriteTransaction,
-    (changes, rows): (&[Change], &[Row]),
+    changes: &[Change],
     files: &PolicyPayload,
 ) -> Result<(), redb::Error> {
-    for change in changes {
-        persist(transaction, change, files)?;
-    }
-    rows.iter().try_for_each(|row| rows::put(transaction, row))
+    changes
+        .iter()
+        .try_for_each(|change| persist(transaction, change, files))
 }
 
 pub(super) fn persist(
@@ -240,6 +229,15 @@ pub(super) fn persist(
         transaction
             .open_table(META)?
             .insert(key, value.as_slice())?;
+        Ok(())
+    };
+    // Stores or deletes a record of a collection in the table of singletons, under a key such as `pool/web`.
+    let row = |kind: &str, id: &dyn Display, value: Option<Vec<u8>>| -> Result<(), redb::Error> {
+        let key = format!("{kind}/{id}");
+        match value {
+            Some(value) => meta(&key, value)?,
+            None => drop(transaction.open_table(META)?.remove(key.as_str())?),
+        }
         Ok(())
     };
     match change {
@@ -289,6 +287,14 @@ pub(super) fn persist(
         Change::NodeNetwork { snid, record } => {
             put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
         }
+        Change::Pool(name, pool) => row("pool", name, pool.as_ref().map(json))?,
+        Change::PoolToken(id, token) => row("pool-token", id, token.as_ref().map(json))?,
+        Change::Holder(snid, holder) => row("pool-holder", snid, holder.as_ref().map(json))?,
+        Change::Rollover(id, step) => row("pool-rollover", id, step.as_ref().map(json))?,
+        Change::BlockedInstance(id, node) => row("pool-blocked", id, node.as_ref().map(json))?,
+        Change::Kubernetes(value) => row("settings", &"kubernetes", value.as_ref().map(json))?,
+        Change::Provider(name, provider) => row("provider", name, provider.as_ref().map(json))?,
+        Change::Login(key, login) => row("login", key, login.as_ref().map(json))?,
         Change::Identity(record) => identities::put(transaction, record)?,
         Change::Receipt { number, receipt } => {
             let mut table = transaction.open_table(RECEIPTS)?;

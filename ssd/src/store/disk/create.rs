@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use redb::{Database, Durability, WriteTransaction};
 
-use super::apply::{persist, persist_update};
+use super::apply::persist;
 use super::log::{lead_alone, put};
 use super::policies::PolicyPayload;
 use super::{Disk, begin, folder};
@@ -92,11 +92,10 @@ impl Disk {
                     let (id, servers) = state.servers().replaced_by((*server).clone());
                     let entry = journalled(state, "Restore", server);
                     let gap = state.skip_snids().map(|snid| Change::UseSnId { snid });
-                    for change in [Change::Servers(servers), entry].into_iter().chain(gap) {
+                    let changes = [Change::Servers(servers), entry].into_iter().chain(gap);
+                    for change in changes.chain(state.restored_pools()) {
                         persist(&transaction, &change, &PolicyPayload::default())?;
                     }
-                    let (changes, rows) = state.restored_pools();
-                    persist_update(&transaction, (&changes, &rows), &PolicyPayload::default())?;
                     lead_alone(&transaction, 1, id, server, 0)?;
                 }
             }

@@ -11,9 +11,8 @@ use openraft::type_config::alias::{
     EntryPayloadOf, LeaderIdOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
 
-use super::request::Request;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{LoginRejection, PoolRejection};
+use crate::state::{Command, Outcome, Rejection};
 use crate::store::raft::storage::RaftStorage;
 use crate::store::snapshot::format::StateSnapshot;
 
@@ -89,7 +88,7 @@ pub enum Proposal {
     /// A request to the state machine.
     Request {
         /// The request; none if it is too long for one entry and is encoded with its files.
-        request: Option<Request>,
+        request: Option<Box<Command>>,
         /// How many preceding [`Proposal::Part`]s hold the beginning of the request's files.
         parts: u32,
         /// The rest of the encoded [`peers::Files`](dsi_api::peers::Files), after the bytes in the preceding
@@ -121,11 +120,7 @@ pub enum Answer {
     /// The applied log entry was not a request.
     None,
     /// The command's outcome, or why it was rejected.
-    Command(Result<crate::state::Outcome, crate::state::Rejection>),
-    /// Whether a request about a pool was accepted.
-    Pools(Result<(), PoolRejection>),
-    /// Whether a request about providers or logins was accepted.
-    Logins(Result<(), LoginRejection>),
+    Command(Result<Outcome, Rejection>),
     /// Parts of the request's files are missing.
     Incomplete,
 }

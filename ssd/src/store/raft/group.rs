@@ -28,17 +28,13 @@ use crate::error::StoreError;
 use crate::state::journal::Line;
 use crate::state::network;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{
-    Cluster, Command, KubernetesRequest, LoginRejection, LoginRequest, Outcome, PoolRejection,
-    PoolRequest, State, format,
-};
+use crate::state::{Cluster, Command, Outcome, State, format};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::disk::policies::PolicyPayload;
 use crate::store::interface::{
     NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store,
 };
-use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, Member, Metrics, Raft};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
@@ -264,18 +260,20 @@ fn serving(leader: Member) -> Option<ServerAddress> {
 }
 
 impl GroupStore {
-    /// Commits a request and its files, split into as many log entries as needed.
-    async fn commit(&self, request: Request, files: &PolicyPayload) -> Result<Answer, StoreError> {
-        let format = request.format();
+    /// Commits a command and its files, split into as many log entries as needed.
+    async fn commit(
+        &self,
+        command: Command,
+        files: &PolicyPayload,
+    ) -> Result<Outcome, ProposeError> {
+        let format = command.format();
         if format > self.format_in_use() && format > self.usable_format() {
-            return Err(StoreError::OldServers { format });
+            return Err(StoreError::OldServers { format }.into());
         }
         let mut files = files.to_wire();
-        let text = tables::json(&request);
-        // Release 1.0.0 cannot decode a request about a pool that is encoded with the files.
-        let can_split = !matches!(request, Request::Pools(_));
-        let mut request = Some(request);
-        if can_split && text.len() + files.encoded_len() > PIECE {
+        let text = tables::json(&command);
+        let mut request = Some(Box::new(command));
+        if text.len() + files.encoded_len() > PIECE {
             files.command = text;
             request = None;
         }
@@ -286,77 +284,30 @@ impl GroupStore {
         };
         let leader = self.raft.metrics().borrow_watched().vote.leader_id;
         let written = writes::request(&self.raft, leader, request, &files).await;
-        written.map_err(|error| match (error, &*self.standing.borrow()) {
-            (StoreError::NotLeading { .. }, Standing::Follows(leader)) => StoreError::NotLeading {
-                leader: leader.clone(),
-            },
-            (error, _) => error,
-        })
-    }
-
-    async fn commit_command(
-        &self,
-        command: Command,
-        files: &PolicyPayload,
-    ) -> Result<Outcome, ProposeError> {
-        self.outcome_of(Request::Command(Box::new(command)), files)
-            .await
-    }
-
-    async fn outcome_of(
-        &self,
-        request: Request,
-        files: &PolicyPayload,
-    ) -> Result<Outcome, ProposeError> {
-        match self.commit(request, files).await? {
-            Answer::Command(outcome) => Ok(outcome?),
-            // Parts of the command's files are missing, because the leader changed while they were written.
-            _ => Err(StoreError::NotLeading { leader: None }.into()),
+        match written {
+            Ok(Answer::Command(outcome)) => Ok(outcome?),
+            // Without an outcome, the leader changed while the parts of the command's files were written.
+            Ok(Answer::None | Answer::Incomplete) | Err(StoreError::NotLeading { .. }) => {
+                let leader = match &*self.standing.borrow() {
+                    Standing::Follows(leader) => leader.clone(),
+                    Standing::Leads | Standing::Failed => None,
+                };
+                Err(StoreError::NotLeading { leader }.into())
+            }
+            Err(error) => Err(error.into()),
         }
     }
 }
 
 #[tonic::async_trait]
 impl Store for GroupStore {
-    async fn propose_kubernetes(
-        &self,
-        request: KubernetesRequest,
-    ) -> Result<Outcome, ProposeError> {
-        let request = Request::Kubernetes(Box::new(request));
-        self.outcome_of(request, &PolicyPayload::default()).await
-    }
-
-    async fn propose_logins(
-        &self,
-        request: LoginRequest,
-    ) -> Result<Result<(), LoginRejection>, StoreError> {
-        let request = Request::Logins(Box::new(request));
-        match self.commit(request, &PolicyPayload::default()).await? {
-            Answer::Logins(decided) => Ok(decided),
-            _ => Err(StoreError::NotLeading { leader: None }),
-        }
-    }
-
-    async fn propose_pools(
-        &self,
-        request: PoolRequest,
-    ) -> Result<Result<(), PoolRejection>, StoreError> {
-        let request = Request::Pools(Box::new(request));
-        match self.commit(request, &PolicyPayload::default()).await? {
-            Answer::Pools(decided) => Ok(decided),
-            _ => Err(StoreError::NotLeading { leader: None }),
-        }
-    }
-
     async fn propose(
         &self,
         command: Command,
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError> {
         let Some(files) = files else {
-            return self
-                .commit_command(command, &PolicyPayload::default())
-                .await;
+            return self.commit(command, &PolicyPayload::default()).await;
         };
         let whole = PolicyPayload::by(&command, &files);
         match whole.as_deltas(files.deltas) {
@@ -365,11 +316,11 @@ impl Store for GroupStore {
                 // The commit wakes the policy's readers. Block them, or they would rebuild the policy from its deltas
                 // before it is cached.
                 let _readers_wait = self.reading.lock().await;
-                let outcome = self.commit_command(command, &deltas).await?;
+                let outcome = self.commit(command, &deltas).await?;
                 self.disk.keep(whole.whole);
                 Ok(outcome)
             }
-            _ => self.commit_command(command, &whole).await,
+            _ => self.commit(command, &whole).await,
         }
     }
 

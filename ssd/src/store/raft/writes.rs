@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::group::leads;
 use crate::error::StoreError;
-use crate::store::log::request::Request;
+use crate::state::Command;
 use crate::store::log::types::{Answer, LeaderId, Proposal, Raft};
 use crate::store::snapshot::format::PIECE;
 
@@ -28,7 +28,7 @@ const PART: usize = PIECE - 1024;
 pub async fn request(
     raft: &Raft,
     leader: LeaderId,
-    request: Option<Request>,
+    request: Option<Box<Command>>,
     files: &[u8],
 ) -> Result<Answer, StoreError> {
     let count = if files.len() > PIECE {

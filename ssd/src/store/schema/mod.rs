@@ -4,5 +4,4 @@ pub mod deltas;
 pub(crate) mod identities;
 pub mod network;
 pub mod records;
-pub(crate) mod rows;
 pub mod tables;

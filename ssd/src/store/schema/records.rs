@@ -7,8 +7,8 @@ use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use serde::de::{DeserializeOwned, Error as _};
 
+use super::identities;
 use super::network::CLUSTER_ROW;
-use super::{identities, rows};
 use crate::state::administrators::Administrators;
 use crate::state::journal::Line;
 use crate::state::servers::Servers;
@@ -154,12 +154,10 @@ impl Records {
             changes.push(Change::Receipt { number, receipt });
         }
         changes.extend(self.journal.clone().map(Change::Journal));
-        changes.into_iter().for_each(|change| state.absorb(change));
         for (key, bytes) in &self.meta {
-            if let Some(row) = rows::read(key, bytes)? {
-                state.absorb_row(row);
-            }
+            changes.extend(row(key, bytes)?);
         }
+        changes.into_iter().for_each(|change| state.absorb(change));
         Ok(state)
     }
 
@@ -172,6 +170,26 @@ impl Records {
         let bytes = self.meta.get(key);
         bytes.map(|bytes| record("meta", key, bytes)).transpose()
     }
+}
+
+/// Decodes a record of a collection in the table of singletons; none if the key is not like `pool/web`.
+fn row(key: &str, bytes: &[u8]) -> Result<Option<Change>, Damage> {
+    fn value<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<Option<T>, Damage> {
+        record("meta", key, bytes).map(Some)
+    }
+    Ok(Some(match key.split_once('/') {
+        Some(("pool", name)) => Change::Pool(name.into(), value(key, bytes)?),
+        Some(("pool-token", id)) => Change::PoolToken(id.into(), value(key, bytes)?),
+        Some(("pool-holder", snid)) => {
+            Change::Holder(record("meta", key, snid.as_bytes())?, value(key, bytes)?)
+        }
+        Some(("pool-rollover", id)) => Change::Rollover(id.into(), value(key, bytes)?),
+        Some(("pool-blocked", id)) => Change::BlockedInstance(id.into(), value(key, bytes)?),
+        Some(("settings", "kubernetes")) => Change::Kubernetes(value(key, bytes)?),
+        Some(("provider", name)) => Change::Provider(name.into(), value(key, bytes)?),
+        Some(("login", hash)) => Change::Login(hash.into(), value(key, bytes)?),
+        _ => return Ok(None),
+    }))
 }
 
 /// Decodes a stored record, and reports an invalid one as damage.

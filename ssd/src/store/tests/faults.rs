@@ -27,7 +27,6 @@ use super::runtime::simulate;
 use crate::state::servers::ServerId;
 use crate::state::{Command, Outcome, State};
 use crate::store::disk::policies::PolicyPayload;
-use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, LogId, Proposal};
 
 /// The arbiter's id, in groups that have one.
@@ -126,13 +125,8 @@ impl Net {
     }
 
     async fn commit(&self, command: Command, files: Vec<u8>) -> RequestOutcome<Answer> {
-        self.request(Request::Command(Box::new(command)), files)
-            .await
-    }
-
-    async fn request(&self, request: Request, files: Vec<u8>) -> RequestOutcome<Answer> {
         self.write_entry(Proposal::Request {
-            request: Some(request),
+            request: Some(Box::new(command)),
             parts: 0,
             files,
         })

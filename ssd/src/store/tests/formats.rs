@@ -8,23 +8,19 @@ use super::durability::{add_server, create, open, received, sent, token, with_ro
 use crate::error::StoreError;
 use crate::state::format::{BASE, NETWORK, NEWEST, POOLS, RECEIPTS};
 use crate::state::journal::Act;
+use crate::state::logins::LoginCommand;
 use crate::state::network::NetworkCommand;
 use crate::state::pools::PoolCommand;
-use crate::state::{Command, PoolRejection, PoolRequest};
+use crate::state::{Command, PoolRejection, Rejection};
 use crate::store::disk::Disk;
-use crate::store::log::request::Request;
 use crate::store::log::types::Proposal;
 use crate::store::log::wire;
 use crate::store::schema::tables::{json, put_format};
 use crate::store::snapshot::format::PIECE;
 use crate::store::{CallingServer, ImageError, PeersService, ProposeError, Standing, Store as _};
 
-fn remove_pool(name: &str) -> PoolRequest {
-    PoolRequest {
-        act: Act::default(),
-        takes: None,
-        command: PoolCommand::Remove(name.to_owned()),
-    }
+fn remove_pool(name: &str) -> Command {
+    PoolCommand::Remove(name.to_owned()).by(Act::default(), None)
 }
 
 /// The JSON of `remove_pool("web")`.
@@ -33,18 +29,21 @@ const REMOVE_POOL: &str =
 
 #[test]
 fn requests_keep_their_released_encoding() {
-    let command = |command| Request::Command(Box::new(command));
     for (request, text) in [
-        (command(Command::Nothing), r#""Nothing""#),
+        (Command::Nothing, r#""Nothing""#),
         (
-            command(Command::RemoveNode { name: "a".into() }),
+            Command::RemoveNode { name: "a".into() },
             r#"{"RemoveNode":{"name":"a"}}"#,
         ),
         (
-            command(Command::KeysTakenBy([(7, (2, 1))].into())),
+            Command::KeysTakenBy([(7, (2, 1))].into()),
             r#"{"KeysTakenBy":{"7":[2,1]}}"#,
         ),
-        (Request::Pools(Box::new(remove_pool("web"))), REMOVE_POOL),
+        (remove_pool("web"), REMOVE_POOL),
+        (
+            LoginCommand::Revoke("a".into()).by(Act::default(), None),
+            r#"{"Logins":{"act":{"unix_ms":0,"by":"","does":""},"takes":null,"command":{"Revoke":"a"}}}"#,
+        ),
     ] {
         let stored = peers::Entry {
             at: Some(peers::Position::default()),
@@ -59,26 +58,25 @@ fn requests_keep_their_released_encoding() {
         let EntryPayload::Normal(Proposal::Request { request: found, .. }) = entry.payload else {
             panic!("{entry:?}");
         };
-        assert_eq!(found, Some(request));
+        assert_eq!(found, Some(Box::new(request)));
     }
 }
 
 #[tokio::test]
-async fn long_request_about_a_pool_stays_in_one_entry() {
+async fn long_request_about_a_pool_is_decided_and_raises_the_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     create(&path).unwrap();
     let store = open(&path).await.unwrap();
     let name = "a".repeat(2 * PIECE);
-    let answer = store.propose_pools(remove_pool(&name)).await.unwrap();
-    assert!(matches!(answer, Err(PoolRejection::NoSuchPool(_))));
+    let answer = store.propose(remove_pool(&name), None).await;
+    assert!(matches!(
+        answer,
+        Err(ProposeError::Rejected(Rejection::Pool(
+            PoolRejection::NoSuchPool(_)
+        )))
+    ));
     assert_eq!(store.format_in_use(), POOLS);
-    let last = store.disk.entries(.., false).unwrap().pop().unwrap();
-    let whole = peers::entry::Payload::Proposal(peers::Proposal {
-        command: REMOVE_POOL.replace("web", &name).into(),
-        ..Default::default()
-    });
-    assert!(wire::entry_to_wire(&last).payload == Some(whole));
 }
 
 #[tokio::test]

@@ -13,7 +13,6 @@ use crate::state::journal::Act;
 use crate::state::{Command, NodeSecret, Rejection};
 use crate::store::disk::Disk;
 use crate::store::disk::policies::{LONG_CHAIN, PolicyPayload};
-use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, Entry, LeaderId, LogId, Proposal};
 use crate::store::{NewFiles, PolicyFiles, ProposeError, Store as _};
 
@@ -81,7 +80,7 @@ fn apply(disk: &Disk, commands: Vec<Command>) {
             files: PolicyPayload::by(&command, &files)
                 .to_wire()
                 .encode_to_vec(),
-            request: Some(Request::Command(Box::new(command))),
+            request: Some(Box::new(command)),
             parts: 0,
         };
         Entry::new(

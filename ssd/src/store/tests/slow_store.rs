@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use dsi_api::v1::PolicyDelta;
 use dsp_schema::{CompileInput, compile, parse};
 use parking_lot::{RwLock, RwLockReadGuard};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use uuid::Uuid;
 
 use crate::error::StoreError;
-use crate::state::{Change, Cluster, Command, Outcome, PolicyRecord, Standing, State};
-use crate::store::{NewFiles, PolicyFiles, ProposeError, Revision, Store};
+use crate::state::journal::Line;
+use crate::state::servers::ServerId;
+use crate::state::{Change, Cluster, Command, Outcome, PolicyRecord, Standing, State, format};
+use crate::store::{self, NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Store};
 
 /// A store that holds some policies and rejects all commands.
 pub struct SlowStore {
@@ -101,6 +104,44 @@ impl Store for SlowStore {
 
     fn news(&self) -> watch::Receiver<Revision> {
         self.revisions()
+    }
+
+    fn standing(&self) -> watch::Receiver<store::Standing> {
+        watch::channel(store::Standing::Leads).1
+    }
+
+    async fn confirm(&self) -> bool {
+        true
+    }
+
+    fn servers(&self) -> Vec<ServerStatus> {
+        Vec::new()
+    }
+
+    fn format_in_use(&self) -> u32 {
+        format::NEWEST
+    }
+
+    fn usable_format(&self) -> u32 {
+        format::NEWEST
+    }
+
+    fn copy(&self) -> mpsc::Receiver<Result<Vec<u8>, StoreError>> {
+        mpsc::channel(1).1
+    }
+
+    async fn await_removal(&self, _: ServerId) -> bool {
+        false
+    }
+
+    async fn close(&self) {}
+
+    async fn journal(&self, _: u64, _: usize) -> Result<Vec<Line>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn policy_delta(&self, _: u64) -> Result<Option<PolicyDelta>, StoreError> {
+        Ok(None)
     }
 
     async fn policy_files(&self, version: u64) -> Result<Option<Arc<PolicyFiles>>, StoreError> {

@@ -145,7 +145,7 @@ fn write_waits_for_a_heartbeat_that_is_answered_late() {
         let (number, bytes) = (0, Vec::new());
         let plain = raft.client_write(Proposal::Part { number, bytes }).await;
         assert!(plain.is_err(), "the lease has expired");
-        let request = Request::Command(Box::new(durability::token("a")));
+        let request = Box::new(durability::token("a"));
         let written = writes::request(&raft, leader, Some(request), &[]).await;
         assert!(matches!(written, Ok(Answer::Command(Ok(_)))), "{written:?}");
     });
@@ -159,7 +159,7 @@ fn truncated_command_has_an_unknown_outcome() {
         let (group, _) = settled(Shape::Five).await;
         let (raft, leader) = (up(&group, 1).raft, vote(&group, 1).leader_id);
         let write = async |name| {
-            let request = Request::Command(Box::new(durability::token(name)));
+            let request = Box::new(durability::token(name));
             writes::request(&raft, leader, Some(request), &[])
                 .await
                 .unwrap_err()

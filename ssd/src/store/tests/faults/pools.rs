@@ -8,8 +8,7 @@ use crate::state::administrators::AdministratorsCommand;
 use crate::state::certificates::Certificate;
 use crate::state::journal::Act;
 use crate::state::pools::{Joiner, PoolCommand, PoolToken, Settings};
-use crate::state::{Command, NodeSecret, PoolRequest, SnId, State};
-use crate::store::log::request::Request;
+use crate::state::{Command, NodeSecret, SnId, State};
 use crate::store::log::types::Answer;
 use crate::store::tests::linearizability::RequestOutcome;
 
@@ -48,15 +47,8 @@ impl Fleet {
                 unix_ms: i64::from(self.requests) * 60_000,
                 ..Act::default()
             };
-            let request = PoolRequest {
-                act,
-                takes: None,
-                command: command.clone(),
-            };
-            let answer = net
-                .request(Request::Pools(Box::new(request)), Vec::new())
-                .await;
-            if let (PoolCommand::Join(joiner), RequestOutcome::Done(Answer::Pools(Ok(())))) =
+            let answer = net.commit(command.clone().by(act, None), Vec::new()).await;
+            if let (PoolCommand::Join(joiner), RequestOutcome::Done(Answer::Command(Ok(_)))) =
                 (command, answer)
             {
                 assert_eq!(
