@@ -114,16 +114,6 @@ pub enum Failure {
         /// The server's refusal.
         status: tonic::Status,
     },
-    /// The server does not support canaries, and would send the policy to all nodes.
-    #[error(
-        "the server's release does not support canaries and would send the policy to all nodes; nothing was applied"
-    )]
-    NoCanaries,
-    /// The server does not support arbiters, and has created a token for a full server.
-    #[error(
-        "the server's release does not support arbiters; it created a token for a full server, which was discarded"
-    )]
-    NoArbiters,
     /// A file holds nothing that can be signed.
     #[error("{}: {detail}", path.display())]
     NothingToSign { path: PathBuf, detail: String },

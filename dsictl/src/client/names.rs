@@ -48,11 +48,11 @@ impl NameCache {
         let (mut cache, mut request) =
             (Self::fetch(client).await?, v1::ListPoolsRequest::default());
         request.join_times = true;
-        match session.pools().list_pools(request).await {
-            Ok(answer) => cache.joined = answer.into_inner().joined_unix_ms,
-            Err(status) if status.code() == Code::Unimplemented => {}
-            Err(status) => return Err(Failure::server("listing the pools")(status)),
-        }
+        let answer = session.pools().list_pools(request).await;
+        cache.joined = answer
+            .map_err(Failure::server("listing the pools"))?
+            .into_inner()
+            .joined_unix_ms;
         Ok(cache)
     }
 

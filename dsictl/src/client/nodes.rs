@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! Fetches the nodes in pages, so that no message grows with the cluster. An older server sends them all at once.
+//! Fetches the nodes in pages, so that no message grows with the cluster.
 
 use dsi_api::v1;
 

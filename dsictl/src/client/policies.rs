@@ -126,10 +126,6 @@ pub async fn page(
         let mut answer = answer
             .map_err(Failure::server("listing the policies"))?
             .into_inner();
-        // An older server ignores paging and sends all policies.
-        answer
-            .policies
-            .retain(|policy| before == 0 || policy.version < before);
         let oldest = answer.policies.last().map_or(0, |policy| policy.version);
         policies.append(&mut answer.policies);
         if !answer.more || oldest == 0 {

@@ -26,7 +26,7 @@ use tokio::{
     runtime::{Builder, Runtime},
     time::{Instant, timeout_at},
 };
-use tonic::{Code, Response, Status, Streaming, metadata::AsciiMetadataValue, transport::Channel};
+use tonic::{Response, Status, Streaming, metadata::AsciiMetadataValue, transport::Channel};
 
 use super::{
     connection::Connection,
@@ -224,7 +224,6 @@ impl Session {
         let answer = EnrolmentClient::new(channel)
             .get_roots(v1::GetRootsRequest {})
             .await;
-        // A server of an earlier release never changes its root, and does not implement this call.
         let roots = answer.map(Response::into_inner).unwrap_or_default();
         let known = &self.profile.credentials;
         if roots.replace(&known.ca_der)
@@ -288,12 +287,11 @@ impl Session {
         if let Some(signers) = self.signers.get() {
             return Ok(signers);
         }
-        let changes = match client.get_signers(v1::GetSignersRequest {}).await {
-            Ok(answer) => answer.into_inner().changes,
-            // A server of an earlier release has only one signer: the anchor.
-            Err(status) if status.code() == Code::Unimplemented => Vec::new(),
-            Err(status) => return Err(Failure::server("fetching the policy signers")(status)),
-        };
+        let answer = client.get_signers(v1::GetSignersRequest {}).await;
+        let changes = answer
+            .map_err(Failure::server("fetching the policy signers"))?
+            .into_inner()
+            .changes;
         let signers = Signers::follow(anchor(&self.directory)?, self.profile.cluster.uuid, changes)
             .map_err(|source| Failure::SignersUntrusted { source })?;
         Ok(self.signers.get_or_init(|| signers))

@@ -229,7 +229,7 @@ fn join(arguments: &AdminJoin, profile: &Path, output: &Output) -> Result<(), Fa
         own: None,
     };
     let joined = session::runtime()?.block_on(async {
-        let leader = servers::connect(&token.servers, &anonymous).await;
+        let leader = servers::connect_promptly(&token.servers, &anonymous).await;
         let leader = leader.map_err(|source| Failure::Unreachable {
             source,
             management: None,

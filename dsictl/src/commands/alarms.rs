@@ -11,7 +11,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use crate::{
     client::{names::NameCache, session::Session},
@@ -125,17 +124,6 @@ pub fn run(arguments: Alarms, profile: &Path, output: &Output) -> Result<(), Fai
         Some(AlarmsCommand::Ls(more)) => ls(&session, all || more.all, output),
         Some(AlarmsCommand::Ack(arguments)) => ack(&session, arguments, output),
         Some(AlarmsCommand::Submit(arguments)) => submit(&session, arguments, output),
-    }
-}
-
-fn failure(action: &'static str) -> impl FnOnce(Status) -> Failure {
-    move |status| {
-        Failure::server(action)(match status.code() {
-            Code::Unimplemented => {
-                Status::unimplemented("the leader is too old for alarms; upgrade the servers")
-            }
-            _ => status,
-        })
     }
 }
 
@@ -266,7 +254,7 @@ fn ls(session: &Session, acknowledged_too: bool, output: &Output) -> Result<(), 
     output.report(&session.with_leader(async |client| {
         let request = v1::ListAlarmsRequest { acknowledged_too };
         let answer = session.alarms().list_alarms(request).await;
-        let answer = answer.map_err(failure("listing the alarms"))?;
+        let answer = answer.map_err(Failure::server("listing the alarms"))?;
         Ok(with_names(
             NameCache::for_history(session, client).await?,
             answer.into_inner().alarms,
@@ -284,7 +272,7 @@ fn ack(session: &Session, arguments: AlarmsAck, output: &Output) -> Result<(), F
     output.report(&session.with_leader(async |client| {
         let names = NameCache::for_history(session, client).await?;
         let answer = session.alarms().acknowledge_alarms(request).await;
-        let answer = answer.map_err(failure("acknowledging the alarms"))?;
+        let answer = answer.map_err(Failure::server("acknowledging the alarms"))?;
         Ok(with_names(names, answer.into_inner().alarms).await)
     })?)
 }
@@ -302,7 +290,7 @@ fn submit(session: &Session, arguments: AlarmsSubmit, output: &Output) -> Result
     };
     let alarm = session.with_leader(async |_| {
         let answer = session.alarms().submit_alarm(request).await;
-        answer.map_err(failure("submitting the alarm"))
+        answer.map_err(Failure::server("submitting the alarm"))
     })?;
     output.report(&Listed {
         alarms: vec![alarm.into_inner().into()],

@@ -206,11 +206,6 @@ fn tail(arguments: &AuditTail, profile: &Path, output: &Output) -> Result<(), Fa
                     status,
                 });
             };
-            // Filters the audit events again in the client, because a server of an earlier release supports fewer
-            // filters.
-            if !request.wants(&event) {
-                continue;
-            }
             let event = name(event, &mut naming).await?;
             output.line(&event)?;
             left = left.map(|left| left - 1);

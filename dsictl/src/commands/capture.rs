@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::Streaming;
 
 use self::sink::Sink;
-use super::shared::inspection::{failure, node_name, zone_number};
+use super::shared::inspection::{node_name, zone_number};
 use crate::{
     client::{names::NameCache, session::Session},
     failure::Failure,
@@ -129,7 +129,7 @@ pub fn run(arguments: &Capture, profile: &Path, output: &Output) -> Result<(), F
         let mut sink = Sink::open(&arguments.output)?;
         let mut client = session.inspection();
         let parts = tokio::select! {
-            started = client.capture(request) => started.map_err(failure("starting the capture"))?,
+            started = client.capture(request) => started.map_err(Failure::server("starting the capture"))?,
             () = &mut interrupted => return Err(Failure::System {
                 action: "starting the capture",
                 source: io::ErrorKind::Interrupted.into(),
@@ -196,7 +196,11 @@ async fn record(
     sink: &mut Sink,
     nodes: &mut [NodeTotals],
 ) -> Result<End, Failure> {
-    while let Some(part) = parts.message().await.map_err(failure("capturing"))? {
+    while let Some(part) = parts
+        .message()
+        .await
+        .map_err(Failure::server("capturing"))?
+    {
         let found = (0..).zip(&mut *nodes).find(|(_, it)| it.node == part.node);
         let (interface, totals) = found.ok_or_else(|| Failure::Protocol {
             detail: "the capture has packets of a node that was not requested".to_owned(),

@@ -17,7 +17,6 @@ use dsi_api::v1;
 use dsi_engine::Phase;
 use tonic::Code;
 
-use super::shared::nodes::phase_of;
 use crate::{
     client::session::Session,
     failure::{EXPLAINING, Failure},
@@ -99,7 +98,7 @@ pub fn explain(arguments: &Explain, profile: &Path, output: &Output) -> Result<(
         let (event, nodes) = fetch(&given, profile)?;
         policies.known.phases = nodes
             .iter()
-            .filter_map(|node| Some((node.snid, Phase::from_name(&phase_of(node))?)))
+            .filter_map(|node| Some((node.snid, Phase::from_name(&node.phase)?)))
             .collect();
         policies.known.nodes = nodes
             .into_iter()

@@ -277,7 +277,7 @@ async fn follow(
     cache: &mut NameCache,
     output: &Output,
 ) -> Result<(), Failure> {
-    let failure = flows::failure("following the flows");
+    let failure = |status| Failure::server("following the flows")(status);
     let stream = session.flows().follow_flows(filter).await;
     let mut stream = stream.map_err(&failure)?.into_inner();
     while let Some(response) = stream.message().await.map_err(&failure)? {

@@ -22,10 +22,7 @@ use dsi_transport::{
 use tonic::{Code, Response, Status, transport::Channel};
 
 use self::oauth::Client;
-use super::{
-    logins::Login as Report,
-    shared::{inspection::failure, public_file::PublicFile},
-};
+use super::{logins::Login as Report, shared::public_file::PublicFile};
 use crate::{
     client::{
         login,
@@ -89,7 +86,7 @@ async fn ask<T>(
                 attempt += 1;
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
-            answer => return Ok(answer.map_err(failure("logging in"))?.into_inner()),
+            answer => return Ok(answer.map_err(Failure::server("logging in"))?.into_inner()),
         }
     }
 }

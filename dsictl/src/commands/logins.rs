@@ -11,7 +11,6 @@ use dsi_advisor::time::moment_ms;
 use dsi_api::v1;
 use serde::Serialize;
 
-use super::shared::inspection::failure;
 use crate::{
     client::{login, session::Session},
     failure::Failure,
@@ -134,7 +133,7 @@ pub fn run(command: LoginsCommand, profile: &Path, output: &Output) -> Result<()
                 .list_logins(v1::ListLoginsRequest::default())
                 .await;
             let all = answer
-                .map_err(failure("listing the logins"))?
+                .map_err(Failure::server("listing the logins"))?
                 .into_inner()
                 .logins;
             output.report(&Active {
@@ -144,7 +143,9 @@ pub fn run(command: LoginsCommand, profile: &Path, output: &Output) -> Result<()
         LoginsCommand::Revoke { who } => {
             let request = v1::RevokeLoginsRequest { who };
             let answer = session.logins().revoke_logins(request).await;
-            output.report(&Ended::of(answer.map_err(failure("revoking the login"))?))
+            output.report(&Ended::of(
+                answer.map_err(Failure::server("revoking the login"))?,
+            ))
         }
     })
 }
@@ -162,7 +163,7 @@ pub fn log_out(profile: &Path, output: &Output) -> Result<(), Failure> {
     match answer {
         Ok(Ok(answer)) => output.report(&Ended::of(answer)),
         Ok(Err(status)) if status.code() != tonic::Code::PermissionDenied => {
-            Err(failure("logging out")(status))
+            Err(Failure::server("logging out")(status))
         }
         // The login has ended already.
         Ok(Err(_)) | Err(Failure::LoginEnded { .. }) => output.report(&Ended { ended: Vec::new() }),

@@ -12,7 +12,6 @@ use dsi_api::v1;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::shared::nodes::phase_of;
 use crate::{
     client::session::{self, Session},
     failure::Failure,
@@ -146,7 +145,7 @@ impl Report for Phases {
 fn show(profile: &Path, output: &Output) -> Result<(), Failure> {
     let nodes = Session::open(profile)?.nodes()?;
     let nodes = nodes.into_iter().map(|node| InPhase {
-        phase: phase_of(&node),
+        phase: node.phase.clone(),
         name: node.name,
         snid: node.snid,
     });

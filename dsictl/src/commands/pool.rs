@@ -20,7 +20,6 @@ use self::{
 use crate::{
     client::session::Session,
     commands::shared::{
-        inspection::failure,
         join_token::{IssuedToken, Joiner, hand_over, ttl_seconds},
         network::valid_prefix,
         public_file::PublicFile,
@@ -169,7 +168,7 @@ pub fn run(command: PoolCommand, profile: &Path, output: &Output) -> Result<(), 
         PoolCommand::Revoke { id } => {
             let request = v1::RevokePoolTokenRequest { id };
             let answer = session.pools().revoke_pool_token(request).await;
-            let joined = answer.map_err(failure("revoking the token"))?.into_inner();
+            let joined = answer.map_err(Failure::server("revoking the token"))?.into_inner();
             output.report(&Machines::of(joined))?;
             output.note(
                 "the token is revoked; remove any machine that should not have joined with `dsictl node remove`; `dsictl \
@@ -180,16 +179,16 @@ pub fn run(command: PoolCommand, profile: &Path, output: &Output) -> Result<(), 
         PoolCommand::Unblock { instance } => {
             let request = v1::UnblockPoolInstanceRequest { instance };
             let answer = session.pools().unblock_pool_instance(request).await;
-            answer.map_err(failure("unblocking the instance"))?;
+            answer.map_err(Failure::server("unblocking the instance"))?;
             output.report(&Pools::of(list(&session).await?))
         }
         PoolCommand::Prune { name } => {
             let answer = session.pools().prune_pool(named(name)).await;
-            output.report(&Machines::of(answer.map_err(failure("pruning the pool"))?.into_inner()))
+            output.report(&Machines::of(answer.map_err(Failure::server("pruning the pool"))?.into_inner()))
         }
         PoolCommand::Remove { name } => {
             let answer = session.pools().remove_pool(named(name)).await;
-            answer.map_err(failure("removing the pool"))?;
+            answer.map_err(Failure::server("removing the pool"))?;
             output.report(&Pools::of(list(&session).await?))
         }
     })
@@ -200,7 +199,9 @@ async fn list(session: &Session) -> Result<v1::ListPoolsResponse, Failure> {
         .pools()
         .list_pools(v1::ListPoolsRequest::default())
         .await;
-    Ok(answer.map_err(failure("listing the pools"))?.into_inner())
+    Ok(answer
+        .map_err(Failure::server("listing the pools"))?
+        .into_inner())
 }
 
 async fn create(arguments: Create, session: &Session, output: &Output) -> Result<(), Failure> {
@@ -242,20 +243,14 @@ async fn set(arguments: Set, session: &Session, output: &Output) -> Result<(), F
     output.report(&stored(&settings, answer, "changing the pool", output)?)
 }
 
-/// The pool in a server's answer. A server of an earlier release ignores the cloud identity.
+/// The pool in a server's answer.
 fn stored(
     sent: &v1::PoolSettings,
     answer: Result<tonic::Response<v1::Pool>, tonic::Status>,
     action: &'static str,
     output: &Output,
 ) -> Result<Pool, Failure> {
-    let pool = answer.map_err(failure(action))?.into_inner();
-    let has_cloud =
-        |it: &v1::PoolSettings| it.cloud.as_ref().is_some_and(|it| !it.cloud.is_empty());
-    if has_cloud(sent) && !pool.settings.as_ref().is_some_and(has_cloud) {
-        let why = "the pool is stored without its cloud identity; upgrade the servers, then run `dsictl pool set`";
-        return Err(failure(action)(tonic::Status::failed_precondition(why)));
-    }
+    let pool = answer.map_err(Failure::server(action))?.into_inner();
     if sent
         .cloud
         .as_ref()
@@ -310,7 +305,9 @@ async fn token(
         request.machine_ca_der = input::certificates(path)?;
     }
     let answer = session.pools().create_pool_token(request).await;
-    let answer = answer.map_err(failure("creating the token"))?.into_inner();
+    let answer = answer
+        .map_err(Failure::server("creating the token"))?
+        .into_inner();
     let made = IssuedToken {
         secret: answer.token,
         expires_unix_ms: answer.expires_unix_ms,

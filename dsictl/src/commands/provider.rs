@@ -12,7 +12,7 @@ use dsi_api::v1;
 use dsi_signin::provider::is_for_people;
 use serde::Serialize;
 
-use super::{logins::Ended, shared::inspection::failure};
+use super::logins::Ended;
 use crate::{
     client::session::Session,
     failure::Failure,
@@ -115,7 +115,7 @@ pub fn run(command: ProviderCommand, profile: &Path, output: &Output) -> Result<
             let mut request = v1::SetProviderRequest::default();
             (request.name, request.provider) = (name.clone(), Some(read(&file)?));
             let answer = session.logins().set_provider(request).await;
-            output.report(&Ended::of(answer.map_err(failure("setting the provider"))?))?;
+            output.report(&Ended::of(answer.map_err(Failure::server("setting the provider"))?))?;
             output.note(&format!(
                 "provider {name} is set; for a first `dsictl login`, publish the output of `dsictl cluster describe`"
             ));
@@ -123,13 +123,13 @@ pub fn run(command: ProviderCommand, profile: &Path, output: &Output) -> Result<
         }
         ProviderCommand::List => {
             let answer = session.logins().list_providers(v1::ListProvidersRequest::default()).await;
-            let providers = answer.map_err(failure("listing the providers"))?.into_inner().providers;
+            let providers = answer.map_err(Failure::server("listing the providers"))?.into_inner().providers;
             output.report(&Providers { providers })
         }
         ProviderCommand::Remove { name } => {
             let request = v1::RemoveProviderRequest { name };
             let answer = session.logins().remove_provider(request).await;
-            output.report(&Ended::of(answer.map_err(failure("removing the provider"))?))
+            output.report(&Ended::of(answer.map_err(Failure::server("removing the provider"))?))
         }
     })
 }

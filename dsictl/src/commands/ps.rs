@@ -13,7 +13,7 @@ use dsi_engine::ScId;
 use dsi_netlink::Netlink;
 use serde::Serialize;
 
-use super::shared::inspection::{Owner, cluster_names, failure, local_names, node_name};
+use super::shared::inspection::{Owner, cluster_names, local_names, node_name};
 use crate::{
     client::{names::NameCache, session::Session},
     failure::Failure,
@@ -87,7 +87,7 @@ pub fn ps(arguments: &Ps, profile: &Path, output: &Output) -> Result<(), Failure
                 let names = cluster_names(policy, &mut cache).await?;
                 let mut client = session.inspection();
                 let list = client.list_processes(v1::InspectRequest { node }).await;
-                let list = list.map_err(failure("listing the processes"))?;
+                let list = list.map_err(Failure::server("listing the processes"))?;
                 Ok((names, list.into_inner().processes))
             })?
         }

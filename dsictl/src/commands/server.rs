@@ -105,9 +105,6 @@ fn add(arguments: &AddServer, profile: &Path, output: &Output) -> Result<(), Fai
             .map_err(Failure::server("creating the token"))?
             .into_inner())
     })?;
-    if arguments.arbiter && !answer.arbiter {
-        return Err(Failure::NoArbiters);
-    }
     let made = IssuedToken {
         secret: answer.token,
         expires_unix_ms: answer.expires_unix_ms,

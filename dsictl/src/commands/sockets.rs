@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::shared::{
     flows::FlowEnd,
-    inspection::{Owner, cluster_names, failure, local_names, node_name},
+    inspection::{Owner, cluster_names, local_names, node_name},
 };
 use crate::{
     client::{names::NameCache, session::Session},
@@ -159,7 +159,7 @@ pub fn run(arguments: &Sockets, profile: &Path, output: &Output) -> Result<(), F
                 let names = cluster_names(policy, &mut cache).await?;
                 let mut client = session.inspection();
                 let list = client.list_sockets(v1::InspectRequest { node }).await;
-                let list = list.map_err(failure("listing the sockets"))?;
+                let list = list.map_err(Failure::server("listing the sockets"))?;
                 Ok((names, Some(cache), list.into_inner().sockets))
             })?
         }

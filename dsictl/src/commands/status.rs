@@ -60,10 +60,10 @@ pub(super) struct ClusterStatus {
     /// The key epoch that is being distributed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_key_epoch: Option<u32>,
-    /// Number and hash of the journal's last entry; a server of an earlier release has none.
+    /// Number and hash of the journal's last entry.
     #[serde(skip_serializing_if = "String::is_empty")]
     journal: String,
-    /// The network settings; absent until every server supports them.
+    /// The network settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     network: Option<Settings>,
     connected: usize,

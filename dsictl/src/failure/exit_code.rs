@@ -7,6 +7,7 @@ use dsi_advisor::infer::InferError;
 use dsi_netlink::NetlinkError;
 use dsi_storage::files::FileError;
 use dsi_transport::profile::ProfileError;
+use dsi_transport::tls::ConnectError;
 use ssd::ops::bootstrap::InitError;
 use tonic::Code;
 
@@ -27,6 +28,10 @@ impl Failure {
             Self::Bootstrap(InitError::File(error)) => file_exit(error),
             Self::Bootstrap(InitError::Name(_)) => Exit::Usage,
             Self::CertificateEnded { .. } | Self::LoginEnded { .. } => Exit::NotPermitted,
+            Self::Unreachable {
+                source: ConnectError::TooOld,
+                ..
+            } => Exit::Failed,
             Self::Unreachable { .. } => Exit::Unreachable,
             Self::Server { action, status } => match status.code() {
                 Code::Unavailable | Code::DeadlineExceeded => Exit::Unreachable,
@@ -113,8 +118,6 @@ impl Failure {
             | Self::ServerWithFormerDefaults
             | Self::PodNetworkUnknown { .. }
             | Self::NoCanary
-            | Self::NoCanaries
-            | Self::NoArbiters
             | Self::Protocol { .. }
             | Self::Signing(_)
             | Self::InTheWay { .. }

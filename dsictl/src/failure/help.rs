@@ -5,6 +5,7 @@ use std::io;
 
 use dsi_netlink::NetlinkError;
 use dsi_transport::profile::ProfileError;
+use dsi_transport::tls::ConnectError;
 use dsp_schema::analysis::ProposalError;
 use ssd::ops::bootstrap::InitError;
 use ssd::state::journal::JournalError;
@@ -48,6 +49,7 @@ impl Failure {
             Self::FirstLogin => {
                 "ask an administrator for the output of `dsictl cluster describe`, and pass it with --cluster FILE".to_owned()
             }
+            Self::Unreachable { source: ConnectError::TooOld, .. } => return None,
             Self::Unreachable { management: Some(reason), .. } => format!(
                 "the kernel module may have denied the connection because dsictl could not switch to the management \
                  ScID ({reason}); run dsictl as root"
@@ -189,10 +191,6 @@ impl Failure {
                 "apply the first policy without --confirm-within; in permissive mode it denies nothing".to_owned()
             }
             Self::NoCanary | Self::NothingToConfirm { .. } | Self::NothingEarlier { .. } => "`dsictl policy history` lists the stored policies".to_owned(),
-            Self::NoArbiters => "upgrade all servers first".to_owned(),
-            Self::NoCanaries => {
-                "upgrade the server, or apply the policy to all nodes with automatic rollback: --confirm-within 2m".to_owned()
-            }
             Self::NodesAhead { next, .. } => format!(
                 "nothing was applied; the server's data is older than the nodes', for example after restoring an old \
                  backup: restore a newer one, or use --force to continue from the nodes' version with policy {next}"

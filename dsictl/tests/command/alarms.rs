@@ -190,7 +190,7 @@ fn external_detector_submits_and_renews_and_does_nothing_else() {
 }
 
 #[test]
-fn role_ids_is_refused_while_a_server_may_be_too_old() {
+fn role_ids_is_granted_on_an_old_store_while_a_server_is_offline() {
     let (_port, offline) = reserve();
     // The server's store is as earlier releases create it, with a second server that has not answered since the
     // upgrade.
@@ -226,9 +226,6 @@ fn role_ids_is_refused_while_a_server_may_be_too_old() {
         "admin add snort --role ids",
         "admin set bert --role read,ids",
     ] {
-        let refused = world.dsictl(&words(line)).ends(1);
-        assert!(refused.stderr.contains("upgraded"), "{refused:?}");
+        world.dsictl(&words(line)).ends(0);
     }
-    world.dsictl(&["server", "rm", "b"]).ends(0);
-    world.poll(&words("admin add snort --role ids"), |run| run.code == 0);
 }

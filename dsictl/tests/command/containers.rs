@@ -41,8 +41,8 @@ fn process(scid: u32, name: &str, image: &str, namespace: &str) -> v1::ProcessCo
 fn cluster() -> (World, [Manager; 3]) {
     let world = World::start();
     world.set_up_kubernetes();
-    let colby = world.join("colby", 1, Temper::Inspected);
-    let munster = world.join("munster", 2, Temper::Inspected);
+    let colby = world.join("colby", 1, Temper::Willing);
+    let munster = world.join("munster", 2, Temper::Willing);
     let old = world.join("brie", 3, Temper::Willing);
     colby.processes.send_replace(vec![
         process(2, "stray\x1b[2J", "redis:7", ""),

@@ -145,7 +145,7 @@ fn networks_are_found_proposed_accepted_and_kept() {
 }
 
 #[test]
-fn set_up_is_refused_for_a_range_with_a_node_and_for_an_old_manager() {
+fn set_up_is_refused_for_a_range_with_a_node_and_a_manager_without_pods_is_reported() {
     let world = World::start();
     let _new = Node::join(&world, 1);
     let refused = run(&world, &ACCEPT.replace("10.96.0.0/12", "10.0.0.0/12")).ends(1);
@@ -154,15 +154,10 @@ fn set_up_is_refused_for_a_range_with_a_node_and_for_an_old_manager() {
         "{refused:?}"
     );
     run(&world, ACCEPT).ends(0);
-    let _old = world.join_at("old", &["10.0.0.2"], dsi_engine::image::FORMAT);
+    let _slow = world.join_at("slow", &["10.0.0.2"], dsi_engine::image::FORMAT);
     world.poll(&["status"], |it| {
-        it.stdout.contains("its manager is too old")
+        it.stdout.contains("its manager does not keep up")
     });
-    let refused = run(&world, ACCEPT).ends(1);
-    assert!(
-        refused.stderr.contains("node old does not follow"),
-        "{refused:?}"
-    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ impl Concern {
     pub const SERVER_CERTIFICATE: &str = "server-certificate";
     /// An administrator has not connected for so long that their certificate runs out.
     pub const ADMINISTRATOR_CERTIFICATE: &str = "administrator-certificate";
-    /// A node's manager is too old or too slow to follow the addresses of pods.
+    /// A node's manager is too slow to follow the addresses of pods.
     pub const PODS_UNKNOWN: &str = "pods-unknown";
     /// A server's disk is full, or nearly so.
     pub const DISK_FULL: &str = "disk-full";

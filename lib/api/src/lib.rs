@@ -56,6 +56,16 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// Version of the manager protocol spoken by this build (`Hello.protocol`).
 pub const PROTOCOL: u32 = 4;
 
+/// The oldest release that can run in one cluster with this one.
+pub const PREVIOUS_RELEASE: &str = "1.1.0";
+
+/// The error for a manager or server, named by `peer`, whose release is older than [`PREVIOUS_RELEASE`].
+pub fn too_old(peer: &str) -> String {
+    format!(
+        "{peer} is too old for this release; upgrade the cluster to release {PREVIOUS_RELEASE} first"
+    )
+}
+
 /// The gRPC metadata key for the id of an administrator's request, a UUID.
 pub const REQUEST_ID: &str = "dsi-request-id";
 

@@ -20,7 +20,7 @@ pub enum Role {
     Policy,
     /// Manages trust: administrators, servers and policy signers.
     SecurityOfficer,
-    /// Submits the alarms of an external detector. Releases without network settings cannot decode it.
+    /// Submits the alarms of an external detector.
     Ids,
 }
 

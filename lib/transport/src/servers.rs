@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsi_api::v1::FindLeaderRequest;
 use dsi_api::v1::enrolment_client::EnrolmentClient;
+use dsi_api::v1::sign_in_client::SignInClient;
+use dsi_api::v1::{BeginLoginRequest, FindLeaderRequest};
 use rustls::ClientConfig;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -47,13 +48,26 @@ pub struct Leader {
     pub servers: Vec<ServerAddress>,
     /// Whether a request with a [`dsi_api::REQUEST_ID`] can safely be sent again.
     pub takes_request_ids: bool,
-    /// The address by which the other servers know the leader; `None` if its release does not report that.
+    /// The newest store format that the leader supports; 0 if its release does not report that.
+    format: u32,
+    /// The address by which the other servers know the leader.
     address: Option<ServerAddress>,
     /// The other servers, by the addresses that the servers use for each other.
     others: Vec<ServerAddress>,
 }
 
 impl Leader {
+    /// Refuses a leader that is older than the previous release.
+    ///
+    /// # Errors
+    /// [`ConnectError::TooOld`].
+    pub async fn supported(self) -> Result<Self, ConnectError> {
+        if self.format == 0 && is_too_old(self.channel.clone()).await == Some(true) {
+            return Err(ConnectError::TooOld);
+        }
+        Ok(self)
+    }
+
     /// Whether other servers are known that could succeed the leader.
     pub fn has_others(&self) -> bool {
         self.address.is_some() && !self.others.is_empty()
@@ -91,6 +105,20 @@ impl Leader {
     }
 }
 
+/// Whether a server is older than [`dsi_api::PREVIOUS_RELEASE`]; `None` if it does not answer. Those releases do not
+/// report their version, so this calls a service that 1.1.0 added. The call changes nothing.
+pub async fn is_too_old(channel: Channel) -> Option<bool> {
+    let mut client = SignInClient::new(channel);
+    let answer = timeout(ANSWER, client.begin_login(BeginLoginRequest::default()))
+        .await
+        .ok()?;
+    match answer.map_err(|status| status.code()) {
+        Err(Code::Unimplemented) => Some(true),
+        Ok(_) | Err(Code::NotFound) => Some(false),
+        Err(_) => None,
+    }
+}
+
 /// Connects to the leader among the servers.
 ///
 /// # Errors
@@ -105,15 +133,17 @@ pub async fn connect(
 /// Like [`connect`], but notices a new leader sooner. It is for administrators, who are few.
 ///
 /// # Errors
-/// See [`connect`].
+/// See [`connect`] and [`Leader::supported`].
 pub async fn connect_promptly(
     servers: &[ServerAddress],
     credentials: &ClientCredentials,
 ) -> Result<Leader, ConnectError> {
-    connect_within(servers, credentials, ELECTION).await
+    let leader = connect_within(servers, credentials, ELECTION).await?;
+    leader.supported().await
 }
 
-/// Like [`connect_promptly`], but waits only for `election` while the servers that answer have no leader.
+/// Like [`connect_promptly`], but accepts a leader of any release, and waits only for `election` while the servers that
+/// answer have no leader.
 ///
 /// # Errors
 /// See [`connect`].
@@ -260,22 +290,10 @@ async fn ask(
     };
     let mut client = EnrolmentClient::new(channel.clone());
     let answer = timeout(ANSWER, client.find_leader(FindLeaderRequest {})).await;
-    let answer = match answer.map_err(|_| "timed out asking whether it is the leader".to_owned())? {
-        Ok(answer) => answer.into_inner(),
-        // A server of an earlier release lacks the leader query. It is its cluster's only server, and so counts as the
-        // leader.
-        Err(status) if status.code() == Code::Unimplemented => {
-            let servers = Vec::new();
-            return Ok(LeaderReply::Leads(Leader {
-                channel,
-                servers,
-                takes_request_ids: false,
-                address: None,
-                others: Vec::new(),
-            }));
-        }
-        Err(status) => return Err(format!("{}: {}", status.code(), status.message())),
-    };
+    let answer = answer.map_err(|_| "timed out asking whether it is the leader".to_owned())?;
+    let answer = answer
+        .map_err(|status| format!("{}: {}", status.code(), status.message()))?
+        .into_inner();
     let servers = parsed(&answer.servers);
     let address = answer.leader.parse().ok();
     if !answer.leads {
@@ -288,6 +306,7 @@ async fn ask(
         channel,
         servers,
         takes_request_ids: answer.takes_request_ids,
+        format: answer.format,
         address,
         others,
     }))
@@ -295,7 +314,74 @@ async fn ask(
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::future::{Ready, ready};
+    use std::task::{Context, Poll};
+
+    use tonic::Status;
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::server::NamedService;
+    use tonic::service::Routes;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
+
     use super::*;
+
+    /// Answers as the leader of release 1.1.0 does in a cluster without a provider.
+    #[derive(Clone)]
+    struct SignIn;
+
+    impl NamedService for SignIn {
+        const NAME: &'static str = "dsi.v1.SignIn";
+    }
+
+    impl Service<http::Request<Body>> for SignIn {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = Ready<Result<Self::Response, Infallible>>;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+            ready(Ok(Status::not_found("no provider").into_http()))
+        }
+    }
+
+    /// A leader that has these services, and reports no store format.
+    async fn leader_with(routes: Routes) -> Leader {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let url = format!("http://{}", incoming.local_addr().unwrap());
+        tokio::spawn(
+            Server::builder()
+                .add_routes(routes)
+                .serve_with_incoming(incoming),
+        );
+        Leader {
+            channel: Channel::from_shared(url).unwrap().connect().await.unwrap(),
+            servers: Vec::new(),
+            takes_request_ids: true,
+            format: 0,
+            address: None,
+            others: Vec::new(),
+        }
+    }
+
+    #[tokio::test]
+    async fn leader_older_than_the_previous_release_is_refused() {
+        let leader = leader_with(Routes::default()).await;
+        let error = leader.supported().await.unwrap_err().to_string();
+        assert!(error.contains("to release 1.1.0 first"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn leader_of_the_previous_release_is_accepted() {
+        let leader = leader_with(Routes::new(SignIn)).await;
+        assert_eq!(is_too_old(leader.channel.clone()).await, Some(false));
+        leader.supported().await.unwrap();
+    }
 
     #[test]
     fn addresses_are_remembered_until_there_are_too_many() {

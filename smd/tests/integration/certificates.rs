@@ -61,10 +61,11 @@ async fn connect(cluster: &Cluster, credentials: &ClientCredentials) -> ManagerC
     ManagerClient::new(tls::connect(&servers(cluster), credentials).await.unwrap())
 }
 
-/// Opens a manager's stream, and returns it after the server's initial messages.
+/// Opens a manager's stream, and returns it after the node map.
 async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager> {
     let hello = v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        software_version: env!("CARGO_PKG_VERSION").into(),
         image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
     };
@@ -76,12 +77,10 @@ async fn stream(client: &mut ManagerClient<Channel>) -> Streaming<v1::ToManager>
     let mut stream = client.sync(goes_on).await.unwrap().into_inner();
     let lease = next("how long others are believed", &mut stream).await;
     assert!(matches!(lease.body, Some(to_manager::Body::Lease(_))));
-    let map = next("the node map", &mut stream).await;
-    assert!(matches!(map.body, Some(to_manager::Body::Nodes(_))));
-    let keys = next("the keys", &mut stream).await;
-    assert!(matches!(keys.body, Some(to_manager::Body::Keys(_))));
-    let servers = next("the servers", &mut stream).await;
-    assert!(matches!(servers.body, Some(to_manager::Body::Servers(_))));
+    while !matches!(
+        next("the node map", &mut stream).await.body,
+        Some(to_manager::Body::Peers(_))
+    ) {}
     stream
 }
 
@@ -229,8 +228,12 @@ async fn stream_survives_a_renewal_and_the_expiry_of_its_own_certificate() {
     let mut admin = cluster.admin().await;
     let mut applied = admin.apply_policy(request).await.unwrap().into_inner();
     collect(&mut applied).await.unwrap();
-    let message = next("the policy comes over the same stream", &mut stream).await;
-    assert!(matches!(message.body, Some(to_manager::Body::Policy(_))));
+    while !matches!(
+        next("the policy comes over the same stream", &mut stream)
+            .await
+            .body,
+        Some(to_manager::Body::Policy(_))
+    ) {}
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -281,7 +281,7 @@ impl ByHand {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once() {
+async fn unusable_delta_is_replaced_once() {
     let cluster = Cluster::start().await;
     let token = cluster.token("munster").await;
     cluster.join(&token, "munster", "192.0.2.1").await.unwrap();
@@ -294,19 +294,12 @@ async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once
     };
     apply(1).await;
     apply(2).await;
-    // The Hello of a manager without deltas.
-    let former = v1::Hello {
+    let hello = v1::Hello {
         protocol: 4,
+        software_version: env!("CARGO_PKG_VERSION").into(),
         policy_version: 1,
         image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
-    };
-    let mut manager = ByHand::connect(&cluster, former.clone()).await;
-    assert_eq!(manager.policy().await, (2, None));
-
-    let hello = v1::Hello {
-        takes_deltas: true,
-        ..former
     };
     let mut manager = ByHand::connect(&cluster, hello.clone()).await;
     assert_eq!(manager.policy().await, (2, Some(1)));
@@ -322,8 +315,36 @@ async fn only_a_manager_that_supports_deltas_gets_them_and_each_is_replaced_once
         policy_version: 0,
         ..hello
     };
+    drop(manager);
     let mut manager = ByHand::connect(&cluster, hello).await;
     assert_eq!(manager.policy().await, (3, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_manager_older_than_the_previous_release_is_refused() {
+    let cluster = Cluster::start().await;
+    let credentials = crate::history::enrol(&cluster).await;
+    let mut client = ManagerClient::new(cluster.leader_for(&credentials).await);
+    let mut greet = async |release: &str| {
+        let hello = v1::Hello {
+            protocol: 4,
+            software_version: release.into(),
+            ..v1::Hello::default()
+        };
+        let body = Some(from_manager::Body::Hello(hello));
+        client
+            .sync(tokio_stream::once(v1::FromManager { body }))
+            .await
+            .map(drop)
+    };
+    for release in ["0.1.0", "1.0.0", ""] {
+        let refusal = greet(release).await.unwrap_err();
+        assert!(
+            refusal.message().contains("to release 1.1.0 first"),
+            "{refusal}"
+        );
+    }
+    greet("1.1.0").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -335,6 +356,7 @@ async fn reconnecting_node_receives_the_node_map_changes_it_missed() {
     };
     let having = |tag: &[u8]| v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        software_version: env!("CARGO_PKG_VERSION").into(),
         peers: Some(tag.to_vec()),
         ..v1::Hello::default()
     };
@@ -347,6 +369,7 @@ async fn reconnecting_node_receives_the_node_map_changes_it_missed() {
     let (nodes, second) = manager.peers().await;
     assert_eq!((nodes, &second.base), (vec![3], &first.tag));
 
+    drop(manager);
     let mut manager = ByHand::connect(&cluster, having(&first.tag)).await;
     let (nodes, missed) = manager.peers().await;
     assert_eq!((nodes, &missed.base), (vec![3], &first.tag));
@@ -358,6 +381,7 @@ async fn reconnecting_node_receives_the_node_map_changes_it_missed() {
     let (nodes, nothing) = manager.peers().await;
     assert_eq!((nodes, &nothing.base), (vec![], &second.tag));
     // The restarted server does not know older tags, so it sends the whole map.
+    drop(manager);
     let mut manager = ByHand::connect(&cluster, having(&first.tag)).await;
     let (nodes, all) = manager.peers().await;
     assert_eq!((nodes, all.base.len()), (vec![1, 2, 3], 0));

@@ -1,5 +1,6 @@
 //! Hostile input to a server is refused and counted, and the cluster keeps working.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 
 use dsi_api::v1::enrolment_client::EnrolmentClient;
@@ -61,6 +62,7 @@ async fn connect(cluster: &Cluster, who: &ClientCredentials) -> Channel {
 fn hello() -> Body {
     Body::Hello(v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        software_version: env!("CARGO_PKG_VERSION").into(),
         image_format: dsi_engine::image::FORMAT,
         ..v1::Hello::default()
     })
@@ -79,7 +81,7 @@ async fn say(channel: Channel, body: Body) -> (mpsc::Sender<FromManager>, Stream
     let mut heard = heard.unwrap().into_inner();
     while !matches!(
         support::next("keys", &mut heard).await.body,
-        Some(v1::to_manager::Body::Keys(_))
+        Some(v1::to_manager::Body::Peers(_))
     ) {}
     say.send(FromManager { body: Some(body) }).await.unwrap();
     (say, heard)
@@ -205,8 +207,17 @@ async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
     let _munster = cluster.node("munster", "192.0.2.1").await;
     let channel = connect(&cluster, &compromised(&cluster).await).await;
     let _deaf = say(channel, Body::State(v1::State::default())).await;
-    let long = format!("{}<!-- {} -->", source("enforcing"), "x".repeat(1 << 20));
     for version in 1..=16 {
+        // The comments have nothing in common, so that a delta is long too.
+        let words = (0..1_u64 << 16).map(|index| {
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((version, index));
+            format!("{hash:016x}")
+        });
+        let long = format!(
+            "{}<!-- {} -->",
+            source("enforcing"),
+            String::from_iter(words)
+        );
         let policy = Some(bundle(&cluster.signer, cluster.uuid(), version, &long));
         cluster
             .request(v1::ApplyPolicyRequest {
@@ -222,10 +233,10 @@ async fn manager_that_never_reads_is_sent_no_more_and_holds_nobody_up() {
             .await;
     }
     counted(&cluster, "not-reading", 1).await;
-    let whole = figure(
-        cluster.first.metrics,
-        "dsi_ssd_policies_sent_total{form=\"whole\"}",
-    )
-    .await;
-    assert!(whole < 16, "{whole}");
+    let mut sent = 0;
+    for form in ["whole", "delta"] {
+        let name = format!("dsi_ssd_policies_sent_total{{form=\"{form}\"}}");
+        sent += figure(cluster.first.metrics, &name).await;
+    }
+    assert!(sent < 2 * 16, "{sent}");
 }

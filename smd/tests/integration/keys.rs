@@ -185,6 +185,7 @@ async fn server_that_stops_during_a_rotation_resumes_it() {
     let bodies = [
         v1::from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
+            software_version: env!("CARGO_PKG_VERSION").into(),
             ..v1::Hello::default()
         }),
         v1::from_manager::Body::State(v1::State {

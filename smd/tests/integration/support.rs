@@ -341,6 +341,7 @@ pub async fn greet(
     let channel = tls::connect(servers, credentials).await.unwrap();
     let hello = v1::Hello {
         protocol: dsi_api::PROTOCOL,
+        software_version: env!("CARGO_PKG_VERSION").into(),
         ..v1::Hello::default()
     };
     let hello = v1::FromManager {

@@ -88,8 +88,8 @@ impl Node {
         let hello = v1::FromManager {
             body: Some(from_manager::Body::Hello(v1::Hello {
                 protocol: dsi_api::PROTOCOL,
+                software_version: env!("CARGO_PKG_VERSION").into(),
                 image_format: dsi_engine::image::FORMAT,
-                takes_trust_domains: true,
                 ..v1::Hello::default()
             })),
         };

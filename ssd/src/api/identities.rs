@@ -33,18 +33,9 @@ pub(super) async fn compute<T: Send + 'static>(
 
 impl IdentityService {
     /// The cluster's name and its zones' identities.
-    fn current(&self) -> Result<(String, identities::Identities), Status> {
-        let store = &self.context.store;
-        let (cluster, identities) = {
-            let state = store.state();
-            (state.cluster().name.clone(), state.identities().clone())
-        };
-        if store.usable_format() < format::IDENTITIES {
-            return Err(Status::failed_precondition(
-                "zones get no identities until every server has been upgraded and is reachable; see `dsictl server list`",
-            ));
-        }
-        Ok((cluster, identities))
+    fn current(&self) -> (String, identities::Identities) {
+        let state = self.context.store.state();
+        (state.cluster().name.clone(), state.identities().clone())
     }
 }
 
@@ -54,7 +45,7 @@ impl Identities for IdentityService {
         &self,
         _: Request<v1::ListIdentitiesRequest>,
     ) -> Result<Response<v1::ListIdentitiesResponse>, Status> {
-        let ((cluster, current), now) = (self.current()?, self.context.clock.now());
+        let ((cluster, current), now) = (self.current(), self.context.clock.now());
         let further = self.context.store.state().further_token_keys();
         let identities = compute(move || {
             let zones = current.zones.iter().map(|(scid, zone)| {
@@ -89,7 +80,7 @@ impl Identities for IdentityService {
             return Ok(Response::new(v1::RotateIdentitiesResponse {}));
         }
         let v1::RotateIdentitiesRequest { mut scids, now } = request.into_inner();
-        let (cluster, identities::Identities { mut zones, .. }) = self.current()?;
+        let (cluster, identities::Identities { mut zones, .. }) = self.current();
         scids.sort_unstable();
         if let Some(scid) = scids.iter().find(|scid| !zones.contains_key(scid)) {
             return Err(Status::not_found(format!(
@@ -105,7 +96,6 @@ impl Identities for IdentityService {
         let action = action
             .with_argument("zones", named)
             .with_argument("now", now);
-        // This check also keeps the rotation command away from older servers that do not know it.
         if zones.is_empty() {
             return Err(Status::failed_precondition(
                 "no zone has an identity; declare a <zone> in the policy",

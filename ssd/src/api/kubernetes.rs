@@ -39,17 +39,7 @@ impl KubernetesService {
             let why = format!("there must be 1 to {MAX_SERVICE_RANGES} Service ranges");
             return Err(invalid(why));
         }
-        let mut old = Vec::from_iter(self.0.managers.connected().into_keys());
-        let directory = self.0.pods.lock();
-        old.retain(|snid| !directory.has_stream(*snid));
-        drop(directory);
         let state = self.0.store.state();
-        if let Some(node) = old.iter().find_map(|snid| state.nodes().get(snid)) {
-            return Err(Status::failed_precondition(format!(
-                "node {} does not follow the addresses of pods; upgrade its dsi package",
-                node.name
-            )));
-        }
         let services = asked.services.iter().map(|it| service_range(it, &state));
         let services = services.collect::<Result<_, _>>()?;
         Ok(Kubernetes { services })

@@ -66,7 +66,7 @@ impl PoolService {
             .by_name
             .get(&asked.name)
             .cloned();
-        // A client of an earlier release sends no identity, and must not remove it.
+        // A request without an identity leaves it unchanged.
         let cloud = asked.cloud.or(former.and_then(|it| it.settings.cloud));
         let cloud = cloud.filter(|it| *it != v1::CloudIdentity::default());
         if let Some(it) = &cloud {
@@ -236,7 +236,7 @@ impl Pools for PoolService {
         if pool.is_some_and(|it| it.settings.cloud.is_some()) {
             return Err(Status::failed_precondition(
                 "this pool admits machines by their cloud identity, so its token has no secret, lifetime or limit; run \
-                 `dsictl pool token` of release 1.1 or later without those options",
+                 `dsictl pool token` without those options",
             ));
         }
         let ttl = life_of_token(asked.ttl_seconds, MAX_TTL)?;

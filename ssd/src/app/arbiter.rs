@@ -189,7 +189,7 @@ async fn newer(
     let Some(leader) = store.leader() else {
         return Ok(None);
     };
-    // A leader that is unreachable, or of an earlier release, reports no root CAs.
+    // A leader that is unreachable reports no root CAs.
     let roots = leader.roots().await.unwrap_or_default();
     if roots.replace(&own.roots_der) {
         own.trust_roots(directory, &roots.ca_der)?;

@@ -103,16 +103,10 @@ fn without_pods(context: &Context) -> Vec<Concern> {
     let old = context.pods.lock().not_following(connected);
     let describe = |snid| {
         let subject = format!("node {}", context.store.state().nodes().get(&snid)?.name);
-        let texts = match context.pods.lock().has_stream(snid) {
-            true => [
-                "treats other nodes' new pods as `outside`, because its manager does not keep up",
-                "check its load, and `journalctl -u smd` there",
-            ],
-            false => [
-                "treats other nodes' pods as `outside`, because its manager is too old",
-                "upgrade its dsi package",
-            ],
-        };
+        let texts = [
+            "treats other nodes' new pods as `outside`, because its manager does not keep up",
+            "check its load, and `journalctl -u smd` there",
+        ];
         let mut it = concern(
             Concern::PODS_UNKNOWN,
             &subject,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsi_api::peers::history_peers_client::HistoryPeersClient;
 use tokio::task::JoinSet;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::history::{History, Progress, RETRY};
 use crate::state::servers::Server;
@@ -13,9 +13,6 @@ use crate::store::{GroupStore, MAX_FROM_SERVER, Store as _};
 
 /// How long one pull of another server's history may take.
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The pause before a server of an earlier release is asked for its history again.
-const UNSUPPORTED: Duration = Duration::from_secs(10);
 
 /// Keeps one task that copies the history running for each other server that is not an arbiter.
 pub async fn keep(store: Arc<GroupStore>, history: History) {
@@ -42,8 +39,7 @@ async fn copy(store: Arc<GroupStore>, server: Server, history: History) {
     loop {
         let Err(status) = pull(&store, &server, &history, &mut progress).await;
         tracing::debug!(server = server.name, %status, "cannot copy the history");
-        let is_old = status.code() == Code::Unimplemented;
-        tokio::time::sleep(if is_old { UNSUPPORTED } else { RETRY }).await;
+        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -5,11 +5,7 @@
 use tokio::task::JoinSet;
 
 use crate::context::Context;
-use crate::state::{Command, NODES_AT_ONCE, format};
-
-/// Up to this many reports of key epochs get a Raft command each, so that a small cluster keeps the format of its
-/// store.
-const FEW: usize = 8;
+use crate::state::{Command, NODES_AT_ONCE};
 
 /// Stores the managers' reports of key epochs while this server is the leader. If a commit fails, the manager's next
 /// report repeats it.
@@ -23,20 +19,9 @@ pub(super) async fn store(context: &Context) {
                 node.is_some_and(|it| *verifies > it.verifies_epoch || *sends > it.sends_epoch)
             });
         }
-        let single = |(snid, (verifies, sends))| Command::KeysTaken {
-            snid,
-            verifies,
-            sends,
-        };
-        let is_batch = reports.len() > FEW && context.store.usable_format() >= format::KEY_REPORTS;
-        let reports = Vec::from_iter(reports);
-        let batch = |part: &[_]| Command::KeysTakenBy(part.iter().copied().collect());
-        let commands: Vec<_> = match is_batch {
-            true => reports.chunks(NODES_AT_ONCE).map(batch).collect(),
-            false => reports.into_iter().map(single).collect(),
-        };
         let mut commits = JoinSet::new();
-        for command in commands {
+        for part in Vec::from_iter(reports).chunks(NODES_AT_ONCE) {
+            let command = Command::KeysTakenBy(part.iter().copied().collect());
             let (store, limits) = (context.store.clone(), context.limits.clone());
             commits.spawn(async move {
                 let _permit = limits.store.acquire().await;

@@ -5,7 +5,7 @@
 //! 2. When every connected node verifies with it, it becomes active ([`Command::ActivateKeys`]). Waiting only saves
 //!    messages. What saves packets is [`Node::takes`](crate::state::Node::takes): packets are labelled only with keys
 //!    that the receiver is known to have.
-//! 3. A late node reports its keys ([`Command::KeysTaken`]), and from then on the new keys are used for it.
+//! 3. A late node reports its keys ([`Command::KeysTakenBy`]), and from then on the new keys are used for it.
 //! 4. The next rotation retires the old secrets. It is refused while any node still sends with them.
 
 use std::collections::BTreeMap;

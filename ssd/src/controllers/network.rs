@@ -187,19 +187,14 @@ pub async fn store_link_local(context: &Context, name: &str) -> Result<(), Propo
     Ok(())
 }
 
-/// Returns when the network state exists. The state is created once all servers can apply its commands.
+/// Returns when the network state exists. A store of the first release lacks it.
 async fn enable(context: &Context) {
     while context.store.state().network().is_none() {
-        if context.store.usable_format() >= format::NETWORK {
-            let command = Command::Network(NetworkCommand::Enable);
-            match context.store.propose(command, None).await {
-                Ok(_) => {
-                    return tracing::info!("all servers support address reports and transports");
-                }
-                Err(error) => tracing::error!(%error, "failed to enable the network settings"),
-            }
+        let command = Command::Network(NetworkCommand::Enable);
+        if let Err(error) = context.store.propose(command, None).await {
+            tracing::error!(%error, "failed to enable the network settings");
+            sleep(RETRY).await;
         }
-        sleep(RETRY).await;
     }
 }
 

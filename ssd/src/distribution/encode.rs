@@ -41,7 +41,6 @@ impl<const N: usize> Delivery<N> {
 mod number {
     /// Field numbers in `ToManager`.
     pub const POLICY: u32 = 1;
-    pub const KEYS: u32 = 3;
     pub const TRIAL: u32 = 5;
     pub const POLICY_DELTA: u32 = 7;
     pub const PEERS: u32 = 8;
@@ -87,11 +86,6 @@ impl Encoded {
             .map(|keys| Self(vec![keys]).in_field(number::PEERS_KEYS));
         let all = keys.fold(Self::alone(&peers).and(nodes), Self::and);
         all.in_field(number::PEERS)
-    }
-
-    /// Encodes the label keys of one epoch, for a manager that gets nodes and keys in separate messages.
-    pub fn keys(keys: Bytes) -> Self {
-        Self(vec![keys]).in_field(number::KEYS)
     }
 
     /// Builds the message with the zones' trust domains from pieces that are already encoded.
@@ -322,8 +316,6 @@ mod tests {
             peers: peers.clone(),
             keys: keys.iter().map(|it| it.encode_to_vec().into()).collect(),
         };
-        let read = Encoded::keys(update.keys[0].clone()).read();
-        assert_eq!(read, to_manager::Body::Keys(keys[0].clone()));
         let keys = keys.into();
         let read = Encoded::peers(update).read();
         assert_eq!(read, to_manager::Body::Peers(v1::Peers { keys, ..peers }));

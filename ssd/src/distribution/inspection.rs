@@ -27,9 +27,6 @@ pub enum InspectError {
     /// The node is not connected, or has disconnected.
     #[error("it is offline")]
     Offline,
-    /// The node's manager does not support inspection requests.
-    #[error("its manager is too old; upgrade its dsi package")]
-    Unsupported,
     /// The node has the maximum number of open inspection requests.
     #[error("it is busy with other requests; try again")]
     Busy,
@@ -53,21 +50,15 @@ pub struct Inspections {
 
 /// One session's open inspection requests.
 struct Link {
-    is_supported: bool,
     requests: mpsc::Sender<Request>,
     open: Mutex<BTreeMap<u64, mpsc::Sender<v1::InspectionReply>>>,
 }
 
 impl Inspections {
     /// Registers a manager's session. Returns where its replies go, and the requests for [`send`].
-    pub fn connect(
-        self: &Arc<Self>,
-        snid: SnId,
-        hello: &v1::Hello,
-    ) -> (Replies, mpsc::Receiver<Request>) {
+    pub fn connect(self: &Arc<Self>, snid: SnId) -> (Replies, mpsc::Receiver<Request>) {
         let (requests, to_send) = mpsc::channel(MAX_REQUESTS * (WINDOW + 2));
         let link = Arc::new(Link {
-            is_supported: hello.inspects,
             requests,
             open: Mutex::default(),
         });
@@ -80,16 +71,20 @@ impl Inspections {
         (replies, to_send)
     }
 
-    /// Whether a node's manager is connected and accepts inspection requests.
+    /// Whether a node's manager is connected.
     pub fn check(&self, snid: SnId) -> Result<(), InspectError> {
-        usable(&self.links.lock(), snid).map(drop)
+        self.links
+            .lock()
+            .get(&snid)
+            .map(drop)
+            .ok_or(InspectError::Offline)
     }
 
     /// Sends an inspection request to a node's manager.
     pub fn request(&self, snid: SnId, body: Body) -> Result<OpenRequest, InspectError> {
         // Hold the lock to the end, so that a session that is closing sees this request.
         let links = self.links.lock();
-        let link = usable(&links, snid)?;
+        let link = links.get(&snid).ok_or(InspectError::Offline)?;
         let mut open = link.open.lock();
         if open.len() >= MAX_REQUESTS {
             return Err(InspectError::Busy);
@@ -108,14 +103,6 @@ impl Inspections {
             stop: Some(stop),
             owes_acknowledgement: false,
         })
-    }
-}
-
-fn usable(links: &BTreeMap<SnId, Arc<Link>>, snid: SnId) -> Result<&Arc<Link>, InspectError> {
-    match links.get(&snid) {
-        Some(link) if link.is_supported => Ok(link),
-        Some(_) => Err(InspectError::Unsupported),
-        None => Err(InspectError::Offline),
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! Nothing here is stored: managers report their contacts to each new leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -14,14 +14,7 @@ use crate::state::{MAX_SNID, SnId};
 
 /// Which nodes have which other nodes as contacts, that is, get label keys for them on demand.
 #[derive(Default)]
-pub struct Introductions(Mutex<Graph>);
-
-#[derive(Default)]
-struct Graph {
-    nodes: BTreeMap<SnId, Entry>,
-    /// The nodes whose managers get all label keys in advance, and so never name a contact.
-    know_all: BTreeSet<SnId>,
-}
+pub struct Introductions(Mutex<BTreeMap<SnId, Entry>>);
 
 #[derive(Default)]
 struct Entry {
@@ -39,29 +32,19 @@ impl Entry {
 }
 
 impl Introductions {
-    /// Registers a manager's new session, which has no `contacts` if its manager is too old to get label keys on
-    /// demand.
-    pub fn connect(&self, snid: SnId, contacts: Option<&Arc<Contacts>>, is_large: bool) {
-        let Graph { nodes, know_all } = &mut *self.0.lock();
+    /// Registers a manager's new session.
+    pub fn connect(&self, snid: SnId, contacts: &Arc<Contacts>, is_large: bool) {
+        let mut nodes = self.0.lock();
         let entry = nodes.entry(snid).or_default();
-        entry.session = contacts.map(Arc::downgrade).unwrap_or_default();
-        if contacts.is_some() {
-            know_all.remove(&snid);
-            if is_large {
-                entry.request(&entry.known_to);
-                entry.request(&Vec::from_iter(know_all.iter().copied()));
-            }
-        } else {
-            know_all.insert(snid);
-            if is_large {
-                nodes.values().for_each(|entry| entry.request(&[snid]));
-            }
+        entry.session = Arc::downgrade(contacts);
+        if is_large {
+            entry.request(&entry.known_to);
         }
     }
 
     /// Makes a node a contact of each of its own contacts, now or when they connect.
     pub fn introduce(&self, snid: SnId, to: &[SnId]) {
-        let nodes = &mut self.0.lock().nodes;
+        let mut nodes = self.0.lock();
         for other in to.iter().filter(|it| **it != snid && **it <= MAX_SNID) {
             let entry = nodes.entry(*other).or_default();
             if let Err(at) = entry.known_to.binary_search(&snid) {
@@ -80,7 +63,7 @@ mod tests {
 
     fn connect(graph: &Introductions, snid: SnId) -> Arc<Contacts> {
         let contacts = Arc::default();
-        graph.connect(snid, Some(&contacts), true);
+        graph.connect(snid, &contacts, true);
         contacts
     }
 
@@ -99,16 +82,5 @@ mod tests {
         online.serve_all(Arc::default());
         graph.introduce(1, &[2]);
         assert_eq!(requested(&online), [1]);
-    }
-
-    #[test]
-    fn an_old_manager_is_everybodys_contact_until_it_is_upgraded() {
-        let graph = Introductions::default();
-        let earlier = connect(&graph, 2);
-        graph.connect(1, None, true);
-        assert_eq!(requested(&earlier), [1]);
-        assert_eq!(requested(&connect(&graph, 3)), [1]);
-        connect(&graph, 1);
-        assert!(!connect(&graph, 4).is_waiting());
     }
 }

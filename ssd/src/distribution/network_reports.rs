@@ -83,7 +83,7 @@ pub enum CheckError {
     #[error("it is offline")]
     Offline,
     /// The manager has sent no transport report.
-    #[error("its manager does not measure paths; upgrade its dsi package")]
+    #[error("its manager has not reported its paths yet; try again")]
     Unsupported,
     /// The manager has the maximum number of path checks in progress.
     #[error("it is busy with other checks; try again")]

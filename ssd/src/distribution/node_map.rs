@@ -30,8 +30,7 @@ pub struct Tag {
 }
 
 impl Tag {
-    /// The node map tag of a manager that gets keys on demand is one byte longer, so that older servers do not
-    /// recognize it.
+    /// The node map tag of a manager that gets keys on demand is one byte longer.
     fn to_vec(self) -> Vec<u8> {
         let marker = self.on_demand.then_some(1);
         self.hash.into_iter().chain(marker).collect()
@@ -102,7 +101,7 @@ impl NodeMapHistory {
         }
     }
 
-    /// Whether the cluster is so large that managers get label keys on demand, if they support that.
+    /// Whether the cluster is so large that managers get label keys on demand.
     pub fn is_large(&self, state: &State) -> bool {
         let mut known = self.known.lock();
         known.look_at(state);
@@ -110,20 +109,20 @@ impl NodeMapHistory {
     }
 
     /// The node map update for a node whose map has the tag `base`: the whole map, if that tag is unknown. `None` if
-    /// the node is not a member. `contacts` is `None` for a manager that does not accept label keys on demand.
+    /// the node is not a member.
     pub fn since(
         &self,
         state: &State,
         snid: SnId,
         base: Tag,
-        contacts: Option<&Contacts>,
+        contacts: &Contacts,
     ) -> Option<Prepared> {
         let mut known = self.known.lock();
         known.look_at(state);
         let is_large = known.count() > self.keys_in_advance;
         let tag = Tag {
             hash: known.hash(),
-            on_demand: is_large && contacts.is_some(),
+            on_demand: is_large,
         };
         let mut peers = v1::Peers {
             tag: tag.to_vec(),
@@ -134,7 +133,7 @@ impl NodeMapHistory {
             ..v1::Peers::default()
         };
         let changes = known.since(&base.hash);
-        if let Some(contacts) = contacts.filter(|_| is_large) {
+        if is_large {
             let Wanted { all, new } = contacts.serve();
             let new_contacts = new.len();
             let (addresses, mut listed, mut keyed);
@@ -169,9 +168,7 @@ impl NodeMapHistory {
                 first_contacts: all.iter().copied().filter(|_| !base.on_demand).collect(),
             });
         }
-        if let Some(contacts) = contacts {
-            contacts.serve_all(known.snids());
-        }
+        contacts.serve_all(known.snids());
         let nodes: Vec<_>;
         if let Some(changes) = changes.filter(|it| !base.on_demand && !it.rekeyed) {
             drop(known);
@@ -270,7 +267,7 @@ mod tests {
                 peers: received,
                 keys,
             } = changes
-                .since(state, 1, tag(&self.tag), None)
+                .since(state, 1, tag(&self.tag), &Contacts::default())
                 .unwrap()
                 .update;
             let nodes = received.map().unwrap().nodes;
@@ -342,7 +339,11 @@ mod tests {
         let (changes, mut state) = (NodeMapHistory::default(), members(2));
         let mut base = Tag::default();
         let mut next = |state: &State| {
-            let peers = changes.since(state, 1, base, None).unwrap().update.peers;
+            let peers = changes
+                .since(state, 1, base, &Contacts::default())
+                .unwrap()
+                .update
+                .peers;
             assert_ne!(tag(&peers.tag), base);
             base = tag(&peers.tag);
             peers.map().unwrap()
@@ -394,7 +395,9 @@ mod tests {
         assert_eq!(manager.look(&changes, &state), 8 + KEPT);
         assert!(manager.has_all(&state));
         assert!(
-            changes.since(&state, 9, Tag::default(), None).is_none(),
+            changes
+                .since(&state, 9, Tag::default(), &Contacts::default())
+                .is_none(),
             "it is no member"
         );
     }

@@ -132,10 +132,6 @@ impl Directory {
         self.owners.len()
     }
 
-    pub(crate) fn has_stream(&self, snid: SnId) -> bool {
-        self.nodes.get(&snid).is_some_and(|it| it.stream.is_some())
-    }
-
     /// Those of the `connected` managers that every call has found behind or without a stream, for longer than it takes to
     /// open one and catch up.
     pub(crate) fn not_following(&mut self, connected: impl Iterator<Item = SnId>) -> Vec<SnId> {

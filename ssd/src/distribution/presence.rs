@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a manager may need to find a new leader.
 const RECONNECT: Duration = Duration::from_secs(35);
 
-/// The stream of a manager that answers heartbeats.
+/// A manager's stream.
 pub(crate) struct Stream {
     outgoing: mpsc::WeakSender<Result<Encoded, Status>>,
     answers: watch::Sender<()>,

@@ -155,6 +155,7 @@ pub async fn restore(
                 return Err(RestoreError::Lives(waiting));
             }
             Err(ConnectError::Unreachable(_)) => {}
+            Err(ConnectError::TooOld) => return Err(RestoreError::Lives(known)),
             Err(ConnectError::Credentials(error)) => return Err(error.into()),
         }
     }

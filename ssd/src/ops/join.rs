@@ -91,6 +91,7 @@ pub async fn join(
         own: None,
     };
     let leader = servers::connect(&token.servers, &anonymous).await?;
+    let leader = leader.supported().await?;
     let request = JoinServerRequest {
         token: token.secret.to_text().to_string(),
         name: token.name.clone(),

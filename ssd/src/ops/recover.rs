@@ -93,7 +93,7 @@ pub async fn recover_within(
         answering = match known.as_slice() {
             [] => Vec::new(),
             known => match servers::connect_within(known, &anonymous, election).await {
-                Ok(_) => return Err(RecoverError::Led),
+                Ok(_) | Err(ConnectError::TooOld) => return Err(RecoverError::Led),
                 Err(ConnectError::Leaderless { waiting, .. }) => waiting,
                 Err(ConnectError::Unreachable(_)) => Vec::new(),
                 Err(ConnectError::Credentials(error)) => return Err(error.into()),

@@ -19,8 +19,8 @@ use crate::state::SnId;
 /// count it and the status to send to the manager.
 pub(super) async fn receive(
     context: &Context,
-    (session, reporter, replies, contacts): (&Session, &Reporter, &Replies, Option<&Contacts>),
-    (snid, presence): (SnId, Option<&Stream>),
+    (session, reporter, replies, contacts): (&Session, &Reporter, &Replies, &Contacts),
+    (snid, presence): (SnId, &Stream),
     name: &str,
     incoming: &mut Streaming<FromManager>,
     audit: mpsc::Sender<Box<Received>>,
@@ -28,7 +28,7 @@ pub(super) async fn receive(
 ) -> Result<(), (&'static str, Status)> {
     loop {
         let message = incoming.message().await;
-        if let (Ok(Some(_)), Some(presence)) = (&message, presence) {
+        if let Ok(Some(_)) = &message {
             presence.note_answer();
         }
         match message {
@@ -80,10 +80,8 @@ pub(super) async fn receive(
                     missed.send_replace(version);
                 }
                 from_manager::Body::Contacts(v1::Contacts { snids }) => {
-                    if let Some(contacts) = contacts {
-                        contacts.request(&snids);
-                        context.introductions.introduce(snid, &snids);
-                    }
+                    contacts.request(&snids);
+                    context.introductions.introduce(snid, &snids);
                 }
                 from_manager::Body::Heartbeat(_) => context.managers.count_heartbeat(),
                 from_manager::Body::Addresses(report) => {

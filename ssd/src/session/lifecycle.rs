@@ -27,9 +27,6 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of messages that are queued for one manager.
 pub const OUT_QUEUE: usize = 4;
 
-/// The oldest and the newest protocol version that this server supports.
-const PROTOCOLS: std::ops::RangeInclusive<u32> = 2..=dsi_api::PROTOCOL;
-
 /// Reads a manager's Hello, then serves the manager until either side ends the stream.
 pub async fn start(
     context: Context,
@@ -39,8 +36,12 @@ pub async fn start(
 ) -> Result<mpsc::Receiver<Result<Encoded, Status>>, Status> {
     let name = member(&context, snid)?;
     let hello = read_hello(&context, &mut incoming).await?;
+    check_release(&hello).map_err(|why| {
+        tracing::warn!(node = name, snid, "{why}");
+        Status::failed_precondition(why)
+    })?;
     // Register for inspections first, so that a node that is shown as connected can be inspected.
-    let (replies, requests) = context.inspections.connect(snid, &hello);
+    let (replies, requests) = context.inspections.connect(snid);
     let session = context
         .managers
         .connect(snid, &hello, context.clock.unix_ms());
@@ -74,25 +75,24 @@ pub async fn start(
     // Sending cannot fail: the manager's queue is new and has room.
     let _ = outgoing.try_send(Ok(Encoded::message(lease)));
     let sent = SentState::from_hello(&hello);
-    let contacts = hello.contacts.as_ref().filter(|_| hello.peers.is_some());
-    let contacts = contacts.map(|contacts| Arc::new(Contacts::new(&contacts.snids)));
+    let known = hello.contacts.unwrap_or_default().snids;
+    let contacts = Arc::new(Contacts::new(&known));
     let is_large = context.changes.is_large(&context.store.state());
-    (context.introductions).connect(snid, contacts.as_ref(), is_large);
-    if let Some(known) = hello.contacts.as_ref().filter(|_| is_large) {
-        context.introductions.introduce(snid, &known.snids);
+    context.introductions.connect(snid, &contacts, is_large);
+    if is_large {
+        context.introductions.introduce(snid, &known);
     }
-    let (answers_heartbeats, inspects) = (hello.answers_heartbeats, hello.inspects);
-    if inspects {
+    // Only a module reports the owners of ports.
+    if !hello.module_version.is_empty() {
         context.audit.expect_owners(snid);
     }
-    let presence = answers_heartbeats.then(|| context.presence.connect(snid, &outgoing));
+    let presence = context.presence.connect(snid, &outgoing);
     let (missed, misses) = watch::channel(0);
     let (reporter, checks) = context.reports.connect(snid, from);
     let prepares_tunnel = hello.prepares_tunnel;
     reporter.set_prepares_tunnel(prepares_tunnel);
     let (audit, batches) = mpsc::channel(AUDIT_WINDOW);
     tokio::spawn(async move {
-        let contacts = contacts.as_deref();
         tokio::select! {
             biased;
             // Check for the session's end first, so that nothing more is processed once the node's newer session has
@@ -101,7 +101,7 @@ pub async fn start(
                 // Send the manager the reason why its session ends, if its queue has room.
                 let _ = outgoing.try_send(Err(closing_status(&context, snid)));
             }
-            received = receive(&context, (&session, &reporter, &replies, contacts), (snid, presence.as_deref()), &name, &mut incoming, audit, missed) => {
+            received = receive(&context, (&session, &reporter, &replies, &contacts), (snid, &presence), &name, &mut incoming, audit, missed) => {
                 if let Err((cause, status)) = received {
                     context.managers.count_bad_input(cause);
                     tracing::warn!(node = name, snid, why = status.message(), "closing the manager's stream");
@@ -109,12 +109,12 @@ pub async fn start(
                 }
             }
             () = audited(&context, &name, batches, &outgoing) => {}
-            () = send(&context, snid, sent, contacts, misses, &outgoing) => {}
+            () = send(&context, snid, sent, &contacts, misses, &outgoing) => {}
             () = context.reports.demand.send(&outgoing), if prepares_tunnel => {}
             () = send_checks(checks, &outgoing) => {}
-            () = inspection::send(&*context.store, snid, requests, &outgoing), if inspects => {}
+            () = inspection::send(&*context.store, snid, requests, &outgoing) => {}
             () = notices::send(notices, &outgoing) => {}
-            () = heartbeats::send(context.limits.began, snid, &outgoing), if answers_heartbeats => {}
+            () = heartbeats::send(context.limits.began, snid, &outgoing) => {}
         }
         drop((session, presence));
         tracing::info!(node = name, snid, "manager disconnected");
@@ -122,7 +122,7 @@ pub async fn start(
     Ok(to_manager)
 }
 
-/// Waits for the manager's first message, and checks its protocol version.
+/// Waits for the manager's first message.
 async fn read_hello(
     context: &Context,
     incoming: &mut Streaming<FromManager>,
@@ -139,15 +139,28 @@ async fn read_hello(
             "a manager's first message must be Hello",
         ));
     };
-    if !PROTOCOLS.contains(&hello.protocol) {
-        return Err(Status::failed_precondition(format!(
-            "the manager uses protocol version {}, but this server supports {} to {}; upgrade the older of the two",
-            hello.protocol,
-            PROTOCOLS.start(),
-            PROTOCOLS.end()
-        )));
-    }
     Ok(hello)
+}
+
+/// Refuses a manager that is older than the previous release, or that speaks another protocol.
+fn check_release(hello: &v1::Hello) -> Result<(), String> {
+    let numbers = |version: &str| -> Vec<u32> {
+        version
+            .split(['.', '-'])
+            .map_while(|part| part.parse().ok())
+            .collect()
+    };
+    if numbers(&hello.software_version) < numbers(dsi_api::PREVIOUS_RELEASE) {
+        return Err(dsi_api::too_old("the node's manager"));
+    }
+    if hello.protocol != dsi_api::PROTOCOL {
+        return Err(format!(
+            "the manager uses protocol version {}, but this server uses {}; upgrade the older of the two",
+            hello.protocol,
+            dsi_api::PROTOCOL
+        ));
+    }
+    Ok(())
 }
 
 /// The name of a node. Fails if the node is not a member or is quarantined.

@@ -22,7 +22,7 @@ pub(super) async fn send(
     context: &Context,
     snid: SnId,
     mut sent: SentState,
-    contacts: Option<&Contacts>,
+    contacts: &Contacts,
     mut misses: watch::Receiver<u64>,
     outgoing: &mpsc::Sender<Result<Encoded, Status>>,
 ) {
@@ -37,24 +37,24 @@ pub(super) async fn send(
         sent.lacks(*misses.borrow_and_update());
         let pause = pacer.pause(Instant::now());
         let next = || pacer.due(pause.is_some(), &sent, &context.store.state(), snid);
-        let due = match contacts.is_some_and(Contacts::is_waiting) {
-            true => Some(Due::Peers),
-            false => next(),
+        let due = if contacts.is_waiting() {
+            Some(Due::Peers)
+        } else {
+            next()
         };
-        let messages = match due {
+        let message = match due {
             Some(Due::Peers) => {
                 pacer.count(Instant::now(), &sent, &context.store.state(), snid);
                 match peers(context, snid, &mut sent, contacts).await {
-                    Some(messages) => messages,
+                    Some(message) => message,
                     // The handler that removed the node ends its session.
                     None => return std::future::pending().await,
                 }
             }
             Some(Due::Signers(changes)) => {
-                let known = sent.signers_version.unwrap_or_default();
-                sent.signers_version = Some(known + changes.len() as u64);
+                sent.signers_version += changes.len() as u64;
                 let changes = v1::SignerChanges { changes };
-                vec![Encoded::message(to_manager::Body::Signers(changes))]
+                Encoded::message(to_manager::Body::Signers(changes))
             }
             Some(Due::Policy(policy)) => {
                 if outgoing.capacity() == 0 && sent.policy_version > first {
@@ -72,7 +72,7 @@ pub(super) async fn send(
                     biased;
                     () = overtaken(next, &sent, &policy, &mut news, &mut misses) => continue,
                     () = until_over(pause) => continue,
-                    () = until_waiting(contacts) => continue,
+                    () = contacts.until_waiting() => continue,
                     made = making => made,
                 };
                 let Some((room, made)) = made else { return };
@@ -89,53 +89,43 @@ pub(super) async fn send(
                     changed = news.changed() => if changed.is_err() { return },
                     // An error means that the sender is gone and the stream is about to end.
                     Ok(()) = misses.changed() => {}
-                    () = until_waiting(contacts) => {}
+                    () = contacts.until_waiting() => {}
                     () = until_over(pause) => {}
                     () = outgoing.closed() => return,
-                    Some(()) = trust_domains.send(outgoing), if sent.takes_trust_domains => {}
+                    Some(()) = trust_domains.send(outgoing) => {}
                 }
                 continue;
             }
         };
-        for message in messages {
-            if outgoing.send(Ok(message)).await.is_err() {
-                return;
-            }
+        if outgoing.send(Ok(message)).await.is_err() {
+            return;
         }
     }
 }
 
-/// The messages that update a manager's node map and keys; none if its node has been removed.
+/// The message that updates a manager's node map and keys; none if its node has been removed.
 async fn peers(
     context: &Context,
     snid: SnId,
     sent: &mut SentState,
-    contacts: Option<&Contacts>,
-) -> Option<Vec<Encoded>> {
+    contacts: &Contacts,
+) -> Option<Encoded> {
     // A packet on the node is waiting for a new contact's label key, so the update with that key must not queue behind
     // other managers.
-    let is_cheap = contacts.is_some_and(|it| it.is_waiting() || it.count() <= MANY_CONTACTS)
+    let is_cheap = (contacts.is_waiting() || contacts.count() <= MANY_CONTACTS)
         && context.changes.is_large(&context.store.state());
     let (version, prepared) = {
         let _permit = match is_cheap {
             true => None,
             false => Some(context.limits.keys.acquire().await),
         };
-        let (state, base) = (context.store.state(), sent.peers.unwrap_or_default());
-        let prepared = context.changes.since(&state, snid, base, contacts)?;
+        let state = context.store.state();
+        let prepared = context.changes.since(&state, snid, sent.peers, contacts)?;
         (state.node_map_version(), prepared)
     };
     context.managers.count_contacts(prepared.new_contacts);
     (context.introductions).introduce(snid, &prepared.first_contacts);
     Some(sent.peers_sent(version, prepared.finish().await))
-}
-
-/// Returns when the manager waits for the label keys of a new contact.
-async fn until_waiting(contacts: Option<&Contacts>) {
-    match contacts {
-        Some(contacts) => contacts.until_waiting().await,
-        None => std::future::pending().await,
-    }
 }
 
 async fn until_over(pause: Option<Instant>) {

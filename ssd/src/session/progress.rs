@@ -1,32 +1,22 @@
 //! Tracks what a manager has been sent, and derives the next message from that and the state. No I/O.
 
-use dsi_api::v1::{self, to_manager};
+use dsi_api::v1;
 
 use crate::distribution::encode::Encoded;
 use crate::distribution::node_map::{self, NodeMapUpdate, Tag};
 use crate::state::{Pending, SnId, State};
 
-/// The first protocol version in which a manager rolls back by itself.
-const WITH_ROLLBACK: u32 = 3;
-
-/// The first protocol version in which a manager accepts changes of the signer set.
-const WITH_SIGNERS: u32 = 4;
-
-/// What a manager has been sent, and which forms of update it accepts.
+/// What a manager has been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SentState {
     pub(super) node_map_version: Option<u64>,
-    /// The tag of the manager's node map; `None` if the manager accepts only full maps.
-    pub(super) peers: Option<Tag>,
+    /// The tag of the manager's node map.
+    pub(super) peers: Tag,
     pub(super) policy_version: u64,
-    /// Whether the manager can be sent a policy that has to be confirmed.
-    pub(super) can_roll_back: bool,
     /// The version of the rollback policy that the manager has.
     pub(super) rollback: u64,
-    /// The version of the signer set that the manager has; `None` if it accepts no changes of the signer set.
-    pub(super) signers_version: Option<u64>,
-    /// Whether the manager can be sent deltas.
-    pub(super) takes_deltas: bool,
+    /// The version of the signer set that the manager has.
+    pub(super) signers_version: u64,
     /// The base version for the next delta; `None` if it is not known which policy the manager has.
     pub(super) base: Option<u64>,
     /// The policy version that the manager was sent last, if it went as a delta and was not reported as unusable.
@@ -35,8 +25,6 @@ pub(super) struct SentState {
     pub(super) has_relay: bool,
     /// Whether the manager could not use the last delta or announcement.
     pub(super) missed: bool,
-    /// Whether the manager can be sent the zones' trust domains.
-    pub(super) takes_trust_domains: bool,
 }
 
 /// What to send a manager next.
@@ -64,17 +52,14 @@ impl SentState {
     pub(super) fn from_hello(hello: &v1::Hello) -> Self {
         Self {
             node_map_version: None,
-            peers: hello.peers.as_deref().map(node_map::tag),
+            peers: node_map::tag(hello.peers()),
             policy_version: hello.policy_version,
-            can_roll_back: hello.protocol >= WITH_ROLLBACK,
             rollback: hello.way_back_version,
-            signers_version: (hello.protocol >= WITH_SIGNERS).then_some(hello.signers_version),
-            takes_deltas: hello.takes_deltas,
+            signers_version: hello.signers_version,
             base: Some(hello.policy_version),
             as_delta: None,
             has_relay: hello.has_relay,
             missed: false,
-            takes_trust_domains: hello.takes_trust_domains,
         }
     }
 
@@ -92,10 +77,10 @@ impl SentState {
     /// The same, apart from the node map.
     pub(super) fn due_after_peers(&self, state: &State, snid: SnId) -> Option<Due> {
         // Send changes of the signer set before the policies that the new signers sign.
-        if let Some(known) = self.signers_version
-            && known < state.signers().version()
-        {
-            return Some(Due::Signers(state.signers().after(known).to_vec()));
+        if self.signers_version < state.signers().version() {
+            return Some(Due::Signers(
+                state.signers().after(self.signers_version).to_vec(),
+            ));
         }
         let plain = |version| {
             (version > self.policy_version).then_some(Due::Policy(Policy::Plain(version)))
@@ -103,8 +88,8 @@ impl SentState {
         let Some(pending) = state.pending() else {
             return plain(state.newest_policy());
         };
-        // A manager that cannot roll back, or is not in the canary, gets the previously active policy.
-        if !self.can_roll_back || !pending.is_for(snid) {
+        // A manager that is not in the canary gets the previously active policy.
+        if !pending.is_for(snid) {
             return plain(state.policy_before_pending());
         }
         // A manager that has the policy but not its rollback policy gets both.
@@ -114,25 +99,16 @@ impl SentState {
             .then(|| Due::Policy(Policy::Trial(pending.clone())))
     }
 
-    /// Records a node map update as sent, and returns its messages.
-    pub(super) fn peers_sent(&mut self, version: u64, update: NodeMapUpdate) -> Vec<Encoded> {
+    /// Records a node map update as sent, and returns its message.
+    pub(super) fn peers_sent(&mut self, version: u64, update: NodeMapUpdate) -> Encoded {
         self.node_map_version = Some(version);
-        if let Some(tag) = &mut self.peers {
-            *tag = node_map::tag(&update.peers.tag);
-            return vec![Encoded::peers(update)];
-        }
-        let nodes = update.peers.map().map(to_manager::Body::Nodes);
-        let keys = update.keys.into_iter().map(Encoded::keys);
-        nodes
-            .map(Encoded::message)
-            .into_iter()
-            .chain(keys)
-            .collect()
+        self.peers = node_map::tag(&update.peers.tag);
+        Encoded::peers(update)
     }
 
     /// The policy version that can be the base of a delta for this manager, if any.
     pub(super) fn base(&self) -> Option<u64> {
-        self.base.filter(|base| self.takes_deltas && *base > 0)
+        self.base.filter(|base| *base > 0)
     }
 
     /// Records that a policy was sent, as a delta or whole. `as_delta` is `None` if there was nothing to send; the

@@ -31,20 +31,17 @@ use crate::state::{
 use crate::store::tests::slow_store::SlowStore;
 
 /// A manager that has the node map and a policy.
-const fn has(node_map_version: Option<u64>, policy_version: u64) -> SentState {
+fn has(node_map_version: Option<u64>, policy_version: u64) -> SentState {
     SentState {
         node_map_version,
-        peers: None,
+        peers: Tag::default(),
         policy_version,
-        can_roll_back: true,
         rollback: 0,
-        signers_version: Some(0),
-        takes_deltas: true,
+        signers_version: 0,
         base: Some(policy_version),
         as_delta: None,
         has_relay: false,
         missed: false,
-        takes_trust_domains: false,
     }
 }
 
@@ -121,30 +118,6 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
     let due = |sent: SentState| sent.due(&state, 1);
     let trial = Some(Due::Policy(Policy::Trial(pending)));
     assert_eq!(due(has(Some(1), 5)), trial);
-    // A manager of an earlier release cannot roll back, and would keep the pending policy for ever.
-    let older = SentState {
-        can_roll_back: false,
-        ..has(Some(1), 5)
-    };
-    assert_eq!(due(older), None);
-    // A manager that cannot roll back and was offline gets the previously active policy, but never an unused rollback
-    // policy.
-    let away = SentState {
-        policy_version: 2,
-        ..older
-    };
-    assert_eq!(due(away), Some(Due::Policy(Policy::Plain(5))));
-    let mut unneeded = state.clone();
-    unneeded.absorb(Change::PutPolicy(PolicyRecord {
-        standing: Standing::WayBack {
-            of: 4,
-            taken: false,
-        },
-        ..record(5)
-    }));
-    assert_eq!(away.due(&unneeded, 1), None);
-    unneeded.absorb(Change::PutPolicy(record(3)));
-    assert_eq!(away.due(&unneeded, 1), Some(Due::Policy(Policy::Plain(3))));
     // The manager has the policy, but has lost the rollback policy.
     assert_eq!(due(has(Some(1), 6)), trial);
     let whole = SentState {
@@ -168,6 +141,22 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
         has(Some(1), 4).due(&with_canary, 1),
         Some(Due::Policy(Policy::Plain(5)))
     );
+    // A node outside the canary that was offline never gets an unused rollback policy.
+    let mut unneeded = with_canary.clone();
+    unneeded.absorb(Change::PutPolicy(PolicyRecord {
+        standing: Standing::WayBack {
+            of: 4,
+            taken: false,
+        },
+        ..record(5)
+    }));
+    let offline = has(Some(1), 2);
+    assert_eq!(offline.due(&unneeded, 1), None);
+    unneeded.absorb(Change::PutPolicy(record(3)));
+    assert_eq!(
+        offline.due(&unneeded, 1),
+        Some(Due::Policy(Policy::Plain(3)))
+    );
     let second = has(Some(1), 5).due(&with_canary, 2);
     assert_eq!(second, Some(Due::Policy(Policy::Trial(canary))));
     // The manager has already rolled back.
@@ -175,10 +164,7 @@ fn pending_policy_is_never_sent_without_its_rollback_policy() {
     // After the rollback, all managers get the rollback policy.
     state.absorb(Change::Pending(None));
     for (version, due) in [(5, 7), (6, 7)] {
-        let sent = SentState {
-            can_roll_back: false,
-            ..has(Some(1), version)
-        };
+        let sent = has(Some(1), version);
         assert_eq!(sent.due(&state, 1), Some(Due::Policy(Policy::Plain(due))));
     }
 }
@@ -221,7 +207,11 @@ impl PendingDelivery {
         let context = Context {
             vitals: Default::default(),
             introductions: Arc::default(),
-            changes: Arc::new(NodeMapHistory::new(0)),
+            changes: Arc::new(NodeMapHistory::new(if contacts.is_some() {
+                0
+            } else {
+                100
+            })),
             limits: Arc::default(),
             reports: Arc::default(),
             inspections: Arc::default(),
@@ -242,12 +232,17 @@ impl PendingDelivery {
         let (outgoing, received) = mpsc::channel(OUT_QUEUE);
         let (missed, misses) = watch::channel(0);
         let limits = context.limits.clone();
-        let sent = SentState {
-            peers: contacts.as_ref().map(|_| Tag::default()),
-            ..has(Some(1), 1)
-        };
+        let sent = has(Some(1), 1);
         tokio::spawn(async move {
-            send(&context, 1, sent, contacts.as_deref(), misses, &outgoing).await;
+            send(
+                &context,
+                1,
+                sent,
+                &contacts.unwrap_or_default(),
+                misses,
+                &outgoing,
+            )
+            .await;
         });
         store.until_asked(1).await;
         Self {
@@ -288,15 +283,11 @@ async fn policy_rolled_back_while_its_message_is_built_is_not_sent() {
 async fn other_nodes_do_not_wait_behind_a_policy_whose_message_is_made() {
     let mut manager = PendingDelivery::start().await;
     manager.store.change(joined(2));
-    let to_manager::Body::Nodes(map) = manager.received().await else {
+    let to_manager::Body::Peers(peers) = manager.received().await else {
         panic!("the policy's files cannot be read yet")
     };
-    assert_eq!(map.nodes.len(), 2);
+    assert_eq!(peers.map().unwrap().nodes.len(), 2);
     manager.store.open();
-    assert!(matches!(
-        manager.received().await,
-        to_manager::Body::Keys(_)
-    ));
     assert!(matches!(
         manager.received().await,
         to_manager::Body::Trial(_)
@@ -393,14 +384,10 @@ async fn last_join_of_a_burst_arrives_without_a_further_change() {
     let mut manager = PendingDelivery::start().await;
     for snid in 2..=7 {
         manager.store.change(joined(snid));
-        let to_manager::Body::Nodes(map) = manager.received().await else {
+        let to_manager::Body::Peers(peers) = manager.received().await else {
             panic!("the policy's files cannot be read yet")
         };
-        assert_eq!(map.nodes.len(), snid as usize);
-        assert!(matches!(
-            manager.received().await,
-            to_manager::Body::Keys(_)
-        ));
+        assert_eq!(peers.map().unwrap().nodes.last().unwrap().snid, snid);
     }
 }
 

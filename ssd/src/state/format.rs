@@ -48,17 +48,9 @@ pub const KEY_RENEWALS: u32 = SAFE_DEFAULTS;
 /// The newest store format that this release supports.
 pub const NEWEST: u32 = SAFE_DEFAULTS;
 
-/// The newest store format that another server supports. Releases up to [`IDENTITIES`] announce flags instead of a
-/// number.
-pub fn announced(format: u32, deltas: bool, network: bool, identities: bool) -> u32 {
-    let flags = [
-        (deltas, DELTAS),
-        (network, NETWORK),
-        (identities, IDENTITIES),
-    ];
-    let flagged = flags.into_iter().filter(|(is_set, _)| *is_set);
-    flagged.fold(format.max(BASE), |newest, (_, it)| newest.max(it))
-}
+/// The newest store format of [`dsi_api::PREVIOUS_RELEASE`]. A server that lacks it is refused, so every command up to
+/// it can be proposed at any time.
+pub const PREVIOUS: u32 = KUBERNETES;
 
 impl Command {
     /// The oldest store format that has this command.

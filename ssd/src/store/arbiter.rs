@@ -62,7 +62,9 @@ impl ArbiterStore {
             heartbeat,
         }));
         let (raft, elections) = group::take_part(&disk, &network, heartbeat).await?;
-        let standing_in = tokio::spawn(elections.clone().run(network.clone()));
+        let electing = elections.clone().run(network.clone());
+        let checking = super::raft::old_leader::watch(raft.clone(), network.clone());
+        let standing_in = tokio::spawn(async move { tokio::join!(electing, checking) });
         Ok(Self {
             disk,
             raft,

@@ -164,8 +164,10 @@ pub trait Store: Send + Sync + 'static {
     /// The [format](crate::state::format) version that the store has reached. Every server must support that version.
     fn format_in_use(&self) -> u32;
 
-    /// The newest store format that a command may have: the one in use, or a newer one that every server has announced
-    /// to this leader. Do not call this method while holding [`Store::state`].
+    /// The newest store format that a command may have: that of the previous release, the one in use, or a newer one
+    /// that every server has announced to this leader.
+    ///
+    /// Do not call this method while holding [`Store::state`].
     fn usable_format(&self) -> u32;
 
     /// A snapshot of the current state, in pieces, for a backup.

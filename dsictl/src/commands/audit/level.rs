@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::{
     client::{names::NameCache, session::Session},
-    commands::shared::inspection::{failure, node_name, zone_number},
+    commands::shared::inspection::{node_name, zone_number},
     failure::Failure,
     input::scid::ScidArgument,
     output::{self, Output, Report},
@@ -80,11 +80,13 @@ pub fn run(arguments: &AuditLevel, profile: &Path, output: &Output) -> Result<()
             let level = arguments.level.map(v1::AuditLevel::from);
             let level = level.unwrap_or_default().into();
             let set = client.set_audit_level(v1::AuditLevelSetting { node, scid, level });
-            let set = set.await.map_err(failure("setting the audit level"))?;
+            let set = set
+                .await
+                .map_err(Failure::server("setting the audit level"))?;
             set.into_inner().settings
         } else {
             let all = client.get_audit_levels(v1::GetAuditLevelsRequest {}).await;
-            let all = all.map_err(failure("reading the audit levels"))?;
+            let all = all.map_err(Failure::server("reading the audit levels"))?;
             let mut all = all.into_inner().settings;
             all.retain(|it| node.is_empty() || it.node.is_empty() || it.node == node);
             all.retain(|it| scid == 0 || it.scid == 0 || it.scid == scid);

@@ -67,11 +67,9 @@ impl Report for Proposal {
 /// The cluster's Service ranges; none if it is not set up for Kubernetes.
 pub async fn services(session: &Session) -> Result<Vec<String>, Failure> {
     let request = v1::GetKubernetesRequest::default();
-    match session.kubernetes().get_kubernetes(request).await {
-        Ok(state) => Ok(state.into_inner().settings.unwrap_or_default().services),
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Vec::new()),
-        Err(status) => Err(Failure::server("fetching the Kubernetes settings")(status)),
-    }
+    let state = session.kubernetes().get_kubernetes(request).await;
+    let state = state.map_err(Failure::server("fetching the Kubernetes settings"))?;
+    Ok(state.into_inner().settings.unwrap_or_default().services)
 }
 
 async fn set(session: &Session, settings: Option<KubernetesSettings>) -> Result<(), Failure> {

@@ -72,20 +72,12 @@ pub fn join_token(arguments: &JoinToken, profile: &Path, output: &Output) -> Res
         approval: arguments.approval,
         demands: Some(demands(arguments)?).filter(|demands| *demands != v1::Demands::default()),
     };
-    let demands = request.demands.is_some();
     let answer = session.with_leader(async |mut client| {
         let answer = client.create_join_token(request).await;
         Ok(answer
             .map_err(Failure::server("creating the token"))?
             .into_inner())
     })?;
-    if demands && !answer.takes_demands {
-        return Err(Failure::Protocol {
-            detail:
-                "this version cannot bind a token to an address or a machine; upgrade the server"
-                    .to_owned(),
-        });
-    }
     let snid = answer.snid;
     let made = IssuedToken {
         secret: answer.token,

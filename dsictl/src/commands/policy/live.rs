@@ -259,13 +259,10 @@ mod tests {
     }
 
     #[test]
-    fn an_old_server_gets_one_line() {
-        let why = flows::failure("reading the flows")(Status::unimplemented("")).to_string();
+    fn unavailable_history_gets_one_line() {
+        let why = Failure::server("reading the flows")(Status::internal("disk full")).to_string();
         let line = Gaps::unavailable(1, why).line().unwrap();
         assert!(line.starts_with("live flows were not checked: "), "{line}");
-        assert!(
-            line.contains("upgrade ssd") && !line.contains('\n'),
-            "{line}"
-        );
+        assert!(line.contains("disk full") && !line.contains('\n'), "{line}");
     }
 }

@@ -81,7 +81,7 @@ async fn find(
     };
     let answer = session.flows().list_rule_uses(request).await;
     let answer = answer
-        .map_err(flows::failure("reading the uses of rules"))?
+        .map_err(Failure::server("reading the uses of rules"))?
         .into_inner();
     let mut uses: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
     for used in &answer.uses {

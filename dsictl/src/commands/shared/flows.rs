@@ -6,7 +6,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use dsi_advisor::{text::protocol_name, time::moment_ms};
 use dsi_api::v1::{self, FlowVerdict};
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use super::hosts::HostNames;
 use crate::{
@@ -14,27 +13,15 @@ use crate::{
     failure::Failure,
 };
 
-/// Queries the history. Call it only inside [`Session::with_leader`]. A server without a history gives a [`Failure::Server`] with
-/// [`Code::Unimplemented`].
+/// Queries the history. Call it only inside [`Session::with_leader`].
 pub async fn query(
     session: &Session,
     request: v1::QueryFlowsRequest,
 ) -> Result<v1::QueryFlowsResponse, Failure> {
     let response = session.flows().query_flows(request).await;
-    Ok(response.map_err(failure("reading the flows"))?.into_inner())
-}
-
-/// Converts an error of the `Flows` service.
-pub fn failure(action: &'static str) -> impl Fn(Status) -> Failure {
-    move |status| Failure::Server {
-        action,
-        status: match status.code() {
-            Code::Unimplemented => {
-                Status::unimplemented("the server's release keeps no flow history; upgrade ssd")
-            }
-            _ => status,
-        },
-    }
+    Ok(response
+        .map_err(Failure::server("reading the flows"))?
+        .into_inner())
 }
 
 /// Parses a time on the command line into milliseconds since 1970: a duration before now, or a time in UTC.

@@ -8,7 +8,7 @@ use std::{
 
 use dsi_api::{v1, zones::MAX_HOSTS};
 use dsi_engine::host::is_name;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::{client::session::Session, failure::Failure};
 
@@ -17,7 +17,7 @@ use crate::{client::session::Session, failure::Failure};
 pub struct HostNames(HashMap<(u32, u32, IpAddr), Vec<String>>);
 
 impl HostNames {
-    /// Fetches the names for these flows from the leader. A server of an earlier release has none.
+    /// Fetches the names for these flows from the leader.
     pub async fn fetch(session: &Session, flows: &[v1::Flow]) -> Result<Self, Failure> {
         Self::fetch_with(flows, async |hosts| {
             session.zones().get_host_names(hosts).await
@@ -37,11 +37,8 @@ impl HostNames {
         );
         let mut found = HashMap::new();
         for hosts in asked.chunks(MAX_HOSTS).map(<[_]>::to_vec) {
-            let answer = match get_host_names(hosts.into()).await {
-                Ok(answer) => answer,
-                Err(status) if status.code() == Code::Unimplemented => break,
-                Err(status) => return Err(Failure::server("fetching the host names")(status)),
-            };
+            let answer = get_host_names(hosts.into()).await;
+            let answer = answer.map_err(Failure::server("fetching the host names"))?;
             found.extend(answer.into_inner().hosts.into_iter().filter_map(|mut it| {
                 it.names.retain(|name| is_name(name.as_bytes()));
                 Some(((it.snid, it.scid, it.address.parse().ok()?), it.names))
@@ -60,6 +57,7 @@ impl HostNames {
 #[cfg(test)]
 mod tests {
     use dsi_engine::ScId;
+    use tonic::Code;
 
     use super::*;
 
@@ -81,9 +79,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn errors_are_reported_except_that_of_an_earlier_release() {
+    async fn errors_are_reported() {
         assert_eq!(names(Ok("a.example")).await.unwrap(), ["a.example"]);
-        assert!(names(Err(Code::Unimplemented)).await.unwrap().is_empty());
         for code in [Code::Unavailable, Code::PermissionDenied, Code::Internal] {
             let failure = names(Err(code)).await.unwrap_err();
             assert!(

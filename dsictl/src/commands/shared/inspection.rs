@@ -10,7 +10,6 @@ use dsi_storage::files;
 use dsp_schema::Names;
 use prost::Message as _;
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use crate::{
     client::names::NameCache,
@@ -20,19 +19,6 @@ use crate::{
 
 /// Where `smd` keeps the active policy, unless it is given another directory. Only root can read it.
 const STORED_POLICY: &str = "/var/lib/dsi/node/policy.bin";
-
-/// Converts an error of the `Inspection` service.
-pub fn failure(action: &'static str) -> impl Fn(Status) -> Failure {
-    move |status| Failure::Server {
-        action,
-        status: match status.code() {
-            Code::Unimplemented => {
-                Status::unimplemented("the server's release does not support this; upgrade ssd")
-            }
-            _ => status,
-        },
-    }
-}
 
 /// The name of a node that is given by name or SnID.
 pub fn node_name(cache: &NameCache, text: &str) -> Result<String, Failure> {

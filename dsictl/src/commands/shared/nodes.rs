@@ -93,7 +93,7 @@ impl NodeReport {
                 }
             }),
             certificate_ends: known,
-            phase: phase_of(&node),
+            phase: node.phase.clone(),
             lags: newest.map(|version| node.connected && node.policy_version != version),
             name: node.name,
             snid: node.snid,
@@ -176,12 +176,4 @@ pub fn node_table(out: &mut dyn Write, nodes: &[NodeReport]) -> io::Result<()> {
         "ERROR",
     ];
     output::table(out, &heads, &rows)
-}
-
-/// A node's phase. A server of an earlier release reports none, and all of its nodes are in the execution phase.
-pub fn phase_of(node: &v1::Node) -> String {
-    match node.phase.as_str() {
-        "" => dsi_engine::Phase::Execution.name().to_owned(),
-        phase => phase.to_owned(),
-    }
 }

@@ -4,7 +4,6 @@
 use std::str::FromStr;
 
 use dsi_api::v1;
-use tonic::Code;
 
 use crate::{client::session::Session, failure::Failure};
 
@@ -46,11 +45,11 @@ pub async fn missed(session: &Session, offline: &[&v1::Node]) -> Result<Vec<Stri
         return Ok(Vec::new());
     }
     let request = v1::ListPoolsRequest::default();
-    let pools = match session.pools().list_pools(request).await {
-        Ok(answer) => answer.into_inner().pools,
-        Err(status) if status.code() == Code::Unimplemented => Vec::new(),
-        Err(status) => return Err(Failure::server("listing the pools")(status)),
-    };
+    let answer = session.pools().list_pools(request).await;
+    let pools = answer
+        .map_err(Failure::server("listing the pools"))?
+        .into_inner()
+        .pools;
     let is_pooled = |snid: u32| {
         let mut ranges = pools.iter().filter_map(|pool| pool.settings.as_ref());
         ranges.any(|range| (range.first_snid..=range.last_snid).contains(&snid))

@@ -11,7 +11,6 @@ use dsi_api::v1::{self, ZoneUnitKind};
 use dsi_engine::instance::ANY_USER;
 use dsp_schema::{Names, policy::Body};
 use serde::Serialize;
-use tonic::Code;
 
 use super::unconfined;
 use crate::{
@@ -52,7 +51,7 @@ pub struct ZoneFinding {
     pub fix: String,
 }
 
-/// Fetches the nodes' combined reports. A server of an earlier release has none.
+/// Fetches the nodes' combined reports.
 pub async fn fetch(
     session: &Session,
     version: u64,
@@ -60,11 +59,10 @@ pub async fn fetch(
 ) -> Result<v1::ZoneFindings, Failure> {
     let mut request = v1::GetZoneFindingsRequest::default();
     (request.policy_version, request.permissive_zones) = (version, with_permissive);
-    match session.zones().get_zone_findings(request).await {
-        Ok(answer) => Ok(answer.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => Ok(v1::ZoneFindings::default()),
-        Err(status) => Err(Failure::server("fetching the nodes' zone reports")(status)),
-    }
+    let answer = session.zones().get_zone_findings(request).await;
+    Ok(answer
+        .map_err(Failure::server("fetching the nodes' zone reports"))?
+        .into_inner())
 }
 
 /// Fetches a policy without checking its signature, so only for messages.

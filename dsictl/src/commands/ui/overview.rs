@@ -15,7 +15,7 @@ use crate::{
     failure::Failure,
 };
 
-/// Builds the overview. A part that fails, as on a server of an earlier release, is null and has an entry in `problems`.
+/// Builds the overview. A part that fails is null and has an entry in `problems`.
 pub async fn overview(
     session: &Session,
     client: &mut Client,

@@ -10,7 +10,6 @@ use crate::{
         policies::fetch_former,
         session::{Client, Session},
     },
-    commands::shared::nodes::phase_of,
     failure::Failure,
     load_policy,
 };
@@ -43,7 +42,7 @@ impl Policies {
         self.context.now = now();
         self.context.nodes = nodes().map(|node| (node.snid, node.name.clone())).collect();
         self.context.phases = nodes()
-            .filter_map(|node| Some((node.snid, Phase::from_name(&phase_of(node))?)))
+            .filter_map(|node| Some((node.snid, Phase::from_name(&node.phase)?)))
             .collect();
         if self.active != status.policy_version {
             (self.active, self.context.newest) = (0, None);

@@ -127,8 +127,6 @@ pub enum Temper {
     Willing,
     Refusing,
     Silent,
-    /// Like `Willing`, and also lists [`Manager::processes`].
-    Inspected,
 }
 
 /// A simulated manager's stream. Dropping it takes the node offline.
@@ -231,9 +229,8 @@ impl Manager {
         let (out, queue) = mpsc::channel(16);
         let hello = v1::Hello {
             protocol: dsi_api::PROTOCOL,
+            software_version: env!("CARGO_PKG_VERSION").into(),
             image_format,
-            inspects: temper == Temper::Inspected,
-            answers_heartbeats: true,
             ..v1::Hello::default()
         };
         out.send(FromManager {
@@ -264,7 +261,7 @@ impl Manager {
                     return;
                 };
                 match &order {
-                    to_manager::Body::Nodes(map) => drop(mapped.send_replace(map.clone())),
+                    to_manager::Body::Peers(peers) => mapped.send_modify(|map| update(map, peers)),
                     to_manager::Body::AuditTaken(taken) => _ = acknowledge.send(taken.sequence),
                     to_manager::Body::PathCheck(check) => drop(checked.send(check.clone())),
                     to_manager::Body::Heartbeat(beat) => {
@@ -378,18 +375,32 @@ impl Manager {
     }
 }
 
+/// Applies an update to a node map.
+fn update(map: &mut v1::NodeMap, peers: &v1::Peers) {
+    let former = std::mem::replace(map, peers.map().unwrap());
+    if !peers.base.is_empty() {
+        map.nodes.extend(former.nodes);
+        map.nodes.retain(|node| !peers.gone.contains(&node.snid));
+        // The sort is stable, so a node's new entry comes first.
+        map.nodes.sort_by_key(|node| node.snid);
+        map.nodes.dedup_by_key(|node| node.snid);
+    }
+}
+
 impl Temper {
     /// Applies a message from the server to the node's state, and returns whether to report the state.
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
-            (Self::Inspected, order) => return Self::Willing.takes(order, state),
-            (_, to_manager::Body::AuditLevels(_) | to_manager::Body::Inspection(_)) => {}
-            (_, to_manager::Body::TrustDomains(_)) => {}
             (Self::Silent, _)
             | (
                 _,
                 to_manager::Body::AuditTaken(_)
                 | to_manager::Body::Lease(_)
+                | to_manager::Body::AuditLevels(_)
+                | to_manager::Body::Inspection(_)
+                | to_manager::Body::TrustDomains(_)
+                | to_manager::Body::Nodes(_)
+                | to_manager::Body::Keys(_)
                 | to_manager::Body::Roots(_)
                 | to_manager::Body::Servers(_)
                 | to_manager::Body::Announced(_)
@@ -398,38 +409,48 @@ impl Temper {
                 | to_manager::Body::TunnelDemand(_)
                 | to_manager::Body::Revocations(_),
             ) => return false,
-            (Self::Willing, to_manager::Body::Policy(policy)) => {
-                state.policy_version = policy.version;
+            (
+                Self::Willing,
+                to_manager::Body::Policy(v1::PolicyBundle { version, .. })
+                | to_manager::Body::PolicyDelta(v1::PolicyDelta { version, .. }),
+            ) => {
+                state.policy_version = version;
                 state.mode = "enforcing".to_owned();
             }
-            (_, to_manager::Body::PolicyDelta(_) | to_manager::Body::Peers(_)) => {
-                panic!("it has not said that it takes these")
-            }
             (Self::Willing, to_manager::Body::Trial(trial)) => {
-                let (policy, way_back) = (trial.policy.unwrap(), trial.way_back.unwrap());
-                assert_eq!(way_back.version, policy.version + 1);
+                let whole = trial
+                    .policy
+                    .iter()
+                    .chain(&trial.way_back)
+                    .map(|policy| policy.version);
+                let versions =
+                    Vec::from_iter(whole.chain(trial.deltas.iter().map(|delta| delta.version)));
+                assert_eq!(versions, [versions[0], versions[0] + 1]);
                 assert!(trial.left_ms > 0);
-                state.policy_version = policy.version;
+                state.policy_version = versions[0];
             }
-            (Self::Refusing, to_manager::Body::Policy(policy)) => {
+            (
+                Self::Refusing,
+                to_manager::Body::Policy(v1::PolicyBundle { version, .. })
+                | to_manager::Body::PolicyDelta(v1::PolicyDelta { version, .. }),
+            ) => {
                 state.error = "policy-commit: the kernel has no memory".to_owned();
-                state.refused_policy_version = policy.version;
+                state.refused_policy_version = version;
             }
             (Self::Refusing, to_manager::Body::Trial(_)) => return false,
             (Self::Willing, to_manager::Body::Signers(signers)) => {
                 state.signers_version += signers.changes.len() as u64;
             }
             (Self::Refusing, to_manager::Body::Signers(_)) => return false,
-            (_, to_manager::Body::Nodes(map)) => {
-                state.node_map_version = map.version;
+            (_, to_manager::Body::Peers(peers)) => {
+                state.node_map_version = peers.map().unwrap().version;
                 state.mode = "no-policy".to_owned();
-            }
-            (Self::Refusing, to_manager::Body::Keys(_)) => return false,
-            (Self::Willing, to_manager::Body::Keys(keys)) => {
-                state.newest_key_epoch = keys.epoch.max(state.newest_key_epoch);
-                if keys.active {
-                    state.key_epoch = keys.epoch;
-                    state.oldest_key_epoch = keys.epoch;
+                for keys in peers.keys.iter().filter(|_| self == Self::Willing) {
+                    state.newest_key_epoch = keys.epoch.max(state.newest_key_epoch);
+                    if keys.active {
+                        state.key_epoch = keys.epoch;
+                        state.oldest_key_epoch = keys.epoch;
+                    }
                 }
             }
         }

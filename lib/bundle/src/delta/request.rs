@@ -44,7 +44,7 @@ pub async fn shortened_within(
         .ok()?
         .ok()?
         .into_inner();
-    let base = in_force.policy.filter(|_| in_force.takes_deltas)?;
+    let base = in_force.policy?;
     let mut request = request.clone();
     let policies = [request.policy.take(), request.way_back.take()];
     let (sender, found) = oneshot::channel();

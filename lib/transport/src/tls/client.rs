@@ -37,6 +37,9 @@ pub enum ConnectError {
     /// No server could be reached and authenticated.
     #[error("cannot reach any server of the cluster: {}", .0.iter().map(|(server, why)| format!("{server}: {why}")).collect::<Vec<_>>().join("; "))]
     Unreachable(Vec<(ServerAddress, String)>),
+    /// The leader is older than the previous release.
+    #[error("{}", dsi_api::too_old("the server"))]
+    TooOld,
     /// Some servers are reachable, but none of them is the leader.
     #[error(
         "no leader: a majority of the voting servers must be reachable (reached: {}){}",

@@ -31,8 +31,8 @@ impl CertificateResolver {
         Ok(Arc::new(Self(all?)))
     }
 
-    /// The preferred certificate under a root that the peer names. A peer that names none of the roots is of an earlier release
-    /// or not a DSI program, and gets the last certificate, which it got before the new root was added.
+    /// The preferred certificate under a root that the peer names. A peer that names none of the roots is not a DSI program,
+    /// and gets the last certificate, which it got before the new root was added.
     fn under(&self, named: &[impl AsRef<[u8]>]) -> Option<Arc<CertifiedKey>> {
         let is_named = |root| {
             named

@@ -73,6 +73,7 @@ impl Manager {
         // The server accepts claims only on the connection of a manager's stream.
         let hello = v1::from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
+            software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         });
         let sent = tokio_stream::once(v1::FromManager { body: Some(hello) })

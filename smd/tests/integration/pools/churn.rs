@@ -148,6 +148,7 @@ impl Machine {
         let hello = v1::FromManager {
             body: Some(from_manager::Body::Hello(v1::Hello {
                 protocol: dsi_api::PROTOCOL,
+                software_version: env!("CARGO_PKG_VERSION").into(),
                 ..v1::Hello::default()
             })),
         };

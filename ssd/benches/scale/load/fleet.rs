@@ -227,7 +227,7 @@ impl Manager {
         say(from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
             image_format: dsi_engine::image::FORMAT,
-            software_version: "simulated".into(),
+            software_version: env!("CARGO_PKG_VERSION").into(),
             module_version: "simulated".into(),
             policy_version: self.policy,
             takes_deltas: true,

@@ -93,6 +93,7 @@ impl Manager {
         let (outgoing, sent) = mpsc::channel(1);
         let body = Some(from_manager::Body::Hello(v1::Hello {
             protocol: dsi_api::PROTOCOL,
+            software_version: env!("CARGO_PKG_VERSION").into(),
             image_format: dsi_engine::image::FORMAT,
             ..v1::Hello::default()
         }));

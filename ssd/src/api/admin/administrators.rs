@@ -19,19 +19,11 @@ use crate::state::administrators::AdministratorsCommand;
 use crate::state::{Command, State};
 
 /// Parses and checks the roles to grant to an administrator, before they reach the Raft log.
-fn roles(names: &[String], state: &State) -> Result<BTreeSet<Role>, Status> {
+fn roles(names: &[String]) -> Result<BTreeSet<Role>, Status> {
     let roles = names.iter().map(|name| name.parse().map_err(invalid));
     let roles: BTreeSet<Role> = roles.collect::<Result<_, _>>()?;
     if roles.is_empty() {
         return Err(invalid("an administrator needs at least one role"));
-    }
-    // Older servers do not know the role `ids`. The network state shows that none is left: it exists once every server
-    // has this release, and earlier releases refuse a store that has it.
-    if roles.contains(&Role::Ids) && state.network().is_none() {
-        return Err(Status::failed_precondition(
-            "the role `ids` is not available until every server has been upgraded and is reachable; see `dsictl \
-             server ls`",
-        ));
     }
     Ok(roles)
 }
@@ -110,7 +102,7 @@ impl AdminService {
     ) -> Result<v1::CreateAdministratorTokenResponse, Status> {
         let name = request.name;
         dsi_pki::check_name(&name).map_err(invalid)?;
-        let roles = roles(&request.roles, &self.context.store.state())?;
+        let roles = roles(&request.roles)?;
         let secret = TokenSecret::generate();
         let now_unix_ms = self.context.clock.unix_ms();
         let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
@@ -154,7 +146,7 @@ impl AdminService {
         act: AdminAction,
         request: v1::SetRolesRequest,
     ) -> Result<(), Status> {
-        let roles = roles(&request.roles, &self.context.store.state())?;
+        let roles = roles(&request.roles)?;
         let name = request.name;
         tracing::info!(
             administrator,

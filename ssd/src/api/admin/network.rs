@@ -69,7 +69,7 @@ fn rejected(rejection: NetworkRejection) -> Status {
     status_of_rejection(&rejection.into())
 }
 
-/// The cluster's network state. Fails until every server supports it.
+/// The cluster's network state. Fails until the leader has added it to a store of the first release.
 pub(super) fn enabled(state: &State) -> Result<&Network, Status> {
     let network = state.network();
     network.ok_or_else(|| rejected(NetworkRejection::NotEnabled))
@@ -193,8 +193,6 @@ impl AdminService {
         act: AdminAction,
         command: NetworkCommand,
     ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
-        // Check before proposing, so that an older server never finds the command in its Raft log.
-        enabled(&self.context.store.state())?;
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
         let command = act.command(Command::Network(command));

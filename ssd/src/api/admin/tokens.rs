@@ -23,13 +23,12 @@ const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 pub(super) const MAX_SERVER_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl AdminService {
-    /// Makes a command release the SnIDs of the unused tokens that it drops, if all servers support that.
+    /// Makes a command release the SnIDs of the unused tokens that it drops.
     pub(super) fn releasing_snids(&self, command: Command) -> Command {
-        let store = &self.context.store;
-        match store.usable_format() >= format::RECEIPTS && store.state().abandons_snids(&command) {
-            true => Command::ReleasingSnIds(Box::new(command)),
-            false => command,
+        if self.context.store.state().abandons_snids(&command) {
+            return Command::ReleasingSnIds(Box::new(command));
         }
+        command
     }
 
     pub(super) async fn handle_create_join_token(

@@ -33,13 +33,13 @@ impl EnrolmentService {
             }
         };
         let leader = leader.map(|it| it.to_string()).unwrap_or_default();
-        let takes_request_ids = leads && self.context.store.usable_format() >= format::RECEIPTS;
         let state = self.context.store.state();
         let servers = state.servers().addresses();
         FindLeaderResponse {
             leads,
             leader,
-            takes_request_ids,
+            takes_request_ids: leads,
+            format: format::NEWEST,
             servers: servers.map(ToString::to_string).collect(),
         }
     }
@@ -56,10 +56,12 @@ impl EnrolmentService {
             name,
             csr_der,
             address,
-            takes_network,
-            takes_identities,
             format,
+            ..
         } = request;
+        if format < format::PREVIOUS {
+            return Err(Status::failed_precondition(dsi_api::too_old("this server")));
+        }
         dsi_pki::check_name(&name).map_err(invalid)?;
         let address: ServerAddress = address.parse().map_err(invalid)?;
         let now_unix_ms = self.context.clock.unix_ms();
@@ -73,12 +75,11 @@ impl EnrolmentService {
             let arbiter = state.servers().check_token(&name, &hash, now_unix_ms);
             (arbiter.map_err(refused)?, state.cluster().clone())
         };
-        let supported = format::announced(format, true, takes_network, takes_identities);
         let in_use = self.context.store.format_in_use();
-        if !arbiter && supported < in_use {
+        if !arbiter && format < in_use {
             return Err(Status::failed_precondition(format!(
                 "the cluster uses store format {in_use}, but this server's release supports formats up to \
-                 {supported}; upgrade its dsi package and join again with the same token"
+                 {format}; upgrade its dsi package and join again with the same token"
             )));
         }
         let name_in_role = name.clone();

@@ -48,8 +48,6 @@ enum UpdateError {
     Image(ImageError),
     #[error("cannot parse the source of the active policy")]
     Source,
-    #[error("zones get no identities until every server is upgraded and reachable")]
-    OldServers,
 }
 
 /// The controller that updates the zones' identities on the leader.
@@ -135,9 +133,6 @@ impl Controller {
                 self.settled = Some(inputs);
                 return Ok(());
             };
-            if store.usable_format() < format::IDENTITIES {
-                return Err(UpdateError::OldServers);
-            }
             store.propose(Command::Identity(command), None).await?;
         }
     }

@@ -65,7 +65,7 @@ pub(super) fn address_entry(state: &State, node: &Node) -> v1::Node {
     let record = state.node_networks().get(&node.snid);
     let (routed, unlisted) = record.map_or((&[][..], &[][..]), |it| (&it.routed, &it.unlisted));
     let link_local = record.into_iter().flat_map(|record| &record.link_local);
-    // Older managers and modules reject a node map entry with more than `ENTRY_ADDRESSES` addresses.
+    // Modules reject a node map entry with more than `ENTRY_ADDRESSES` addresses.
     let (first, rest) = node
         .addresses
         .split_at(node.addresses.len().min(ENTRY_ADDRESSES));

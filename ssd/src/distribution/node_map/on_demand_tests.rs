@@ -27,7 +27,7 @@ impl Manager {
 
     /// Takes the next node map update, and returns it.
     async fn update(&mut self, history: &NodeMapHistory, state: &State) -> v1::Peers {
-        let prepared = history.since(state, 1, tag(&self.stored.tag), Some(&self.contacts));
+        let prepared = history.since(state, 1, tag(&self.stored.tag), &self.contacts);
         let Body::Peers(peers) = Encoded::peers(prepared.unwrap().finish().await).read() else {
             panic!("another message")
         };
@@ -185,12 +185,7 @@ async fn cluster_grows_past_the_limit_and_shrinks_again() {
     assert!(contact.tunnels.contains_key(&3));
     assert_eq!(manager.keyed(), [(1, vec![2, 3])]);
 
-    // An older manager gets every label key, also after a downgrade. So does any manager from an older server.
-    let older = history.since(&state, 1, tag(&contact.tag), None).unwrap();
-    let NodeMapUpdate { peers, keys } = older.finish().await;
-    assert!(!peers.on_demand && peers.base.is_empty());
-    assert_eq!(label_keys::read(&keys)[0].send.len(), 3);
-    assert_eq!((peers.tag.len(), contact.tag.len()), (32, 33));
+    assert_eq!(contact.tag.len(), 33);
 
     change(&mut state, Change::DropNode { snid: 2 });
     let shrunk = manager.update(&history, &state).await;

@@ -22,7 +22,7 @@ use super::network::{Credentials, Network};
 use super::service::{Certifier, PeersService};
 use super::storage::RaftStorage;
 use super::thread::RaftThread;
-use super::{handover, pings, writes};
+use super::{handover, old_leader, pings, writes};
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
 use crate::state::journal::Line;
@@ -147,9 +147,10 @@ impl GroupStore {
         let watching = watch_standing(raft.clone(), disk.own(), published);
         let taking_over = handover::take_over(raft.clone());
         let electing = elections.clone().run(network.clone());
+        let checking = old_leader::watch(raft.clone(), network.clone());
         let watcher = thread
             .handle
-            .spawn(async move { tokio::join!(watching, taking_over, electing) });
+            .spawn(async move { tokio::join!(watching, taking_over, electing, checking) });
         let store = Self {
             disk,
             raft,
@@ -267,7 +268,7 @@ impl GroupStore {
         files: &PolicyPayload,
     ) -> Result<Outcome, ProposeError> {
         let format = command.format();
-        if format > self.format_in_use() && format > self.usable_format() {
+        if format > format::PREVIOUS && format > self.usable_format() {
             return Err(StoreError::OldServers { format }.into());
         }
         let mut files = files.to_wire();
@@ -311,7 +312,7 @@ impl Store for GroupStore {
         };
         let whole = PolicyPayload::by(&command, &files);
         match whole.as_deltas(files.deltas) {
-            Some(deltas) if self.usable_format() >= format::DELTAS => {
+            Some(deltas) => {
                 let command = Command::WithDeltas(Box::new(command));
                 // The commit wakes the policy's readers. Block them, or they would rebuild the policy from its deltas
                 // before it is cached.
@@ -320,7 +321,7 @@ impl Store for GroupStore {
                 self.disk.keep(whole.whole);
                 Ok(outcome)
             }
-            _ => self.commit(command, &whole).await,
+            None => self.commit(command, &whole).await,
         }
     }
 
@@ -383,7 +384,8 @@ impl Store for GroupStore {
     }
 
     fn usable_format(&self) -> u32 {
-        let in_use = self.disk.format();
+        // The stored format rises only with a command that needs it, so it can be older than any server.
+        let in_use = self.disk.format().max(format::PREVIOUS);
         if in_use == format::NEWEST {
             return in_use;
         }

@@ -6,6 +6,7 @@ pub mod group;
 pub mod handover;
 mod membership;
 pub mod network;
+pub(super) mod old_leader;
 pub mod pings;
 pub mod service;
 pub mod storage;

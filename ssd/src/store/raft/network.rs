@@ -82,7 +82,7 @@ struct Contact {
     /// Whether the server is an arbiter that has asked for a snapshot.
     wants_state: bool,
     /// The newest store format that the other server supports, according to its last answer.
-    format: u32,
+    format: Option<u32>,
     /// The newest entry that the other server has acknowledged, and this server's vote at that time.
     acknowledged: Option<(Vote, LogId)>,
 }
@@ -120,7 +120,12 @@ impl Network {
 
     /// The newest store format that a server has announced; 0 if it has never answered.
     pub fn format(&self, id: ServerId) -> u32 {
-        self.0.lock().servers.get(&id).map_or(0, |it| it.format)
+        self.0
+            .lock()
+            .servers
+            .get(&id)
+            .and_then(|contact| contact.format)
+            .unwrap_or(0)
     }
 
     /// An arbiter that has asked for a snapshot since the last call.
@@ -166,19 +171,23 @@ impl Network {
         contacts.servers.entry(id).or_default().heard = Some(Instant::now());
     }
 
-    /// Records the newest store format that a server announces in its response, and whether it wants a snapshot.
-    pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) {
+    /// Records the newest store format that a server announces in its response, and whether it wants a snapshot. Fails
+    /// if the server is older than the previous release, so that it counts as offline.
+    pub(crate) fn note(&self, id: ServerId, answer: &AppendResponse) -> Result<(), CallError> {
         let mut contacts = self.0.lock();
         let contact = contacts.servers.entry(id).or_default();
-        contact.format = format::announced(
-            answer.format,
-            answer.takes_deltas,
-            answer.takes_network,
-            answer.takes_identities,
-        );
+        let former = contact.format.replace(answer.format);
+        if answer.format < format::PREVIOUS {
+            if former != contact.format {
+                let name = contact.channel.as_ref().map(|(server, _)| &server.name);
+                tracing::error!(server = name, "{}", CallError::TooOld);
+            }
+            return Err(CallError::TooOld);
+        }
         if let Some(append_response::Outcome::Done(done)) = answer.outcome {
             contact.wants_state = done.wants_state;
         }
+        Ok(())
     }
 
     /// How often a server has turned out to lack Raft log entries that it had acknowledged.
@@ -233,6 +242,9 @@ pub enum CallError {
     /// The peer's response is invalid.
     #[error("invalid response: {0}")]
     Answer(#[from] WireError),
+    /// The peer is older than the previous release.
+    #[error("{}", dsi_api::too_old("the server"))]
+    TooOld,
     /// The peer did not respond in time.
     #[error("no response")]
     Silent,
@@ -250,7 +262,9 @@ impl From<Status> for CallError {
 impl From<CallError> for RPCError<Types> {
     fn from(error: CallError) -> Self {
         match &error {
-            CallError::Refused(_) | CallError::Silent => Unreachable::new(&error).into(),
+            CallError::Refused(_) | CallError::TooOld | CallError::Silent => {
+                Unreachable::new(&error).into()
+            }
             _ => NetworkError::new(&error).into(),
         }
     }
@@ -295,7 +309,7 @@ impl Peer {
             entries: request.entries.iter().map(wire::entry_to_wire).collect(),
         };
         let answer = self.client()?.append(request).await?.into_inner();
-        self.network.note(self.id, &answer);
+        self.network.note(self.id, &answer)?;
         use append_response::Outcome;
         let outcome = answer.outcome.ok_or(WireError::Missing("outcome"))?;
         let outcome = match outcome {

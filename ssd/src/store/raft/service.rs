@@ -158,6 +158,7 @@ impl Peers for PeersService {
         };
         Ok(Response::new(AppendResponse {
             outcome: Some(outcome),
+            // Release 1.1.0 reads these flags.
             takes_deltas: true,
             takes_network: true,
             takes_identities: true,

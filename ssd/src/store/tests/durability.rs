@@ -843,7 +843,7 @@ pub(super) async fn add_server(store: &GroupStore) {
 }
 
 #[tokio::test]
-async fn deltas_are_stored_only_for_large_policies_and_once_every_server_supports_them() {
+async fn deltas_are_stored_only_for_large_policies_even_while_a_server_is_offline() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("short.redb")).unwrap();
@@ -854,60 +854,25 @@ async fn deltas_are_stored_only_for_large_policies_and_once_every_server_support
     create(&path("long.redb")).unwrap();
     let store = open(&path("long.redb")).await.unwrap();
     add_server(&store).await;
-    let says = |takes_deltas| peers::AppendResponse {
-        takes_deltas,
-        ..peers::AppendResponse::default()
-    };
     assert!(!change(&store, 1, LONG).await);
-    assert!(!change(&store, 2, LONG).await, "it has said nothing");
-    store.network.note(2, &says(true));
-    assert!(
-        !change(&store, 3, LONG).await,
-        "it has not been heard lately"
-    );
-    store.network.note(2, &says(false));
-    store.network.heard(2);
-    assert!(
-        !change(&store, 4, LONG).await,
-        "it is of an earlier release"
-    );
     assert_eq!(format_of(&store), b"2");
-    store.network.note(2, &says(true));
-    store.network.heard(2);
-    assert!(change(&store, 5, LONG).await);
+    assert!(change(&store, 2, LONG).await);
     let last = store.disk.entries(.., false).unwrap().pop().unwrap();
     let Some(peers::entry::Payload::Proposal(last)) = wire::entry_to_wire(&last).payload else {
         panic!("it is a command")
     };
-    assert!(
-        last.command.starts_with(b"{\"WithDeltas\":"),
-        "earlier releases refuse it"
-    );
+    assert!(last.command.starts_with(b"{\"WithDeltas\":"));
     let store = reopen(store, &path("long.redb")).await;
-    assert!(
-        change(&store, 6, LONG).await,
-        "it is away, and has to be of this release"
-    );
+    assert!(change(&store, 3, LONG).await);
 }
 
 #[tokio::test]
-async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_releases_refuse() {
+async fn network_state_is_in_a_table_that_old_releases_refuse() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
-    assert!(store.usable_format() >= format::NETWORK);
     add_server(&store).await;
-    for takes_network in [false, true] {
-        assert_eq!(store.usable_format(), format::BASE);
-        let answer = peers::AppendResponse {
-            takes_network,
-            ..peers::AppendResponse::default()
-        };
-        store.network.note(2, &answer);
-        store.network.heard(2);
-    }
-    assert!(store.usable_format() >= format::NETWORK);
     assert_eq!(format_of(&store), b"2");
 
     let enable = Command::Network(NetworkCommand::Enable);
@@ -925,25 +890,12 @@ async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_release
 }
 
 #[tokio::test]
-async fn identities_wait_for_every_server_and_are_in_a_table_that_old_releases_refuse() {
+async fn identities_are_in_a_table_that_old_releases_refuse() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
     add_server(&store).await;
-    for takes_identities in [false, true] {
-        let answer = peers::AppendResponse {
-            takes_network: true,
-            takes_identities,
-            ..peers::AppendResponse::default()
-        };
-        store.network.note(2, &answer);
-        store.network.heard(2);
-        assert_eq!(
-            store.usable_format() == format::IDENTITIES,
-            takes_identities
-        );
-    }
     assert_eq!(format_of(&store), b"2");
 
     let (zones, life) = ([(10, "web".to_owned())], Duration::from_secs(3600));

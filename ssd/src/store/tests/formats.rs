@@ -1,20 +1,25 @@
 //! A store format is used only when all servers support it, and a server stops at data that it cannot decode.
 
 use dsi_api::peers::{self, peers_server::Peers as _};
+use dsi_api::v1::{self, enrolment_client::EnrolmentClient};
 use openraft::EntryPayload;
 use redb::Durability;
+use tonic::service::Routes;
+use tonic::transport::Channel;
+use tonic::transport::server::TcpIncoming;
 
 use super::durability::{add_server, create, open, received, sent, token, with_row};
 use crate::error::StoreError;
-use crate::state::format::{BASE, NETWORK, NEWEST, POOLS, RECEIPTS};
+use crate::state::format::{BASE, BLOCKING, NEWEST, POOLS, PREVIOUS, RECEIPTS};
 use crate::state::journal::Act;
 use crate::state::logins::LoginCommand;
-use crate::state::network::NetworkCommand;
 use crate::state::pools::PoolCommand;
 use crate::state::{Command, PoolRejection, Rejection};
 use crate::store::disk::Disk;
 use crate::store::log::types::Proposal;
 use crate::store::log::wire;
+use crate::store::raft::network::Network;
+use crate::store::raft::old_leader;
 use crate::store::schema::tables::{json, put_format};
 use crate::store::snapshot::format::PIECE;
 use crate::store::{CallingServer, ImageError, PeersService, ProposeError, Standing, Store as _};
@@ -86,27 +91,106 @@ async fn command_is_refused_until_every_server_supports_its_format() {
     create(&path).unwrap();
     let store = open(&path).await.unwrap();
     add_server(&store).await;
-    let enable = Act::default().command(None, Command::Network(NetworkCommand::Enable));
-    for (format, is_taken) in [(NETWORK - 1, false), (NEWEST + 1, true)] {
-        let answer = peers::AppendResponse {
-            format,
-            ..Default::default()
-        };
-        store.network.note(2, &answer);
+    assert_eq!(store.usable_format(), PREVIOUS, "the server is offline");
+    let remove = Command::RemoveAndBlockNode { name: "a".into() };
+    for (format, is_taken) in [(PREVIOUS, false), (NEWEST + 1, true)] {
+        store.network.note(2, &announcing(format)).unwrap();
         store.network.heard(2);
         assert_eq!(store.format_in_use(), BASE);
         let logged = store.disk.log_state().unwrap();
-        match store.propose(enable.clone(), None).await {
-            Err(ProposeError::Store(StoreError::OldServers { format: NETWORK })) if !is_taken => {
+        match store.propose(remove.clone(), None).await {
+            Err(ProposeError::Store(StoreError::OldServers { format: BLOCKING })) if !is_taken => {
                 assert_eq!(store.disk.log_state().unwrap(), logged);
             }
-            other => assert!(is_taken && other.is_ok(), "{other:?}"),
+            other => assert!(
+                is_taken && matches!(other, Err(ProposeError::Rejected(_))),
+                "{other:?}"
+            ),
         }
     }
     assert_eq!(
         (store.format_in_use(), store.usable_format()),
-        (NETWORK, NEWEST)
+        (BLOCKING, NEWEST)
     );
+}
+
+fn announcing(format: u32) -> peers::AppendResponse {
+    peers::AppendResponse {
+        format,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn only_a_follower_older_than_the_previous_release_is_refused() {
+    let network = Network::new(None);
+    // The formats that the first three releases announce.
+    for format in [0, 7, 8] {
+        let error = network
+            .note(2, &announcing(format))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("to release 1.1.0 first"), "{error}");
+    }
+    network.note(2, &announcing(9)).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_stops_only_under_a_leader_older_than_the_previous_release() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store.redb");
+    create(&path).unwrap();
+    let store = open(&path).await.unwrap();
+    let current = dsi_testing::Cluster::start().await;
+    assert!(old_leader::check(&store.raft, "b", current.leader().await).await);
+    store.propose(token("a"), None).await.unwrap();
+
+    // A server that lacks the services of release 1.1.0.
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", incoming.local_addr().unwrap());
+    let server = tonic::transport::Server::builder().add_routes(Routes::default());
+    tokio::spawn(server.serve_with_incoming(incoming));
+    let old = Channel::from_shared(url).unwrap().connect().await.unwrap();
+    assert!(old_leader::check(&store.raft, "b", old).await);
+    let mut standing = store.standing();
+    let failed = standing.wait_for(|standing| *standing == Standing::Failed);
+    dsi_testing::within("the store stops", failed)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_server_older_than_the_previous_release_cannot_join() {
+    let cluster = dsi_testing::Cluster::start().await;
+    let request = v1::CreateServerTokenRequest {
+        name: "b".into(),
+        ..Default::default()
+    };
+    let created = cluster.admin().await.create_server_token(request).await;
+    let (_port, offline) = dsi_testing::reserve();
+    let request = v1::JoinServerRequest {
+        token: created.unwrap().into_inner().token,
+        name: "b".into(),
+        csr_der: dsi_pki::PrivateKey::generate()
+            .unwrap()
+            .signing_request("b")
+            .unwrap(),
+        address: offline.to_string(),
+        takes_network: true,
+        takes_identities: true,
+        format: PREVIOUS,
+    };
+    let mut client = EnrolmentClient::new(cluster.leader().await);
+    let old = v1::JoinServerRequest {
+        format: POOLS,
+        ..request.clone()
+    };
+    let refusal = client.join_server(old).await.unwrap_err();
+    assert!(
+        refusal.message().contains("to release 1.1.0 first"),
+        "{refusal}"
+    );
+    client.join_server(request).await.unwrap();
 }
 
 #[tokio::test]

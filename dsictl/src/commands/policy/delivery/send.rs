@@ -129,10 +129,6 @@ impl Sending<'_> {
             return Err(Failure::NeedsSignatures { version });
         }
         let cosigned = (signers.needed() > 1).then(|| self.request.encode_to_vec());
-        if !self.request.canary.is_empty() {
-            let answer = client.get_signers(v1::GetSignersRequest {}).await;
-            answer.map_err(canary_check_failure)?;
-        }
         let restart = self.offer_restarts(session, client).await?;
         self.request.wait = !self.waiting.no_wait;
         let within = Duration::from_millis(self.request.confirm_within_ms);
@@ -235,15 +231,6 @@ impl Sending<'_> {
     }
 }
 
-/// Converts an error of the request for the signer set, which is used to detect canary support. A server of an earlier
-/// release lacks that call. It would also ignore a request's canary nodes, and apply the policy everywhere.
-fn canary_check_failure(status: Status) -> Failure {
-    match status.code() {
-        Code::Unimplemented => Failure::NoCanaries,
-        _ => Failure::server("checking whether the server supports canaries")(status),
-    }
-}
-
 /// Rolls back a policy that awaits confirmation, and follows the rollback policy to the nodes.
 pub async fn take_back(
     session: &Session,
@@ -298,18 +285,5 @@ async fn begin(
         None => Err(Failure::Protocol {
             detail: "no acknowledgement that the policy was stored".to_owned(),
         }),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_server_without_canaries_is_distinguished_from_an_offline_one() {
-        let failure = canary_check_failure(Status::unimplemented(""));
-        assert!(matches!(failure, Failure::NoCanaries), "{failure}");
-        let failure = canary_check_failure(Status::unavailable("gone"));
-        assert!(failure.to_string().contains("gone"), "{failure}");
     }
 }
