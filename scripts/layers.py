@@ -57,6 +57,7 @@ MODULES = {
 CRATES = [
     "dsictl",
     "smd ssd",
+    "lib/bootstrap",
     "lib/advisor lib/bundle lib/daemon lib/enrolment lib/manual lib/signin",
     "lib/transport",
     "lib/api lib/storage",
@@ -67,10 +68,6 @@ TEST_SUPPORT = {"lib/reference", "lib/testing"}
 
 # All that dsictl may use of the daemons' crates, and why.
 DAEMON_PATHS = {
-    "ssd::ops::bootstrap": "`cluster init` creates the first server's directory",
-    "ssd::state::journal": "`Act` cannot leave ssd, because its released methods return the server's `Command`",
-    "ssd::config": "`doctor` reads the server's configuration as the server does",
-    "ssd::vitals": "`doctor` judges this server's disk and certificate as the leader does",
     "smd::config": "`doctor` reads the manager's configuration as the manager does",
     "smd::preflight": "`doctor` asks SELinux what `smd preflight` asks",
     "smd::store::directory": "`doctor` reads the manager's directory",
@@ -285,7 +282,7 @@ def test_the_check() -> None:
         ("ssd/src", "ssd/src/store/tests/a.rs", "use crate::api;", []),
         ("ssd/src", "ssd/src/new.rs", "", [1]),
         ("dsm", hook, "use crate::sys::a;\nuse crate::hooks::b;", [2]),
-        ("dsictl/src", command, "use ssd::{config::A,\nstate::B};", [2]),
+        ("dsictl/src", command, "use ssd::{config::A,\nstate::B};", [1, 2]),
     ]
     for root, file, source, lines in cases:
         found = [int(error.split(":")[1]) for error in check_file(root, file, source)]

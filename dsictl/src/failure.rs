@@ -10,6 +10,8 @@ use std::{io, net::IpAddr, path::PathBuf};
 use dsi_advisor::{
     event::denial::EventError, import::ImportError, infer::InferError, policy::AnalysisError,
 };
+use dsi_api::journal::{JournalError, NoHead};
+use dsi_bootstrap::InitError;
 use dsi_bundle::{
     policy::PolicyError,
     signature::SignatureError,
@@ -23,8 +25,6 @@ use dsp_schema::{
     CompileError, Diagnostics,
     analysis::{CutOff, ProposalError},
 };
-use ssd::ops::bootstrap::InitError;
-use ssd::state::journal::{JournalError, NoHead};
 
 pub use self::bench::BenchError;
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};

@@ -43,6 +43,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "dsi.v1.SignerChange",
             "#[derive(serde::Serialize, serde::Deserialize)]",
         )
+        // `ssd check` prints these for `dsictl doctor`.
+        .type_attribute("dsi.v1.Concern", STORED)
         // `Container` is written to the audit file and to JSON output, under its field names.
         .type_attribute(
             "dsi.v1.Container",

@@ -9,8 +9,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dsi_daemon::config::ConfigError;
-use dsi_daemon::config::{MetricsSetting, Off, Sources};
+pub use dsi_bootstrap::directory::{
+    CA, CA_KEY, CONFIG, DEFAULT_DIRECTORY, ROOTS, SERVER, SERVER_KEY, STORE,
+};
+use dsi_daemon::config::{ConfigError, MetricsSetting, Off, Sources};
 use serde::Deserialize;
 
 use self::detection::DetectionSettings;
@@ -20,16 +22,6 @@ use self::identity::IdentitySettings;
 use crate::audit::AuditLimits;
 use crate::history::HistoryLimits;
 
-/// The name of the configuration file, in the server's directory.
-pub const CONFIG: &str = "ssd.toml";
-/// The file of the replicated store.
-pub const STORE: &str = "store.redb";
-/// The certificate of the CA that the cluster was founded with, PEM.
-pub const CA: &str = "ca.pem";
-/// The CA's private key, PEM, private.
-pub const CA_KEY: &str = "ca.key";
-/// The cluster's root CAs, PEM. Without this file, the founding CA is the root.
-pub const ROOTS: &str = "roots.pem";
 /// The key and certificate of this server's issuing CA, PEM, private. Without this file, the founding CA issues the
 /// certificates.
 pub const ISSUER: &str = "issuer.key";
@@ -37,13 +29,6 @@ pub const ISSUER: &str = "issuer.key";
 pub const NEXT_ISSUER: &str = "issuer.next.key";
 /// The server's last certificate under the previous root, PEM.
 pub const FORMER: &str = "server.former.pem";
-/// The server's certificate, PEM.
-pub const SERVER: &str = "server.pem";
-/// The server's private key, PEM, private.
-pub const SERVER_KEY: &str = "server.key";
-
-/// The default data directory.
-pub const DEFAULT_DIRECTORY: &str = "/var/lib/dsi/server";
 
 /// Where the server's configuration files are looked up.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
@@ -233,47 +218,6 @@ fn default_listen(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)
 }
 
-/// The text of the `ssd.toml` that a new cluster starts with.
-pub fn template(port: u16) -> String {
-    format!(
-        "# The security server (ssd). The values shown are the defaults. Keys in /etc/dsi/ssd.toml take precedence.\n\
-         \n\
-         # Address for managers and administrators; [::] includes IPv4.\n\
-         listen = \"{}\"\n\
-         \n\
-         # Address for Prometheus (plain HTTP); false turns it off.\n\
-         metrics = \"{}\"\n\
-         \n\
-         # TCP ports by which administrators reach the nodes: a policy that cuts one off is refused, unless it is forced.\n\
-         fail_safe_ports = {:?}\n\
-         \n\
-         # Lifetime of a node's certificate. Its manager renews it after half of that.\n\
-         node_certificates = \"90d\"\n\
-         \n\
-         # How long nodes accept each other's labels without reaching a server; false for no limit. It bounds how long a removed node\n\
-         # can talk to nodes that it has cut off from the servers.\n\
-         key_lease = \"30d\"\n\
-         \n\
-         # Interval of the leader's heartbeats; the same on all servers, at most \"3s\". Raise it for slow networks and machines:\n\
-         # each answer must arrive within this time. A new leader is elected within two intervals.\n\
-         heartbeat = \"1s\"\n\
-         \n\
-         [history]\n\
-         # Room for flows, events and alarms in history.redb, and the age at which they expire.\n\
-         max_bytes = 1073741824\n\
-         max_age = \"30d\"\n\
-         \n\
-         [audit]\n\
-         # Events kept in memory for `dsictl audit tail --replay`.\n\
-         ring_events = 10000\n\
-         # Size at which audit.jsonl is rotated to audit.jsonl.1.\n\
-         file_bytes = 67108864\n",
-        default_listen(port),
-        SocketAddr::from(DEFAULT_METRICS),
-        DEFAULT_FAIL_SAFE
-    )
-}
-
 /// Command-line options that override the configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
@@ -363,7 +307,10 @@ mod tests {
 
     #[test]
     fn template_matches_the_defaults() {
-        let (written, without) = (load(Some(&template(7430))).unwrap(), load(None).unwrap());
+        let (written, without) = (
+            load(Some(&dsi_bootstrap::directory::template(7430))).unwrap(),
+            load(None).unwrap(),
+        );
         assert_eq!(
             (written.listen, written.metrics),
             (without.listen, without.metrics)

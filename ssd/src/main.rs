@@ -83,6 +83,9 @@ enum Command {
     Issuer(Issuer),
     /// Seal this server's private keys to this machine, with its TPM if it has one
     Seal,
+    /// Print, for `dsictl doctor`, the concerns about this server's disk and certificate, and the error in its configuration
+    #[command(hide = true)]
+    Check,
     Manual(dsi_manual::Manual),
 }
 
@@ -150,6 +153,12 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     match &arguments.command {
         None => run_server(arguments),
         Some(Command::Manual(manual)) => Ok(manual.write::<Arguments>("ssd")?),
+        Some(Command::Check) => {
+            let config = Config::load(&arguments.dir, None, &Overrides::default());
+            let error = config.err().map(|error| error.to_string());
+            let report = (ssd::vitals::of_directory(&arguments.dir), error);
+            Ok(serde_json::to_writer(std::io::stdout(), &report)?)
+        }
         Some(Command::Join(join)) => run_join(&arguments.dir, join),
         Some(Command::Recover(recover)) => run_recover(&arguments.dir, recover.force),
         Some(Command::Restore(restore)) => run_restore(&arguments.dir, restore),

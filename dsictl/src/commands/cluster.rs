@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0
-//! `dsictl cluster`: creates a cluster (DciInit), or describes it. The server's crate writes a new cluster's files.
+//! `dsictl cluster`: creates a cluster (DciInit), or describes it.
 
 use std::{
     io::{self, Write},
@@ -9,9 +9,9 @@ use std::{
 
 use clap::{Args, Subcommand};
 use dsi_api::network::Transport;
+use dsi_bootstrap::NewCluster;
 use dsi_transport::address::ServerAddress;
 use serde::Serialize;
-use ssd::ops::bootstrap::{self, NewCluster};
 
 use super::shared::public_file::PublicFile;
 use crate::{
@@ -102,10 +102,9 @@ fn init(arguments: &ClusterInit, profile: &Path, output: &Output) -> Result<(), 
         name: &arguments.name,
         servers: &arguments.servers,
         administrator: &arguments.admin,
+        transport: arguments.transport,
     };
-    let (directory, transport) = (&arguments.data_dir, arguments.transport);
-    let made =
-        bootstrap::init_with_transport(directory, profile, &new, transport, SystemTime::now())?;
+    let made = dsi_bootstrap::init(&arguments.data_dir, profile, &new, SystemTime::now())?;
     output.report(&Made {
         cluster: arguments.name.clone(),
         uuid: made.uuid.to_string(),

@@ -27,7 +27,7 @@ pub struct Doctor {
     #[arg(long, value_name = "DIR", default_value = smd::config::DEFAULT_DIRECTORY)]
     node_dir: PathBuf,
     /// The directory of this machine's server
-    #[arg(long, value_name = "DIR", default_value = ssd::config::DEFAULT_DIRECTORY)]
+    #[arg(long, value_name = "DIR", default_value = dsi_bootstrap::directory::DEFAULT_DIRECTORY)]
     data_dir: PathBuf,
 }
 

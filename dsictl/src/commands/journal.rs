@@ -9,10 +9,10 @@ use std::{
 
 use clap::{Args, Subcommand};
 use dsi_advisor::time::moment_ms;
+use dsi_api::journal::{self, Entry, Head, JournalError};
 use dsi_api::v1;
 use dsi_storage::files;
 use serde::Serialize;
-use ssd::state::journal::{self, Entry, Head, JournalError};
 
 use crate::{
     client::session::Session,

@@ -4,11 +4,11 @@
 use std::io;
 
 use dsi_advisor::infer::InferError;
+use dsi_bootstrap::InitError;
 use dsi_netlink::NetlinkError;
 use dsi_storage::files::FileError;
 use dsi_transport::profile::ProfileError;
 use dsi_transport::tls::ConnectError;
-use ssd::ops::bootstrap::InitError;
 use tonic::Code;
 
 use super::{APPLYING, Failure};

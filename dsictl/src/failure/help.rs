@@ -3,12 +3,12 @@
 
 use std::io;
 
+use dsi_api::journal::JournalError;
+use dsi_bootstrap::InitError;
 use dsi_netlink::NetlinkError;
 use dsi_transport::profile::ProfileError;
 use dsi_transport::tls::ConnectError;
 use dsp_schema::analysis::ProposalError;
-use ssd::ops::bootstrap::InitError;
-use ssd::state::journal::JournalError;
 use tonic::Code;
 
 use super::{APPLYING, EXPLAINING, Failure};

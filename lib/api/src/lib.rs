@@ -8,6 +8,7 @@ mod codec;
 mod concern;
 mod container;
 pub mod inspection;
+pub mod journal;
 mod lapse;
 pub mod network;
 mod node_map;

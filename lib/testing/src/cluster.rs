@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::{self, ServerInfo};
+use dsi_bootstrap::NewCluster;
 use dsi_bundle::signature::{self, Signer};
 use dsi_enrolment::token::{JoinToken, Joining};
 use dsi_transport::address::ServerAddress;
@@ -14,7 +15,6 @@ use dsi_transport::profile::Profile;
 use dsi_transport::servers;
 use dsi_transport::tls::ClientCredentials;
 use ssd::clock::Clock;
-use ssd::ops::bootstrap::{self, NewCluster};
 use ssd::ops::join::join;
 use tempfile::TempDir;
 use tonic::Status;
@@ -55,8 +55,9 @@ impl Cluster {
                 name: "test",
                 servers: &[first.address()],
                 administrator: "anna",
+                transport: dsi_api::network::Transport::Auto,
             };
-            bootstrap::init(&first.directory, profile, &new, SystemTime::now()).unwrap();
+            dsi_bootstrap::init(&first.directory, profile, &new, SystemTime::now()).unwrap();
         })
     }
 

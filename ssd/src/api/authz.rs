@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context as Task, Poll};
 use std::time::{Duration, Instant};
 
+use dsi_api::journal::Act;
 use dsi_api::roles::{self, Role};
 use dsi_pki::PkiError;
 use http_body::Frame;
@@ -25,7 +26,6 @@ use super::status::{invalid, status_of, status_of_rejection};
 use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
-use crate::state::journal::Act;
 use crate::state::kubernetes::{Kubernetes, KubernetesRequest};
 use crate::state::logins::{LoginCommand, certified_name};
 use crate::state::pools::PoolCommand;
@@ -117,7 +117,7 @@ impl AdminAction {
     /// Wraps a command so that its commit checks the administrator's role again and writes the journal entry.
     pub fn command(&self, command: Command) -> Command {
         let id = self.id.filter(|_| !command.is_repeatable());
-        let command = self.act.clone().command(Some(self.takes), command);
+        let command = Command::act(self.act.clone(), Some(self.takes), command);
         match id {
             Some(id) => Command::Once {
                 id,
@@ -393,7 +393,7 @@ impl Keeper {
         match self
             .context
             .store
-            .propose(act.command(None, first), None)
+            .propose(Command::act(act, None, first), None)
             .await
         {
             // A rejection means that a concurrent call has already registered this administrator.
@@ -432,7 +432,7 @@ impl Keeper {
             return;
         };
         let act = act.with_argument("refusals_left_out", left_out);
-        let command = act.refused(status.message());
+        let command = Command::refused(act, status.message());
         if let Err(error) = self.context.store.propose(command, None).await {
             tracing::warn!(%error, "failed to record a denied administrator request in the journal");
         }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dsi_api::journal::Act;
 use dsi_pki::{Identity, PkiError, Role};
 use parking_lot::Mutex;
 use tonic::Status;
@@ -19,7 +20,6 @@ use crate::identity::ca;
 use crate::metrics::{Cause, Metrics};
 use crate::session;
 use crate::state::certificates::{Certificate, Shown};
-use crate::state::journal::Act;
 use crate::state::quarantine::Quarantine;
 use crate::state::{Command, Node, Rejection, SnId, State};
 use crate::store::ProposeError;
@@ -443,7 +443,8 @@ impl NodeCertificates {
             joined_again: false,
             key_epoch: 0,
         };
-        act.command(
+        Command::act(
+            act,
             None,
             Command::SetQuarantine {
                 name: name.to_owned(),

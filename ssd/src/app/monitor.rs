@@ -192,7 +192,7 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::ops::bootstrap::{self, NewCluster};
+    use dsi_bootstrap::NewCluster;
 
     #[test]
     fn watchdog_starves_while_the_store_hangs() {
@@ -202,8 +202,9 @@ mod tests {
             name: "test",
             servers: &["127.0.0.1".parse().unwrap()],
             administrator: "anna",
+            transport: dsi_api::network::Transport::Auto,
         };
-        bootstrap::init(&data, &profile, &new, SystemTime::now()).unwrap();
+        dsi_bootstrap::init(&data, &profile, &new, SystemTime::now()).unwrap();
         let (runtime, watchdog) = (tokio::runtime::Runtime::new().unwrap(), Watchdog::default());
         let store = runtime.block_on(GroupStore::open(&data.join(config::STORE), None, None));
         let store = Arc::new(store.unwrap());

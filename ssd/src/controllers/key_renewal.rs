@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use dsi_api::journal::Act;
 use dsi_api::v1::Severity;
 use dsi_engine::image::{Image, ImageError};
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,6 @@ use crate::context::Context;
 use crate::detection::AlarmStore;
 use crate::distribution::format_check::listed;
 use crate::error::StoreError;
-use crate::state::journal::Act;
 use crate::state::{Command, Node, State, format};
 use crate::store::ProposeError;
 
@@ -63,7 +63,7 @@ pub(crate) async fn rotate(context: &Context, by: String) -> Result<(), RenewalE
     };
     context
         .store
-        .propose(act.command(None, command), None)
+        .propose(Command::act(act, None, command), None)
         .await?;
     tracing::info!("automatic label key rotation started");
     Ok(())

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use dsi_api::journal::Act;
+
 use crate::context::Context;
-use crate::state::journal::Act;
 use crate::state::{Command, Outcome, Pending, Rejection};
 use crate::store::ProposeError;
 
@@ -63,7 +64,8 @@ async fn roll_back(context: &Context, version: u64, reason: Option<String>) {
     let act = act
         .with_argument("version", version)
         .with_argument("comment", &why);
-    let command = act.command(
+    let command = Command::act(
+        act,
         None,
         Command::TakePolicyBack {
             version,

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use dsi_api::peers::BackupHead;
 use dsi_api::v1::BackUpPart;
+use dsi_bootstrap::directory::{begin, is_taken, template};
+use dsi_bootstrap::server_name;
 use dsi_pki::{Authority, Identity, PkiError, PrivateKey, Role};
 use dsi_storage::files::{self, FileError};
 use dsi_storage::secrets;
@@ -22,8 +24,6 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-use super::bootstrap::server_name;
-use super::directory::{begin, is_taken};
 use crate::clock::Clock;
 use crate::config;
 use crate::error::StoreError;
@@ -186,7 +186,7 @@ pub async fn restore(
     let certificate = dsi_pki::certificate_pem(&certificate);
     files::write_public(&path(config::SERVER), certificate.as_bytes())?;
     if !path(config::CONFIG).exists() {
-        let text = config::template(address.port());
+        let text = template(address.port());
         files::write_public(&path(config::CONFIG), text.as_bytes())?;
     }
     GroupStore::create_restored(&store, &state, &server)?;

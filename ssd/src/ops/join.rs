@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use dsi_api::v1::enrolment_client::EnrolmentClient;
 use dsi_api::v1::{JoinServerRequest, JoinServerResponse};
+use dsi_bootstrap::directory::{begin, is_taken, template};
 use dsi_enrolment::token::JoinToken;
 use dsi_pki::{Authority, Identity, PkiError, PrivateKey, Role};
 use dsi_storage::files::{self, FileError};
@@ -18,7 +19,6 @@ use dsi_transport::tls::{self, ClientCredentials, ConnectError, CredentialError,
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::directory::{begin, is_taken};
 use crate::config;
 use crate::error::StoreError;
 use crate::state::{Cluster, format};
@@ -134,7 +134,7 @@ pub async fn join(
     let certificate = dsi_pki::certificate_pem(&own.certificate_der);
     write(config::SERVER, false, &certificate)?;
     if !directory.join(config::CONFIG).exists() {
-        write(config::CONFIG, false, &config::template(address.port()))?;
+        write(config::CONFIG, false, &template(address.port()))?;
     }
     match ca_key {
         Some(_) => GroupStore::create_joined(&store, &cluster, id)?,

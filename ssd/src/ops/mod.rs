@@ -1,8 +1,6 @@
 //! One-off operations on a server's directory.
 
 pub mod backup;
-pub mod bootstrap;
-mod directory;
 pub mod join;
 pub mod recover;
 pub mod renew_administrator;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use dsi_api::journal::Line;
 use dsi_api::v1::Provider;
 use dsi_bundle::signers::Signers;
 
 use super::administrators::Administrators;
 use super::audit_levels::Setting;
 use super::identities::Record;
-use super::journal::Line;
 use super::kubernetes::Kubernetes;
 use super::logins::Login;
 use super::network::{Network, NodeNetwork};

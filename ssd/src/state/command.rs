@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use dsi_api::audit_level::Level;
+use dsi_api::journal::{Act, shortened};
 use dsi_api::roles::Role;
 use dsi_api::v1::SignerChange;
 use dsi_engine::Phase;
@@ -19,7 +20,6 @@ use super::approval::Newcomer;
 use super::certificates::Certificate;
 use super::demands::Demands;
 use super::identities::IdentityCommand;
-use super::journal::{Act, shortened};
 use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
 use super::quarantine::Quarantine;
@@ -335,21 +335,21 @@ pub enum Outcome {
     },
 }
 
-impl Act {
+impl Command {
     /// Wraps a command so that it is recorded in the journal. With a role in `takes`, the command succeeds only if its
     /// author has that role when it is applied.
-    pub fn command(self, takes: Option<Role>, command: Command) -> Command {
-        Command::Act {
-            act: self,
+    pub fn act(act: Act, takes: Option<Role>, command: Self) -> Self {
+        Self::Act {
+            act,
             takes,
             command: Box::new(command),
         }
     }
 
     /// The command that only records in the journal that this action was refused, and why.
-    pub fn refused(self, why: &str) -> Command {
-        Command::Refused {
-            act: self,
+    pub fn refused(act: Act, why: &str) -> Self {
+        Self::Refused {
+            act,
             why: shortened(why),
         }
     }

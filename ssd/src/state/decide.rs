@@ -1,10 +1,10 @@
 //! Dispatches each command to the module of its subject.
 
+use dsi_api::journal::Act;
 use dsi_api::roles::Role;
 
 use super::administrators::AdministratorsCommand;
 use super::approval::Approval;
-use super::journal::Act;
 use super::{Change, Command, Outcome, Rejection, State, Token};
 
 impl State {

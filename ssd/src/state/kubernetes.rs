@@ -1,11 +1,11 @@
 //! The settings that `dsictl net kubernetes` stores.
 
+use dsi_api::journal::Act;
 use dsi_api::roles::Role;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::journal::Act;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kubernetes {

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dsi_api::journal::Act;
 use dsi_api::roles::Role;
 use dsi_api::v1::{Grant, Provider};
 use serde::{Deserialize, Serialize};
 
 use super::administrators::NotAllowed;
-use super::journal::Act;
 use super::pools::PoolToken;
 use super::{Change, Command, Rejection, State};
 

@@ -15,7 +15,6 @@ mod decide;
 pub mod demands;
 pub mod format;
 pub mod identities;
-pub mod journal;
 mod keys;
 pub(crate) mod kubernetes;
 pub(crate) mod logins;
@@ -51,12 +50,12 @@ pub use tokens::Token;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use dsi_api::journal::Head;
 use dsi_bundle::signers::Signers;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use administrators::Administrators;
-use journal::Head;
 use network::{Network, NodeNetwork};
 use servers::Servers;
 

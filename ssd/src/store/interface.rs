@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dsi_api::journal::Line;
 use dsi_api::v1::{PolicyBundle, PolicyDelta};
 use dsi_bundle::delta::Parts;
 use dsi_transport::address::ServerAddress;
@@ -9,7 +10,6 @@ use parking_lot::RwLockReadGuard;
 use tokio::sync::{mpsc, watch};
 
 use crate::error::StoreError;
-use crate::state::journal::Line;
 use crate::state::servers::{Server, ServerId};
 use crate::state::{Command, Outcome, Rejection, State};
 

@@ -18,7 +18,6 @@ mod snapshot;
 pub(crate) mod tests;
 
 pub use arbiter::ArbiterStore;
-pub(crate) use disk::create::unfinished_store;
 pub use interface::{NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store};
 pub use offline::{Others, Stopped};
 pub use raft::group::GroupStore;

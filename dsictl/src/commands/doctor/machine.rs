@@ -4,11 +4,13 @@
 use std::{
     fs, io,
     net::{SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
-    path::Path,
+    path::{Path, PathBuf},
+    process::Command,
     time::Duration,
 };
 
-use dsi_api::v1::PathLapse;
+use dsi_api::v1::{Concern, PathLapse};
+use dsi_bootstrap::directory as server_directory;
 use dsi_netlink::{Mode, Netlink, NetlinkError};
 use dsi_storage::files;
 use dsi_transport::address::ServerAddress;
@@ -29,7 +31,7 @@ const CLOSED: [&str; 4] = [
     "/etc/dsi",
     "/var/lib/dsi",
     smd::config::DEFAULT_DIRECTORY,
-    ssd::config::DEFAULT_DIRECTORY,
+    server_directory::DEFAULT_DIRECTORY,
 ];
 
 const AS_ROOT: &str = "run `dsictl doctor` as root";
@@ -190,7 +192,8 @@ fn check_module(mode: Mode, is_foreign: bool, this: &mut Subject<'_>) {
 
 /// Checks the server or arbiter, if this machine has one, or should have one because it is among the `servers`.
 pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Findings) {
-    let files = [ssd::config::SERVER, ssd::config::STORE].map(|name| directory.join(name));
+    let files =
+        [server_directory::SERVER, server_directory::STORE].map(|name| directory.join(name));
     if let Some(missing) = files
         .iter()
         .find(|it| it.try_exists().is_ok_and(|exists| !exists))
@@ -215,11 +218,18 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
     if !has_role("server", &files[0], found) {
         return;
     }
-    for it in ssd::vitals::of_directory(directory) {
-        found.concern(&it.into());
+    let (concerns, configuration_error) = ask_ssd(directory).unwrap_or_else(|error| {
+        found.skip(
+            "server-files",
+            format!("`ssd` could not check its files: {error}"),
+        );
+        Default::default()
+    });
+    for concern in concerns {
+        found.concern(&concern.into());
     }
     let mut this = found.about("this server");
-    if is_running("ssd", directory, ssd::config::DEFAULT_DIRECTORY) {
+    if is_running("ssd", directory, server_directory::DEFAULT_DIRECTORY) {
         check_closed(directory, &CLOSED, &mut this);
     } else {
         this.problem(
@@ -228,15 +238,34 @@ pub fn check_server(directory: &Path, servers: &[ServerAddress], found: &mut Fin
             "run `systemctl start ssd`; if it fails, see `journalctl -u ssd`",
         );
     }
-    if let Err(error) =
-        ssd::config::Config::load(directory, None, &ssd::config::Overrides::default())
-    {
+    if let Some(error) = configuration_error {
         this.problem(
             "server-configuration",
-            error.to_string().trim_end(),
+            error.trim_end(),
             "correct the file, or ssd will not start again",
         );
     }
+}
+
+/// Runs `ssd check`, and returns the concerns about the server's disk and certificate, and the error in its configuration.
+fn ask_ssd(directory: &Path) -> io::Result<(Vec<Concern>, Option<String>)> {
+    // An unprivileged user's PATH lacks /usr/sbin.
+    let places = [
+        std::env::current_exe()?.with_file_name("ssd"),
+        PathBuf::from("/usr/sbin/ssd"),
+    ];
+    let program = places
+        .into_iter()
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| "ssd".into());
+    let output = Command::new(program)
+        .args(["check", "--dir"])
+        .arg(directory)
+        .output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(output.status.to_string()));
+    }
+    Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 /// Connects to any address of a server, or returns the last error.

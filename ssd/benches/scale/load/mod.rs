@@ -18,8 +18,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dsi_api::v1::admin_client::AdminClient;
 use dsi_api::v1::{RotateKeysRequest, SetQuarantineRequest};
+use dsi_bootstrap::NewCluster;
 use dsi_transport::profile::Profile;
-use ssd::ops::bootstrap::{self, NewCluster};
 
 use fleet::Fleet;
 use members::Members;
@@ -125,9 +125,10 @@ fn found(directory: &Path) -> Result<(), Failure> {
         name: "scale",
         servers: &[port.to_string().parse()?],
         administrator: "anna",
+        transport: dsi_api::network::Transport::Auto,
     };
     let (server, admin) = (directory.join("server"), directory.join("admin"));
-    bootstrap::init(&server, &admin, &new, SystemTime::now())?;
+    dsi_bootstrap::init(&server, &admin, &new, SystemTime::now())?;
     Ok(std::fs::write(
         server.join(server::ADDRESS),
         port.to_string(),

@@ -62,7 +62,8 @@ impl EnrolmentService {
         let key = dsi_pki::key_sha256(&certificate_der);
         let key = key.map_err(|error| Status::internal(error.to_string()))?;
         let act = self.joining("JoinAdministrator", &name, from, &certificate_der);
-        let command = act.with_argument("roles", roles).command(
+        let command = Command::act(
+            act.with_argument("roles", roles),
             None,
             Command::Administrators(AdministratorsCommand::Join {
                 name: name.clone(),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use dsi_api::journal::Act;
 use dsi_api::roles::named;
 use dsi_api::v1::{self, BeginLoginResponse, FinishLoginRequest, FinishLoginResponse};
 use dsi_pki::Identity;
@@ -13,7 +14,6 @@ use super::service::EnrolmentService;
 use crate::api::logins::describe;
 use crate::api::status::invalid;
 use crate::state::Rejection;
-use crate::state::journal::Act;
 use crate::state::logins::{Login, LoginCommand, LoginRejection, basis, certified_name, login_id};
 use crate::store::ProposeError;
 

@@ -164,7 +164,8 @@ impl EnrolmentService {
         let act = act
             .with_argument("snid", snid)
             .with_argument("addresses", request.addresses.join(", "));
-        let command = act.command(
+        let command = Command::act(
+            act,
             None,
             Command::Join {
                 name: name.clone(),

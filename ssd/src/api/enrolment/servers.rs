@@ -103,7 +103,8 @@ impl EnrolmentService {
         })?;
         let act = self.joining("JoinServer", &name, from, &certificate_der);
         let act = act.with_argument("address", &address);
-        let command = act.command(
+        let command = Command::act(
+            act,
             None,
             Command::Servers(ServersCommand::Join {
                 name: name.clone(),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::journal::Act;
 use dsi_signin::Verifier;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,6 @@ use crate::context::Context;
 use crate::detection::AlarmStore;
 use crate::identity::ca;
 use crate::metrics::Metrics;
-use crate::state::journal::Act;
 
 /// The `Enrolment` gRPC service.
 pub struct EnrolmentService {

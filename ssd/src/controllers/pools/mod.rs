@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
+use dsi_api::journal::Act;
 use dsi_api::v1::Severity;
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +17,6 @@ use super::key_renewal;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::detection::AlarmStore;
-use crate::state::journal::Act;
 use crate::state::pools::{Pool, PoolCommand, PoolRejection};
 use crate::state::{Command, Rejection, SnId};
 use crate::store::ProposeError;

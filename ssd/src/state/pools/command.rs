@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use dsi_api::journal::Act;
 use dsi_api::roles::Role;
 use dsi_api::v1::CloudIdentity;
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,6 @@ use super::{Holder, Instance, Pool, PoolRejection, PoolToken, Settings, token_id
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
 use crate::state::identities::{Record, Secret};
-use crate::state::journal::Act;
 use crate::state::tokens::TOKEN_MEMORY_MS;
 use crate::state::{
     Change, Command, MAX_SNID, NodeSecret, Outcome, Rejection, SnId, State, format,

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 
+use dsi_api::journal::Act;
+
 use super::{LATER, NOW, create, hold, members, run};
 use crate::state::administrators::AdministratorsCommand;
 use crate::state::certificates::Certificate;
-use crate::state::journal::Act;
 use crate::state::pools::{Joiner, PoolCommand, PoolToken, Settings};
 use crate::state::{Command, NodeSecret, Outcome, PoolRejection, Rejection, SnId, State};
 

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
+use dsi_api::journal::{self, Line};
 use dsi_api::peers;
 use openraft::EntryPayload;
 use prost::Message as _;
@@ -13,7 +14,6 @@ use super::create::journalled;
 use super::log::{applied, lead_alone, put_membership};
 use super::policies::PolicyPayload;
 use crate::error::StoreError;
-use crate::state::journal::{self, Line};
 use crate::state::servers::Server;
 use crate::state::{Change, Command, KeyEpochs, NODES_AT_ONCE, Rejection, receipts};
 use crate::store::log::types::{Answer, Entry, Proposal};

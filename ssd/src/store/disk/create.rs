@@ -2,8 +2,10 @@
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use dsi_api::journal::Act;
+use dsi_bootstrap::directory::unfinished_store;
 use redb::{Database, Durability, WriteTransaction};
 
 use super::apply::persist;
@@ -12,8 +14,6 @@ use super::policies::PolicyPayload;
 use super::{Disk, begin, folder};
 use crate::clock::Clock;
 use crate::error::StoreError;
-use crate::state::journal::Act;
-use crate::state::network::Network;
 use crate::state::servers::{FIRST_SERVER, Server, ServerId, Servers};
 use crate::state::{Change, Cluster, State, format};
 use crate::store::schema::records::{CLUSTER, NODE_MAP_VERSION, SERVERS};
@@ -24,8 +24,6 @@ use crate::store::snapshot::format::Received;
 pub enum InitialState<'a> {
     /// The first server of a new cluster.
     Founder(&'a Server),
-    /// The first server of a new cluster, with its network settings.
-    FounderWithNetwork(&'a Server, &'a Network),
     /// A joining server with this id. The leader will replicate everything to that server.
     Joined(ServerId),
     /// A joining arbiter with this id.
@@ -76,11 +74,6 @@ impl Disk {
             transaction.open_table(LOG)?;
             match beginning {
                 InitialState::Founder(server) => found_group(&transaction, server)?,
-                InitialState::FounderWithNetwork(server, network) => {
-                    found_group(&transaction, server)?;
-                    let network = Change::Network((*network).clone());
-                    persist(&transaction, &network, &PolicyPayload::default())?;
-                }
                 InitialState::Joined(id) => put(&transaction, OWN, &id.to_le_bytes())?,
                 InitialState::Arbiter(id) => {
                     put(&transaction, OWN, &id.to_le_bytes())?;
@@ -113,13 +106,6 @@ impl Disk {
             source,
         })
     }
-}
-
-/// The name that a store has until it is complete.
-pub(crate) fn unfinished_store(path: &Path) -> PathBuf {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".new");
-    unfinished.into()
 }
 
 /// The journal entry for an offline command that makes `server` the cluster's only server.

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use dsi_api::journal::Line;
 use parking_lot::{FairMutex, Mutex, RwLock};
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
@@ -29,7 +30,6 @@ use super::interface::Revision;
 use super::schema::tables::JOURNAL;
 use crate::error::StoreError;
 use crate::state::State;
-use crate::state::journal::Line;
 use crate::state::servers::ServerId;
 use policies::PolicyCache;
 use reader::Reader;

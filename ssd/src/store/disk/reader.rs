@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use dsi_api::journal::Line;
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition};
 
 use crate::error::StoreError;
 use crate::state::State;
-use crate::state::journal::Line;
 use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{
     FORMAT, GROUP, IDENTITIES, JOURNAL, META, NETWORK, NODES, POLICIES, RECEIPTS, SNIDS, TOKENS,

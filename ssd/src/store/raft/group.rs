@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::journal::Line;
 use dsi_api::v1::PolicyDelta;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::ClientConfig;
@@ -25,8 +26,6 @@ use super::thread::RaftThread;
 use super::{handover, old_leader, pings, writes};
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
-use crate::state::journal::Line;
-use crate::state::network;
 use crate::state::servers::{Server, ServerId};
 use crate::state::{Cluster, Command, Outcome, State, format};
 use crate::store::disk::Disk;
@@ -88,24 +87,9 @@ pub struct GroupStore {
 }
 
 impl GroupStore {
-    /// Creates the store of a new cluster, which `first` leads alone. Its file is private and must not exist yet.
+    /// Creates a store without network settings, which `first` leads alone. Its file is private and must not exist yet.
     pub fn create(path: &Path, cluster: &Cluster, first: &Server) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Founder(first))
-    }
-
-    /// Like [`Self::create`], with network settings. Without them, a cluster gets the same settings as a cluster that
-    /// was upgraded from an older release.
-    pub fn create_with_network(
-        path: &Path,
-        cluster: &Cluster,
-        first: &Server,
-        network: &network::Network,
-    ) -> Result<(), StoreError> {
-        Disk::create(
-            path,
-            cluster,
-            &InitialState::FounderWithNetwork(first, network),
-        )
     }
 
     /// Creates the empty store of a server that has joined. The leader will replicate everything to it.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dsi_api::journal::Line;
 use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
 use serde::de::{DeserializeOwned, Error as _};
@@ -10,7 +11,6 @@ use serde::de::{DeserializeOwned, Error as _};
 use super::identities;
 use super::network::CLUSTER_ROW;
 use crate::state::administrators::Administrators;
-use crate::state::journal::Line;
 use crate::state::servers::Servers;
 use crate::state::{Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token};
 

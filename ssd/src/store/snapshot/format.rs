@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
 
+use dsi_api::journal::Line;
 use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
 use uuid::Uuid;
 
 use super::sealed::SealedSnapshot;
-use crate::state::journal::Line;
 use crate::state::{State, format};
 use crate::store::schema::records::{Damage, Records, record};
 use crate::store::schema::tables::{

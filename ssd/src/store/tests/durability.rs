@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use dsi_api::journal::{Act, Head};
 use dsi_api::peers;
 use dsi_bundle::delta;
 use prost::Message as _;
@@ -15,7 +16,6 @@ use uuid::Uuid;
 use crate::error::StoreError;
 use crate::identity::zone_roots;
 use crate::state::identities::IdentityCommand;
-use crate::state::journal::{Act, Head};
 use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
@@ -368,17 +368,20 @@ async fn action_and_its_journal_entry_are_atomic() {
         ..Act::default()
     };
     let remove = Command::RemoveNode { name: "a".into() };
-    let refused = store.propose(act().command(None, remove), None).await;
+    let refused = store.propose(Command::act(act(), None, remove), None).await;
     assert!(matches!(refused, Err(ProposeError::Rejected(_))));
     assert_eq!(store.state().journal().number, 0, "nothing was done");
     store
-        .propose(act().command(None, token("a")), None)
+        .propose(Command::act(act(), None, token("a")), None)
         .await
         .unwrap();
-    store.propose(act().refused("no"), None).await.unwrap();
+    store
+        .propose(Command::refused(act(), "no"), None)
+        .await
+        .unwrap();
     let (command, files) = policy(1);
     store
-        .propose(act().command(None, command), Some(files))
+        .propose(Command::act(act(), None, command), Some(files))
         .await
         .unwrap();
 
@@ -388,7 +391,7 @@ async fn action_and_its_journal_entry_are_atomic() {
     assert!(store.policy_files(1).await.unwrap().is_some());
     let lines = store.journal(1, 9).await.unwrap();
     let texts: Vec<String> = lines.into_iter().map(|line| line.text).collect();
-    let chain = crate::state::journal::verify(&texts).unwrap();
+    let chain = dsi_api::journal::verify(&texts).unwrap();
     assert_eq!((chain.len(), &chain.head()), (3, before.journal()));
     assert_eq!(store.journal(2, 1).await.unwrap()[0].number, 2);
 }

@@ -1,17 +1,18 @@
 //! A store format is used only when all servers support it, and a server stops at data that it cannot decode.
 
+use dsi_api::journal::Act;
+use dsi_api::network::Transport;
 use dsi_api::peers::{self, peers_server::Peers as _};
 use dsi_api::v1::{self, enrolment_client::EnrolmentClient};
 use openraft::EntryPayload;
-use redb::Durability;
+use redb::{Durability, ReadableTable as _};
 use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::transport::server::TcpIncoming;
 
 use super::durability::{add_server, create, open, received, sent, token, with_row};
 use crate::error::StoreError;
-use crate::state::format::{BASE, BLOCKING, NEWEST, POOLS, PREVIOUS, RECEIPTS};
-use crate::state::journal::Act;
+use crate::state::format::{BASE, BLOCKING, NETWORK, NEWEST, POOLS, PREVIOUS, RECEIPTS};
 use crate::state::logins::LoginCommand;
 use crate::state::pools::PoolCommand;
 use crate::state::{Command, PoolRejection, Rejection};
@@ -20,9 +21,11 @@ use crate::store::log::types::Proposal;
 use crate::store::log::wire;
 use crate::store::raft::network::Network;
 use crate::store::raft::old_leader;
-use crate::store::schema::tables::{json, put_format};
+use crate::store::schema::tables::{GROUP, META, json, put_format};
 use crate::store::snapshot::format::PIECE;
-use crate::store::{CallingServer, ImageError, PeersService, ProposeError, Standing, Store as _};
+use crate::store::{
+    CallingServer, GroupStore, ImageError, PeersService, ProposeError, Standing, Store as _,
+};
 
 fn remove_pool(name: &str) -> Command {
     PoolCommand::Remove(name.to_owned()).by(Act::default(), None)
@@ -193,6 +196,45 @@ async fn only_a_server_older_than_the_previous_release_cannot_join() {
     client.join_server(request).await.unwrap();
 }
 
+#[test]
+fn first_store_of_a_cluster_has_the_servers_own_encoding() {
+    let directory = tempfile::tempdir().unwrap();
+    let [data, profile, own] =
+        ["server", "admin", "own.redb"].map(|name| directory.path().join(name));
+    let new = dsi_bootstrap::NewCluster {
+        name: "test",
+        servers: &["[::1]:99".parse().unwrap()],
+        administrator: "anna",
+        transport: Transport::Wireguard,
+    };
+    dsi_bootstrap::init(&data, &profile, &new, std::time::SystemTime::now()).unwrap();
+    let first = Disk::open(&data.join("store.redb"), None).unwrap();
+    let state = first.state().read().clone();
+    assert_eq!(first.format(), NETWORK);
+    assert_eq!(
+        state.network(),
+        Some(&crate::state::network::Network::new(Transport::Wireguard))
+    );
+
+    let server = &state.servers().members()[&1];
+    assert_eq!(server.address, new.servers[0]);
+    GroupStore::create(&own, state.cluster(), server).unwrap();
+    let own = Disk::open(&own, None).unwrap();
+    let rows = |disk: &Disk, table| {
+        let table = disk
+            .view()
+            .unwrap()
+            .open_table::<&str, &[u8]>(table)
+            .unwrap();
+        let rows = table.iter().unwrap().map(Result::unwrap);
+        let rows = rows.filter(|(key, _)| key.value() != "format");
+        Vec::from_iter(rows.map(|(key, value)| (key.value().to_owned(), value.value().to_vec())))
+    };
+    for table in [META, GROUP] {
+        assert_eq!(rows(&first, table), rows(&own, table));
+    }
+}
+
 #[tokio::test]
 async fn rejected_command_raises_the_format() {
     let directory = tempfile::tempdir().unwrap();
@@ -207,7 +249,7 @@ async fn rejected_command_raises_the_format() {
 
 #[tokio::test]
 async fn server_stops_at_an_unknown_command_or_field() {
-    let known = Act::default().command(None, token("a"));
+    let known = Command::act(Act::default(), None, token("a"));
     let known = String::from_utf8(json(&known)).unwrap();
     let field = known.replace(r#""again":"#, r#""future":1,"again":"#);
     let variant = known.replace("CreateToken", "future");

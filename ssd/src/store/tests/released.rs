@@ -6,8 +6,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use dsi_api::audit_level::Level;
-use dsi_api::peers;
 use dsi_api::v1::{PolicyBundle, history_record::Body};
+use dsi_api::{journal, peers};
 use dsi_bundle::policy::{verify, verify_former};
 use dsi_bundle::signers::Signers;
 use dsi_transport::profile::Profile;
@@ -23,7 +23,7 @@ use crate::clock::Clock;
 use crate::history::{self, History, HistoryLimits, Position};
 use crate::identity::ca::Ca;
 use crate::ops::backup::restore;
-use crate::state::{State, format, journal};
+use crate::state::{State, format};
 use crate::store::Store as _;
 use crate::store::log::wire;
 use crate::store::schema::tables::LOG;

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use dsi_api::journal::Act;
 use dsi_bundle::delta;
 use openraft::EntryPayload;
 use prost::Message as _;
@@ -9,7 +10,6 @@ use prost::Message as _;
 use super::durability::{
     LONG, change, compiled, create, from_snapshot, join, open, policy, reopen, token,
 };
-use crate::state::journal::Act;
 use crate::state::{Command, NodeSecret, Rejection};
 use crate::store::disk::Disk;
 use crate::store::disk::policies::{LONG_CHAIN, PolicyPayload};
@@ -114,11 +114,11 @@ fn ten_years_of_daily_applies_and_key_rotations_stay_within_the_bound() {
     let request = |command| Command::Once {
         id: uuid::Uuid::new_v4(),
         digest: "0".repeat(64),
-        command: Box::new(
-            Act::default()
-                .with_argument("comment", "x".repeat(250))
-                .command(None, command),
-        ),
+        command: Box::new(Command::act(
+            Act::default().with_argument("comment", "x".repeat(250)),
+            None,
+            command,
+        )),
     };
     let day = |day: u32| {
         let secrets = [(1, NodeSecret::new([7; 16]))].into();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use dsi_api::journal::Line;
 use dsi_api::v1::PolicyDelta;
 use dsp_schema::{CompileInput, compile, parse};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -10,7 +11,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use uuid::Uuid;
 
 use crate::error::StoreError;
-use crate::state::journal::Line;
 use crate::state::servers::ServerId;
 use crate::state::{Change, Cluster, Command, Outcome, PolicyRecord, Standing, State, format};
 use crate::store::{self, NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Store};

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use dsi_api::journal::Act;
+
 use super::network::Net;
 use crate::state::administrators::AdministratorsCommand;
 use crate::state::certificates::Certificate;
-use crate::state::journal::Act;
 use crate::state::pools::{Joiner, PoolCommand, PoolToken, Settings};
 use crate::state::{Command, NodeSecret, SnId, State};
 use crate::store::log::types::Answer;

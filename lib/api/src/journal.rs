@@ -60,7 +60,8 @@ impl Act {
     }
 }
 
-pub(super) fn shortened(text: &str) -> String {
+/// Cuts a text to the length that a journal entry may hold.
+pub fn shortened(text: &str) -> String {
     match text.char_indices().nth(MAX_TEXT) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

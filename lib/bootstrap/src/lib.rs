@@ -3,10 +3,14 @@
 //! It runs once, on the machine that becomes the server, before any daemon. It also generates the policy signer's key,
 //! which stays with the administrator: the key is not part of the server's directory, and a server never needs it.
 
+pub mod directory;
+mod store;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use dsi_api::network::Transport;
 use dsi_bundle::signature::{self, SignatureError};
 use dsi_pki::{Authority, Identity, NameError, PkiError, PrivateKey, Role};
 use dsi_storage::files::{self, FileError};
@@ -16,13 +20,7 @@ use dsi_transport::profile::{Description, Profile};
 use dsi_transport::tls::{ClientCredentials, OwnCredentials};
 use uuid::Uuid;
 
-use super::directory::{begin, is_unfinished, remove_if_present};
-use crate::config;
-use crate::error::StoreError;
-use crate::state::Cluster;
-use crate::state::network::{Network, Transport};
-use crate::state::servers::Server;
-use crate::store::GroupStore;
+use self::directory::{begin, is_unfinished, remove_if_present};
 
 /// A file in the profile that holds the new cluster's UUID until its store exists.
 const UNFINISHED: &str = "init.unfinished";
@@ -49,8 +47,13 @@ pub enum InitError {
     #[error(transparent)]
     Signature(#[from] SignatureError),
     /// The store could not be created.
-    #[error(transparent)]
-    Store(#[from] StoreError),
+    #[error("store {}: {source}", path.display())]
+    Store {
+        /// The store's file.
+        path: PathBuf,
+        /// The database's error.
+        source: Box<redb::Error>,
+    },
     /// The check for an existing cluster failed.
     #[error("{}: {source}", path.display())]
     Look {
@@ -70,6 +73,8 @@ pub struct NewCluster<'a> {
     pub servers: &'a [ServerAddress],
     /// Name of the first administrator.
     pub administrator: &'a str,
+    /// How labelled packets travel.
+    pub transport: Transport,
 }
 
 /// The UUID, directories and files of a newly created cluster.
@@ -83,8 +88,6 @@ pub struct ClusterFiles {
     pub profile_directory: PathBuf,
     /// The policy signer's private key, in the profile.
     pub signer_key: PathBuf,
-    /// The policy signer's certificate (PEM), in the profile.
-    pub signer_certificate: PathBuf,
     /// The policy anchor (DER), in the profile: for `insmod dsm.ko anchor=…`.
     pub anchor: PathBuf,
     /// The administrator's profile, as saved.
@@ -103,30 +106,10 @@ pub fn init(
     new: &NewCluster<'_>,
     now: SystemTime,
 ) -> Result<ClusterFiles, InitError> {
-    init_with_transport(
-        server_directory,
-        profile_directory,
-        new,
-        Transport::Auto,
-        now,
-    )
-}
-
-/// Like [`init`], with a transport other than `auto`.
-///
-/// # Errors
-/// See [`InitError`].
-pub fn init_with_transport(
-    server_directory: &Path,
-    profile_directory: &Path,
-    new: &NewCluster<'_>,
-    transport: Transport,
-    now: SystemTime,
-) -> Result<ClusterFiles, InitError> {
     dsi_pki::check_name(new.name)?;
     dsi_pki::check_name(new.administrator)?;
     let first = new.servers.first().ok_or(InitError::NoServer)?;
-    let store = server_directory.join(config::STORE);
+    let store = server_directory.join(directory::STORE);
     require_absent(&store)?;
     let description = profile_directory.join("cluster.json");
     if is_unfinished(server_directory) && is_unfinished_profile(profile_directory) {
@@ -158,16 +141,6 @@ pub fn init_with_transport(
     files::write_public(&anchor, signer.certificate_der())?;
 
     write_server_files(server_directory, &authority, &server, first.port())?;
-    let cluster = Cluster {
-        name: new.name.to_owned(),
-        uuid,
-        anchor_der: signer.certificate_der().to_vec(),
-    };
-    let founder = Server {
-        name: server_name(first),
-        address: first.clone(),
-        arbiter: false,
-    };
     let profile = Profile {
         cluster: Description {
             name: new.name.to_owned(),
@@ -180,7 +153,16 @@ pub fn init_with_transport(
         },
     };
     profile.save(profile_directory)?;
-    GroupStore::create_with_network(&store, &cluster, &founder, &Network::new(transport))?;
+    let created = store::create(
+        &store,
+        &profile.cluster,
+        signer.certificate_der(),
+        new.transport,
+    );
+    created.map_err(|source| InitError::Store {
+        path: store,
+        source: Box::new(source),
+    })?;
     // The mark has no effect once the store exists.
     let _ = files::remove(&mark);
     Ok(ClusterFiles {
@@ -188,7 +170,6 @@ pub fn init_with_transport(
         server_directory: server_directory.to_owned(),
         profile_directory: profile_directory.to_owned(),
         signer_key,
-        signer_certificate,
         anchor,
         profile,
     })
@@ -196,7 +177,7 @@ pub fn init_with_transport(
 
 /// Whether an interrupted call has saved this profile. Any other may hold a cluster's only signing key.
 fn is_unfinished_profile(directory: &Path) -> bool {
-    let mark = files::read(&directory.join(UNFINISHED), config::MAX_FILE);
+    let mark = files::read(&directory.join(UNFINISHED), files::MAX_FILE);
     matches!(
         (mark, Profile::load(directory)),
         (Ok(mark), Ok(profile)) if mark == profile.cluster.uuid.to_string().as_bytes()
@@ -275,30 +256,30 @@ fn write_server_files(
 ) -> Result<(), InitError> {
     let in_server = |name: &str| server_directory.join(name);
     secrets::write(
-        &in_server(config::CA_KEY),
+        &in_server(directory::CA_KEY),
         authority.key().to_pem().as_bytes(),
     )?;
     files::write_public(
-        &in_server(config::CA),
+        &in_server(directory::CA),
         dsi_pki::certificate_pem(authority.certificate_der()).as_bytes(),
     )?;
     secrets::write(
-        &in_server(config::SERVER_KEY),
+        &in_server(directory::SERVER_KEY),
         server.key.to_pem().as_bytes(),
     )?;
     files::write_public(
-        &in_server(config::SERVER),
+        &in_server(directory::SERVER),
         dsi_pki::certificate_pem(&server.certificate_der).as_bytes(),
     )?;
     files::write_public(
-        &in_server(config::CONFIG),
-        config::template(port).as_bytes(),
+        &in_server(directory::CONFIG),
+        directory::template(port).as_bytes(),
     )?;
     Ok(())
 }
 
 /// A name for the server's certificate: the host of `address`, reduced to the characters that are valid in names.
-pub(crate) fn server_name(address: &ServerAddress) -> String {
+pub fn server_name(address: &ServerAddress) -> String {
     let host: String = address
         .host()
         .chars()
@@ -327,6 +308,7 @@ mod tests {
             name: "test",
             servers,
             administrator: "anna",
+            transport: Transport::Auto,
         }
     }
 
@@ -387,7 +369,7 @@ mod tests {
         let [server, profile] = ["server", "admin"].map(|name| directory.path().join(name));
         let servers = ["ss.example".parse().unwrap()];
         let init = || init(&server, &profile, &new(&servers), SystemTime::now());
-        for obstacle in [server.join(config::SERVER), profile.join("admin.pem")] {
+        for obstacle in [server.join(directory::SERVER), profile.join("admin.pem")] {
             std::fs::create_dir_all(&obstacle).unwrap();
             assert!(matches!(init(), Err(InitError::File(_))));
             std::fs::remove_dir(&obstacle).unwrap();
@@ -397,8 +379,8 @@ mod tests {
 
         // The state just before the store is complete, with a profile that this call has not saved, and then with one
         // that it has.
-        let store = server.join(config::STORE);
-        std::fs::rename(&store, crate::store::unfinished_store(&store)).unwrap();
+        let store = server.join(directory::STORE);
+        std::fs::rename(&store, directory::unfinished_store(&store)).unwrap();
         std::fs::write(profile.join(UNFINISHED), Uuid::nil().to_string()).unwrap();
         assert!(matches!(init(), Err(InitError::Exists(_))));
         std::fs::write(profile.join(UNFINISHED), first.uuid.to_string()).unwrap();
