@@ -46,7 +46,7 @@ impl Clock {
     }
 
     /// Now, in milliseconds since 1970.
-    pub fn unix_ms(&self) -> i64 {
+    pub(crate) fn unix_ms(&self) -> i64 {
         i64::try_from(since_1970(self.now()).as_millis()).unwrap_or(i64::MAX)
     }
 
@@ -56,7 +56,7 @@ impl Clock {
     }
 
     /// The deadline that is `within` from now.
-    pub fn deadline(&self, within: Duration) -> Deadline {
+    pub(crate) fn deadline(&self, within: Duration) -> Deadline {
         let at = (self.elapsed)().saturating_add(within);
         Deadline {
             boot: self.boot.to_string(),
@@ -66,7 +66,7 @@ impl Clock {
 
     /// The time left until a deadline. Zero if the deadline was set during another boot, because the time since then is
     /// unknown.
-    pub fn left(&self, deadline: &Deadline) -> Duration {
+    pub(crate) fn left(&self, deadline: &Deadline) -> Duration {
         if *deadline.boot != *self.boot {
             return Duration::ZERO;
         }

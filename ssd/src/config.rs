@@ -9,9 +9,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use dsi_bootstrap::directory::{
-    CA, CA_KEY, CONFIG, DEFAULT_DIRECTORY, ROOTS, SERVER, SERVER_KEY, STORE,
-};
+pub(crate) use dsi_bootstrap::directory::{CA, ROOTS, SERVER_KEY};
+pub use dsi_bootstrap::directory::{CA_KEY, CONFIG, DEFAULT_DIRECTORY, SERVER, STORE};
 use dsi_daemon::config::{ConfigError, MetricsSetting, Off, Sources};
 use serde::Deserialize;
 
@@ -24,11 +23,11 @@ use crate::history::HistoryLimits;
 
 /// The key and certificate of this server's issuing CA, PEM, private. Without this file, the founding CA issues the
 /// certificates.
-pub const ISSUER: &str = "issuer.key";
+pub(crate) const ISSUER: &str = "issuer.key";
 /// The key of this server's next issuing CA, which awaits its certificate, PEM, private.
-pub const NEXT_ISSUER: &str = "issuer.next.key";
+pub(crate) const NEXT_ISSUER: &str = "issuer.next.key";
 /// The server's last certificate under the previous root, PEM.
-pub const FORMER: &str = "server.former.pem";
+pub(crate) const FORMER: &str = "server.former.pem";
 
 /// Where the server's configuration files are looked up.
 const SOURCES: Sources<'_> = Sources::new(CONFIG, DEFAULT_DIRECTORY);
@@ -61,7 +60,7 @@ const MIN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 60);
 const MAX_HEARTBEAT: Duration = Duration::from_secs(3);
 
 /// The default interval between the leader's heartbeats.
-pub const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// The keys of `ssd.toml`. All are optional.
 #[derive(Clone, Debug, Deserialize)]

@@ -6,8 +6,9 @@
 //!      └───────── distribution: what does this manager lack? ◀────────┘
 //! ```
 //!
-//! Each module imports only those after it: [`app`], `api`, `controllers`, `detection`, `export`, [`ops`], `session`, `context`,
-//! [`distribution`], [`store`], [`identity`], [`config`], [`audit`], [`history`], [`metrics`], [`clock`], [`error`], [`state`].
+//! Each module imports only those after it: `app`, `api`, `controllers`, `detection`, `export`, `ops`, `session`, `context`,
+//! `distribution`, `store`, `vitals`, `identity`, `config`, `audit`, `history`, `metrics`, `clock`, `error`, `state`. What is
+//! public serves the program `ssd`, the benchmarks and the tests of other crates.
 //!
 //! The server accepts no policy that the policy signers have not signed, and holds no key that could sign one.
 
@@ -15,7 +16,7 @@
 
 mod api;
 pub mod app;
-pub mod audit;
+mod audit;
 pub mod clock;
 pub mod config;
 mod context;
@@ -26,7 +27,7 @@ pub mod error;
 mod export;
 pub mod history;
 pub mod identity;
-pub mod metrics;
+mod metrics;
 pub mod ops;
 mod session;
 pub mod state;

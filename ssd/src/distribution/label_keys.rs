@@ -74,7 +74,7 @@ pub fn draw() -> Result<NodeSecret, getrandom::Error> {
 ///
 /// Each item is an encoded [`v1::Keys`], which is wiped when it has been sent. It is encoded key by key: 10,000
 /// managers that connect at once get 10^8 keys, and allocating memory for each key would take longer than deriving it.
-pub fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>> {
+pub(crate) fn keys_of(state: &State, snid: SnId, others: &[&Node]) -> Option<Vec<Bytes>> {
     let own = state.nodes().get(&snid)?;
     let sender = EngineSnId::node(snid)?;
     let active = state.key_epochs().active;

@@ -5,5 +5,5 @@ mod server;
 mod store;
 
 pub use store::StoreError;
-pub use export::ExportSettingError;
+pub(crate) use export::ExportSettingError;
 pub use server::{RunError, StartError};

@@ -47,7 +47,7 @@ use self::facts::Kind;
 use self::file::{Heads, Snapshot};
 pub(crate) use self::filter::Filter;
 pub(crate) use self::query::Query;
-pub use self::reader::{Page, Position, RecordId};
+pub(crate) use self::reader::{Page, Position, RecordId};
 use self::replication::Copies;
 pub(crate) use self::replication::Progress;
 pub(crate) use self::writer::RETRY;
@@ -74,7 +74,7 @@ const EVENT_WEIGHT: usize = 8;
 
 /// The size and age limits of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryLimits {
+pub(crate) struct HistoryLimits {
     /// The maximum size of all records, in bytes.
     pub max_bytes: u64,
     /// The age at which records expire.
@@ -117,7 +117,7 @@ pub(crate) struct Report {
 
 /// A handle to the history. The public methods, except for `subscribe`, may block on the disk.
 #[derive(Clone)]
-pub struct History(Arc<Handle>);
+pub(crate) struct History(Arc<Handle>);
 
 struct Handle {
     shared: Arc<Shared>,
@@ -147,7 +147,7 @@ impl Drop for Handle {
 impl History {
     /// Starts the history, with its file in `directory`. The file is opened in the background, and its errors do not stop
     /// the server.
-    pub fn start(
+    pub(crate) fn start(
         directory: &Path,
         limits: HistoryLimits,
         clock: Clock,
@@ -177,34 +177,34 @@ impl History {
     }
 
     /// Like [`Self::start`], with the default limits and the system's clock.
-    pub fn open(directory: &Path) -> Self {
+    pub(crate) fn open(directory: &Path) -> Self {
         let limits = HistoryLimits::default();
         Self::start(directory, limits, Clock::system(), Arc::default())
     }
 
     /// Stores the queued changes, and closes the history's file.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.0.close();
     }
 
     /// Stores records that this server raises itself.
-    pub fn append(&self, records: Vec<HistoryRecord>) -> Result<(), HistoryError> {
+    pub(crate) fn append(&self, records: Vec<HistoryRecord>) -> Result<(), HistoryError> {
         self.store_blocking(self.own_change(records))
     }
 
     /// Subscribes to each group of records as this server stores it. Records copied from other servers are left out.
-    pub fn subscribe(&self) -> broadcast::Receiver<Arc<[HistoryRecord]>> {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<[HistoryRecord]>> {
         self.0.shared.live.subscribe()
     }
 
     /// Up to `max` records of all servers, from `position` on. A record that two leaders stored occurs twice, with one
     /// ID.
-    pub fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
+    pub(crate) fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
         Ok(self.read_dated(position, max, true)?.0)
     }
 
     /// Like [`Self::read`], but without flows. The position in the flow streams does not move.
-    pub fn read_without_flows(
+    pub(crate) fn read_without_flows(
         &self,
         position: &Position,
         max: usize,
@@ -230,7 +230,7 @@ impl History {
     }
 
     /// The export position that was last saved under `name`, on any server.
-    pub fn cursor(&self, name: &str) -> Result<Option<Position>, HistoryError> {
+    pub(crate) fn cursor(&self, name: &str) -> Result<Option<Position>, HistoryError> {
         let opened = self.opened()?;
         let facts = opened.facts.read();
         let saved = facts.get(&Kind::Cursor.key(name.as_bytes()));
@@ -238,7 +238,7 @@ impl History {
     }
 
     /// Saves an export position under `name`.
-    pub fn save_cursor(&self, name: &str, position: &Position) -> Result<(), HistoryError> {
+    pub(crate) fn save_cursor(&self, name: &str, position: &Position) -> Result<(), HistoryError> {
         if self.cursor(name)?.as_ref() == Some(position) {
             return Ok(());
         }
@@ -255,7 +255,7 @@ impl History {
     }
 
     /// The newest state of each retained alarm, from all servers.
-    pub fn alarms(&self) -> Result<Vec<Alarm>, HistoryError> {
+    pub(crate) fn alarms(&self) -> Result<Vec<Alarm>, HistoryError> {
         Ok(self.opened()?.facts.read().alarms().collect())
     }
 

@@ -58,7 +58,7 @@ impl Ca {
     }
 
     /// The root CA under which this server issues certificates.
-    pub fn root(&self) -> Option<RootId> {
+    pub(crate) fn root(&self) -> Option<RootId> {
         RootId::of(self.issuer().certificate_der()).ok()
     }
 
@@ -68,7 +68,7 @@ impl Ca {
 
     /// The root CAs to announce to clients. Empty until this server uses the `decided` roots, which are those in the
     /// cluster state.
-    pub fn roots(&self, decided: &[u8]) -> v1::Roots {
+    pub(crate) fn roots(&self, decided: &[u8]) -> v1::Roots {
         let ca_der = self.credentials.roots_der.clone();
         if ca_der != decided {
             return v1::Roots::default();

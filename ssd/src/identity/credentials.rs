@@ -23,7 +23,7 @@ use crate::state::servers::Server;
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// How often to poll the wall clock, because timers stop while the machine sleeps.
-pub const LOOK: Duration = Duration::from_secs(5);
+pub(crate) const LOOK: Duration = Duration::from_secs(5);
 
 /// Returns a function that turns a PKI error into an error that names the damaged file.
 pub(crate) fn damaged(directory: &Path, name: &str) -> impl Fn(PkiError) -> StartError {
@@ -122,7 +122,7 @@ impl Credentials {
     }
 
     /// The TLS configurations for accepting connections, and for connecting to the other servers.
-    pub fn configs(
+    pub(crate) fn configs(
         &self,
         clock: &Clock,
     ) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), CredentialError> {
@@ -143,7 +143,7 @@ impl Credentials {
     }
 
     /// Whether this server's or arbiter's certificate has to be renewed now.
-    pub fn is_due(&self, clock: &Clock) -> bool {
+    pub(crate) fn is_due(&self, clock: &Clock) -> bool {
         let der = &self.own.certificate_der;
         let left = dsi_pki::not_after(der).map(|at| at.saturating_sub(clock.unix_ms() / 1000));
         let renewal = i64::try_from(RENEWAL.as_secs()).unwrap_or(i64::MAX);
@@ -161,7 +161,7 @@ pub fn arbiter(directory: &Path) -> Option<String> {
 }
 
 /// This server's name and address, according to its certificate.
-pub fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
+pub(crate) fn describe(own: &OwnCredentials, port: u16) -> Option<Server> {
     let port = match port {
         0 => dsi_api::DEFAULT_PORT,
         port => port,

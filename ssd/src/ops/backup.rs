@@ -92,7 +92,7 @@ pub enum RestoreError {
 }
 
 /// Streams a backup in parts. The backup is complete only if the stream ends without an error.
-pub fn make(
+pub(crate) fn make(
     authority: &Authority,
     store: &dyn Store,
     clock: &Clock,

@@ -24,7 +24,7 @@ pub struct Administrator {
 
 impl Administrator {
     /// Whether the only role is `ids`: an external detector, which has no read access.
-    pub fn is_detector(&self) -> bool {
+    pub(crate) fn is_detector(&self) -> bool {
         self.roles.iter().eq([&Role::Ids])
     }
 }
@@ -189,12 +189,12 @@ pub enum AdministratorsRejection {
 
 impl Administrators {
     /// The administrators, by name.
-    pub fn members(&self) -> &BTreeMap<String, Administrator> {
+    pub(crate) fn members(&self) -> &BTreeMap<String, Administrator> {
         &self.members
     }
 
     /// Checks that the administrator with this name and key has this role.
-    pub fn check(&self, name: &str, key: &str, role: Role) -> Result<(), NotAllowed> {
+    pub(crate) fn check(&self, name: &str, key: &str, role: Role) -> Result<(), NotAllowed> {
         let name = name.to_owned();
         let Some(found) = self.members.get(&name) else {
             return Err(NotAllowed::Stranger { name });
@@ -211,7 +211,7 @@ impl Administrators {
     }
 
     /// Checks a token without spending it. Returns the roles that it grants.
-    pub fn check_token(
+    pub(crate) fn check_token(
         &self,
         name: &str,
         hash: &[u8; 32],

@@ -35,7 +35,7 @@ pub struct Newcomer {
 
 impl State {
     /// Whether the token for the node `name`, which the caller has checked, may enrol the node with this key.
-    pub fn lets_in(&self, name: &str, key: Option<[u8; 32]>) -> bool {
+    pub(crate) fn lets_in(&self, name: &str, key: Option<[u8; 32]>) -> bool {
         let approval = self.tokens.get(name).map(|token| &token.approval);
         match approval {
             Some(Approval::Needless) => true,
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// The nodes that await approval, with their names and tokens.
-    pub fn newcomers(&self) -> impl Iterator<Item = (&str, &Token, &Newcomer)> {
+    pub(crate) fn newcomers(&self) -> impl Iterator<Item = (&str, &Token, &Newcomer)> {
         let tokens = self.tokens.iter().filter(|(_, token)| !token.spent);
         tokens.filter_map(|(name, token)| match &token.approval {
             Approval::Asked(newcomer) => Some((name.as_str(), token, newcomer)),

@@ -46,13 +46,13 @@ pub enum LevelRejection {
 
 impl State {
     /// The audit level settings in order of node and zone, without those of removed nodes.
-    pub fn audit_levels(&self) -> impl Iterator<Item = &Setting> {
+    pub(crate) fn audit_levels(&self) -> impl Iterator<Item = &Setting> {
         let settings = self.audit_levels.iter();
         settings.filter(|it| it.snid.is_none_or(|snid| self.nodes.contains_key(&snid)))
     }
 
     /// The audit levels of one node. Its own settings override those for all nodes.
-    pub fn audit_levels_of(&self, snid: SnId) -> v1::NodeAuditLevels {
+    pub(crate) fn audit_levels_of(&self, snid: SnId) -> v1::NodeAuditLevels {
         let settings = self.audit_levels.iter();
         let mut levels: BTreeMap<_, _> = settings
             .filter(|it| it.snid.is_none_or(|only| only == snid))

@@ -42,17 +42,17 @@ impl Certificate {
     }
 
     /// When the certificate's renewal is overdue, in seconds since 1970: a quarter of its lifetime is left then.
-    pub fn overdue(&self) -> i64 {
+    pub(crate) fn overdue(&self) -> i64 {
         self.ends - self.ends.saturating_sub(self.made) / 4
     }
 
     /// Whether the certificate has expired.
-    pub fn has_ended(&self, now: i64) -> bool {
+    pub(crate) fn has_ended(&self, now: i64) -> bool {
         self.ends <= now
     }
 
     /// The rejection for an expired certificate.
-    pub fn ended(&self, name: &str) -> Rejection {
+    pub(crate) fn ended(&self, name: &str) -> Rejection {
         let at = Duration::from_secs(u64::try_from(self.ends).unwrap_or_default());
         Rejection::CertificateEnded {
             name: name.to_owned(),
@@ -72,7 +72,11 @@ pub enum Shown {
 
 impl State {
     /// Checks whether a node's manager may authenticate with a certificate.
-    pub fn check_certificate(&self, snid: SnId, shown: &Certificate) -> Result<Shown, Rejection> {
+    pub(crate) fn check_certificate(
+        &self,
+        snid: SnId,
+        shown: &Certificate,
+    ) -> Result<Shown, Rejection> {
         let node = self.nodes.get(&snid);
         match node.and_then(|node| node.certificate.as_ref()) {
             Some(known) if known == shown => Ok(Shown::Current),

@@ -115,7 +115,7 @@ pub(crate) enum Change {
 impl Change {
     /// Whether managers may need an update after this change. Changes to the node map or its keys need not count,
     /// because a [`Self::NodeMapVersion`] always accompanies them.
-    pub fn concerns_managers(&self) -> bool {
+    pub(crate) fn concerns_managers(&self) -> bool {
         match self {
             Self::NodeMapVersion(_)
             | Self::PutPolicy(_)

@@ -338,7 +338,7 @@ pub enum Outcome {
 impl Command {
     /// Wraps a command so that it is recorded in the journal. With a role in `takes`, the command succeeds only if its
     /// author has that role when it is applied.
-    pub fn act(act: Act, takes: Option<Role>, command: Self) -> Self {
+    pub(crate) fn act(act: Act, takes: Option<Role>, command: Self) -> Self {
         Self::Act {
             act,
             takes,

@@ -39,7 +39,7 @@ impl Demands {
     }
 
     /// Whether the node may connect from this address.
-    pub fn allow_from(&self, from: &str) -> bool {
+    pub(crate) fn allow_from(&self, from: &str) -> bool {
         self.from.is_empty() || from.parse().is_ok_and(|from| self.from.contains(&from))
     }
 }

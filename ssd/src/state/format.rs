@@ -10,51 +10,51 @@ use super::Command;
 use super::administrators::AdministratorsCommand;
 
 /// The first store format with Raft replication.
-pub const BASE: u32 = 2;
+pub(crate) const BASE: u32 = 2;
 
 /// The store format that adds policies that are stored as deltas.
-pub const DELTAS: u32 = 3;
+pub(crate) const DELTAS: u32 = 3;
 
 /// The store format that adds the network state, audit levels and the role `ids`.
 pub const NETWORK: u32 = 4;
 
 /// The store format that adds the zones' identities.
-pub const IDENTITIES: u32 = 5;
+pub(crate) const IDENTITIES: u32 = 5;
 
 /// The store format that adds receipts for requests, retention, and the release of unused SnIDs.
-pub const RECEIPTS: u32 = 6;
+pub(crate) const RECEIPTS: u32 = 6;
 
 /// The store format that adds one command to record the key epochs of many nodes.
-pub const KEY_REPORTS: u32 = 7;
+pub(crate) const KEY_REPORTS: u32 = 7;
 
 /// The store format that adds pools.
-pub const POOLS: u32 = 8;
+pub(crate) const POOLS: u32 = 8;
 
 /// The store format that adds the Kubernetes settings.
-pub const KUBERNETES: u32 = 9;
+pub(crate) const KUBERNETES: u32 = 9;
 
 /// The store format that adds logins, and the cloud identities of pools.
-pub const SIGN_IN: u32 = KUBERNETES;
+pub(crate) const SIGN_IN: u32 = KUBERNETES;
 
 /// The store format of the servers that accept policy images with the safe defaults.
-pub const SAFE_DEFAULTS: u32 = 10;
+pub(crate) const SAFE_DEFAULTS: u32 = 10;
 
 /// The store format that adds the blocked addresses of removed nodes, and the nodes' link-local addresses.
-pub const BLOCKING: u32 = SAFE_DEFAULTS;
+pub(crate) const BLOCKING: u32 = SAFE_DEFAULTS;
 
 /// The store format that adds automatic key rotations.
-pub const KEY_RENEWALS: u32 = SAFE_DEFAULTS;
+pub(crate) const KEY_RENEWALS: u32 = SAFE_DEFAULTS;
 
 /// The newest store format that this release supports.
-pub const NEWEST: u32 = SAFE_DEFAULTS;
+pub(crate) const NEWEST: u32 = SAFE_DEFAULTS;
 
 /// The newest store format of [`dsi_api::PREVIOUS_RELEASE`]. A server that lacks it is refused, so every command up to
 /// it can be proposed at any time.
-pub const PREVIOUS: u32 = KUBERNETES;
+pub(crate) const PREVIOUS: u32 = KUBERNETES;
 
 impl Command {
     /// The oldest store format that has this command.
-    pub fn format(&self) -> u32 {
+    pub(crate) fn format(&self) -> u32 {
         match self {
             Self::Act { command, .. } => command.format(),
             Self::WithDeltas(command) => command.format().max(DELTAS),

@@ -83,7 +83,7 @@ pub struct Zone {
 
 impl Zone {
     /// The zone's trusted roots, the issuing one first.
-    pub fn roots(&self) -> impl Iterator<Item = &Root> {
+    pub(crate) fn roots(&self) -> impl Iterator<Item = &Root> {
         std::iter::once(&self.root).chain(&self.other)
     }
 
@@ -92,7 +92,7 @@ impl Zone {
     }
 
     /// Whether a root rotation is in its first step, in which the next root is trusted but does not issue.
-    pub fn has_next_root(&self) -> bool {
+    pub(crate) fn has_next_root(&self) -> bool {
         self.roots().any(|root| root.issues_since.is_none())
     }
 
@@ -190,7 +190,7 @@ impl Identities {
     }
 
     /// Whether [`IdentityCommand::Prune`] would forget any expired CA.
-    pub fn has_expired(&self, before: i64) -> bool {
+    pub(crate) fn has_expired(&self, before: i64) -> bool {
         let roots = self.zones.values().flat_map(|zone| zone.roots());
         let held = self.holders.values().map(|holder| &holder.cas);
         let mut lists = roots.map(|root| &root.withdrawn).chain(held);
@@ -316,7 +316,7 @@ impl<'a> Draft<'a> {
 
 impl State {
     /// The zones' identities.
-    pub fn identities(&self) -> &Identities {
+    pub(crate) fn identities(&self) -> &Identities {
         &self.identities
     }
 

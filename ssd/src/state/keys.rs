@@ -8,7 +8,7 @@ use zeroize::Zeroize;
 use super::{Change, Node, Outcome, Rejection, SnId, State};
 
 /// Key epoch of a new cluster.
-pub const FIRST_KEY_EPOCH: u32 = 1;
+pub(crate) const FIRST_KEY_EPOCH: u32 = 1;
 
 /// The most nodes whose records one transaction of a key rotation writes, so that it does not hold up replication.
 pub(crate) const NODES_AT_ONCE: usize = 1024;
@@ -21,7 +21,7 @@ pub struct NodeSecret(Box<[u8; 16]>);
 
 impl NodeSecret {
     /// Makes a receive secret from random bytes.
-    pub fn new(bytes: [u8; 16]) -> Self {
+    pub(crate) fn new(bytes: [u8; 16]) -> Self {
         Self(Box::new(bytes))
     }
 
@@ -68,7 +68,7 @@ pub struct Renewal {
 
 impl KeyEpochs {
     /// The oldest epoch whose tunnel keys stay in use while `epoch` is active.
-    pub fn tunnel_epoch(&self, epoch: u32) -> u32 {
+    pub(crate) fn tunnel_epoch(&self, epoch: u32) -> u32 {
         match self.renewal {
             Some(renewal) if epoch <= renewal.epoch => renewal.tunnel_epoch.min(epoch),
             _ => epoch,
@@ -76,13 +76,13 @@ impl KeyEpochs {
     }
 
     /// Whether the newest epoch is from an automatic rotation.
-    pub fn is_renewed(&self) -> bool {
+    pub(crate) fn is_renewed(&self) -> bool {
         self.renewal
             .is_some_and(|renewal| renewal.epoch == self.newest())
     }
 
     /// The epoch that is being distributed, or else the active one.
-    pub fn newest(&self) -> u32 {
+    pub(crate) fn newest(&self) -> u32 {
         self.next.unwrap_or(self.active)
     }
 }
@@ -100,7 +100,7 @@ impl Default for KeyEpochs {
 
 impl State {
     /// Epochs of the label keys.
-    pub fn key_epochs(&self) -> KeyEpochs {
+    pub(crate) fn key_epochs(&self) -> KeyEpochs {
         self.epochs
     }
 

@@ -5,16 +5,16 @@
 //! so servers that apply the same commands hold the same state. The state holds the metadata of policies, not their
 //! files.
 
-pub mod administrators;
-pub mod approval;
-pub mod audit_levels;
+pub(crate) mod administrators;
+pub(crate) mod approval;
+pub(crate) mod audit_levels;
 pub mod certificates;
 mod change;
 mod command;
 mod decide;
-pub mod demands;
-pub mod format;
-pub mod identities;
+pub(crate) mod demands;
+pub(crate) mod format;
+pub(crate) mod identities;
 mod keys;
 pub(crate) mod kubernetes;
 pub(crate) mod logins;
@@ -22,10 +22,10 @@ pub mod network;
 mod nodes;
 mod policies;
 pub(crate) mod pools;
-pub mod quarantine;
-pub mod receipts;
+pub(crate) mod quarantine;
+pub(crate) mod receipts;
 mod rejection;
-pub mod retention;
+pub(crate) mod retention;
 pub mod servers;
 mod signers;
 mod snids;
@@ -35,17 +35,21 @@ mod tokens;
 mod touched;
 
 pub(crate) use change::Change;
-pub use command::{Command, Outcome};
+pub use command::Command;
+pub(crate) use command::Outcome;
+pub use keys::KeyEpochs;
 pub(crate) use keys::NODES_AT_ONCE;
-pub use keys::{FIRST_KEY_EPOCH, KeyEpochs, NodeSecret, Renewal};
-pub use kubernetes::KubernetesRequest;
-pub use logins::{LoginRejection, LoginRequest};
-pub use nodes::{MAX_ADDRESSES, Node};
-pub use policies::{Canary, Deadline, Pending, PolicyRecord, Standing, Trial};
-pub use pools::{PoolRejection, PoolRequest};
-pub use rejection::Rejection;
+pub(crate) use keys::{FIRST_KEY_EPOCH, NodeSecret, Renewal};
+pub(crate) use kubernetes::KubernetesRequest;
+pub(crate) use logins::{LoginRejection, LoginRequest};
+pub(crate) use nodes::MAX_ADDRESSES;
+pub use nodes::Node;
+pub(crate) use policies::{Canary, Deadline, Pending, Trial};
+pub use policies::{PolicyRecord, Standing};
+pub(crate) use pools::{PoolRejection, PoolRequest};
+pub(crate) use rejection::Rejection;
 pub use snids::{MAX_SNID, SnId};
-pub use tokens::Token;
+pub(crate) use tokens::Token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -108,7 +112,7 @@ pub struct State {
 
 impl State {
     /// The state of a new cluster.
-    pub fn new(cluster: Cluster) -> Self {
+    pub(crate) fn new(cluster: Cluster) -> Self {
         Self {
             signers: Signers::new(cluster.anchor_der.clone()),
             cluster,
@@ -139,27 +143,27 @@ impl State {
     }
 
     /// The cluster's name, UUID and policy anchor.
-    pub fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
     /// The cluster's servers and their join tokens.
-    pub fn servers(&self) -> &Servers {
+    pub(crate) fn servers(&self) -> &Servers {
         &self.servers
     }
 
     /// The administrators; empty until the first administrator makes a request.
-    pub fn administrators(&self) -> &Administrators {
+    pub(crate) fn administrators(&self) -> &Administrators {
         &self.administrators
     }
 
     /// The current root certificate and the next one, DER; empty as long as the cluster has had only its original CA.
-    pub fn roots(&self) -> &[u8] {
+    pub(crate) fn roots(&self) -> &[u8] {
         &self.roots
     }
 
     /// The last entry of the journal.
-    pub fn journal(&self) -> &Head {
+    pub(crate) fn journal(&self) -> &Head {
         &self.journal
     }
 }

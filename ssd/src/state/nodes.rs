@@ -13,7 +13,7 @@ use super::quarantine::Quarantine;
 use super::{Change, NodeSecret, Outcome, Rejection, SnId, State};
 
 /// The maximum number of addresses of one node.
-pub const MAX_ADDRESSES: usize = dsi_engine::network::MAX_NETWORKS;
+pub(crate) const MAX_ADDRESSES: usize = dsi_engine::network::MAX_NETWORKS;
 
 /// The maximum number of a node's addresses until every server supports the network state. Older servers reject a join
 /// with more.
@@ -76,11 +76,11 @@ pub(super) mod phase {
         Phase::Execution
     }
 
-    pub fn serialize<S: Serializer>(phase: &Phase, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(phase: &Phase, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(phase.name())
     }
 
-    pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Phase, D::Error> {
+    pub(crate) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Phase, D::Error> {
         let name = String::deserialize(from)?;
         Phase::from_name(&name).ok_or_else(|| D::Error::custom(format!("unknown phase `{name}`")))
     }
@@ -88,17 +88,17 @@ pub(super) mod phase {
 
 impl State {
     /// The cluster's nodes, by SnID.
-    pub fn nodes(&self) -> &BTreeMap<SnId, Node> {
+    pub(crate) fn nodes(&self) -> &BTreeMap<SnId, Node> {
         &self.nodes
     }
 
     /// The node with this name.
-    pub fn node_named(&self, name: &str) -> Option<&Node> {
+    pub(crate) fn node_named(&self, name: &str) -> Option<&Node> {
         self.names.get(name).and_then(|snid| self.nodes.get(snid))
     }
 
     /// The node map's version, which rises with each change of the node map or of the keys that go with it.
-    pub fn node_map_version(&self) -> u64 {
+    pub(crate) fn node_map_version(&self) -> u64 {
         self.node_map_version
     }
 

@@ -96,7 +96,7 @@ pub struct Pending {
 
 impl Pending {
     /// Whether a node gets the policy before it is confirmed.
-    pub fn is_for(&self, snid: SnId) -> bool {
+    pub(crate) fn is_for(&self, snid: SnId) -> bool {
         let canary = self.canary.as_ref();
         canary.is_none_or(|canary| canary.nodes.contains(&snid))
     }
@@ -115,7 +115,7 @@ pub struct Trial {
 
 impl State {
     /// All policies, by version.
-    pub fn policies(&self) -> &BTreeMap<u64, PolicyRecord> {
+    pub(crate) fn policies(&self) -> &BTreeMap<u64, PolicyRecord> {
         &self.policies
     }
 
@@ -131,7 +131,7 @@ impl State {
 
     /// The version that was active before the pending policy: the newest one below it, except unused rollback policies.
     /// 0 if there is none, or no policy is pending.
-    pub fn policy_before_pending(&self) -> u64 {
+    pub(crate) fn policy_before_pending(&self) -> u64 {
         let waits = self.pending.as_ref().map_or(0, |pending| pending.version);
         let unused = |record: &PolicyRecord| {
             matches!(record.standing, Standing::WayBack { taken: false, .. })
@@ -143,7 +143,7 @@ impl State {
     }
 
     /// The highest policy version ever signed, which no other policy will have; 0 if there is none.
-    pub fn highest_policy(&self) -> u64 {
+    pub(crate) fn highest_policy(&self) -> u64 {
         self.policies
             .last_key_value()
             .map_or(0, |(version, _)| *version)
@@ -241,7 +241,7 @@ impl State {
     }
 
     /// The version of the rollback policy that replaced `version`, if it was rolled back.
-    pub fn taken_back_by(&self, version: u64) -> Option<u64> {
+    pub(crate) fn taken_back_by(&self, version: u64) -> Option<u64> {
         let way_back = self.policies.get(&version.checked_add(1)?)?;
         let taken = Standing::WayBack {
             of: version,
@@ -251,7 +251,7 @@ impl State {
     }
 
     /// The version of the policy that confirmed `version`, if it was confirmed.
-    pub fn confirmed_by(&self, version: u64) -> Option<u64> {
+    pub(crate) fn confirmed_by(&self, version: u64) -> Option<u64> {
         // While a policy is pending, only its confirmation can follow its rollback policy.
         let (next, record) = self.policies.range(version.checked_add(2)?..).next()?;
         (record.standing == Standing::Confirmation { of: version }).then_some(*next)

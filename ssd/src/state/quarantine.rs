@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Change, Node, Outcome, Rejection, SnId, State};
 
 /// The maximum length of a quarantine's reason, in bytes.
-pub const MAX_REASON: usize = 500;
+pub(crate) const MAX_REASON: usize = 500;
 
 /// When, why and by whom a node was quarantined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,19 +29,19 @@ pub struct Quarantine {
 
 impl State {
     /// The members that are not quarantined. Only these are in the node map, get keys, and are waited for.
-    pub fn admitted(&self) -> impl Iterator<Item = &Node> {
+    pub(crate) fn admitted(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.values();
         nodes.filter(|node| node.quarantine.is_none())
     }
 
     /// The member with this SnID, unless it is in quarantine.
-    pub fn admitted_node(&self, snid: SnId) -> Option<&Node> {
+    pub(crate) fn admitted_node(&self, snid: SnId) -> Option<&Node> {
         let node = self.nodes.get(&snid);
         node.filter(|node| node.quarantine.is_none())
     }
 
     /// The assigned SnIDs that neither belong to admitted nodes nor are reserved for nodes that have yet to join.
-    pub fn revoked(&self) -> Vec<SnId> {
+    pub(crate) fn revoked(&self) -> Vec<SnId> {
         let kept = self.tokens.values().filter(|token| !token.spent);
         let kept: BTreeSet<SnId> = kept.map(|token| token.snid).collect();
         let is_revoked = |snid: &SnId| match self.nodes.get(snid) {
@@ -54,7 +54,7 @@ impl State {
     /// How many key rotations are still needed to revoke the label keys of a node that re-enrolled during its
     /// quarantine. Kernels accept two epochs. For a node that has not re-enrolled this is 0: its former certificate
     /// would fetch new keys anyway.
-    pub fn rotations_before_restoring(&self, name: &str) -> u32 {
+    pub(crate) fn rotations_before_restoring(&self, name: &str) -> u32 {
         let held = self
             .node_named(name)
             .and_then(|node| node.quarantine.as_ref());

@@ -9,7 +9,7 @@ use super::servers::ServersCommand;
 use super::{Change, Command, Outcome, Rejection, State};
 
 /// How many receipts are kept. Changing this needs a new store format.
-pub const KEPT: u64 = 1024;
+pub(crate) const KEPT: u64 = 1024;
 
 /// The outcome of a request that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Receipt {
 impl Command {
     /// Whether a repeated request is carried out again. A token's secret is not stored, so the client needs a new
     /// token, which replaces the first.
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         if let Self::ReleasingSnIds(command) = self {
             return command.is_repeatable();
         }
@@ -40,7 +40,7 @@ impl Command {
 
 impl State {
     /// Whether the request with this id was carried out.
-    pub fn has_receipt(&self, id: Uuid) -> bool {
+    pub(crate) fn has_receipt(&self, id: Uuid) -> bool {
         self.receipts.values().any(|receipt| receipt.id == id)
     }
 

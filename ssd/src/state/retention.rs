@@ -6,7 +6,7 @@ use super::{Change, Outcome, Rejection, State};
 
 impl State {
     /// How many of the newest policy versions are kept; none: all.
-    pub fn retention(&self) -> Option<u32> {
+    pub(crate) fn retention(&self) -> Option<u32> {
         self.retention
     }
 

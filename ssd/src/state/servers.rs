@@ -13,7 +13,7 @@ use super::Outcome;
 pub type ServerId = u64;
 
 /// The id of a cluster's first server.
-pub const FIRST_SERVER: ServerId = 1;
+pub(crate) const FIRST_SERVER: ServerId = 1;
 
 /// A server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,7 +143,7 @@ pub enum ServersRejection {
 
 impl Servers {
     /// The servers of a new cluster: only `first`.
-    pub fn founded_by(first: Server) -> Self {
+    pub(crate) fn founded_by(first: Server) -> Self {
         Self {
             members: BTreeMap::from([(FIRST_SERVER, first)]),
             tokens: BTreeMap::new(),
@@ -152,7 +152,7 @@ impl Servers {
     }
 
     /// The servers, by id.
-    pub fn members(&self) -> &BTreeMap<ServerId, Server> {
+    pub(crate) fn members(&self) -> &BTreeMap<ServerId, Server> {
         &self.members
     }
 
@@ -163,7 +163,7 @@ impl Servers {
     }
 
     /// A copy of the server set with only the server `id`, and no tokens; none if that server is not a member.
-    pub fn alone(&self, id: ServerId) -> Option<Self> {
+    pub(crate) fn alone(&self, id: ServerId) -> Option<Self> {
         let server = self.members.get(&id)?.clone();
         Some(Self {
             members: BTreeMap::from([(id, server)]),
@@ -173,7 +173,7 @@ impl Servers {
     }
 
     /// Replaces all servers with a new one. Returns its id and the new set.
-    pub fn replaced_by(&self, server: Server) -> (ServerId, Self) {
+    pub(crate) fn replaced_by(&self, server: Server) -> (ServerId, Self) {
         let last = self.last + 1;
         let replaced = Self {
             members: BTreeMap::from([(last, server)]),
@@ -191,26 +191,26 @@ impl Servers {
     }
 
     /// Whether the server with this id has been removed.
-    pub fn has_left(&self, id: ServerId) -> bool {
+    pub(crate) fn has_left(&self, id: ServerId) -> bool {
         id <= self.last && !self.members.contains_key(&id)
     }
 
     /// The ids of all removed servers.
-    pub fn removed(&self) -> Vec<ServerId> {
+    pub(crate) fn removed(&self) -> Vec<ServerId> {
         (FIRST_SERVER..=self.last)
             .filter(|id| self.has_left(*id))
             .collect()
     }
 
     /// The server of this name.
-    pub fn named(&self, name: &str) -> Option<(ServerId, &Server)> {
+    pub(crate) fn named(&self, name: &str) -> Option<(ServerId, &Server)> {
         let mut all = self.members.iter();
         all.find(|(_, server)| server.name == name)
             .map(|(id, server)| (*id, server))
     }
 
     /// Checks a token without spending it. Returns whether it is for an arbiter.
-    pub fn check_token(
+    pub(crate) fn check_token(
         &self,
         name: &str,
         hash: &[u8; 32],

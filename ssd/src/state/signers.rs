@@ -8,7 +8,7 @@ use super::{Change, Outcome, Rejection, State};
 
 impl State {
     /// The current policy signers.
-    pub fn signers(&self) -> &Signers {
+    pub(crate) fn signers(&self) -> &Signers {
         &self.signers
     }
 

@@ -24,12 +24,12 @@ impl State {
 
     /// The SnID that a restore marks as used, so that automatic assignment continues above it. Lower ones may belong to
     /// nodes that joined after the backup was made.
-    pub fn skip_snids(&self) -> Option<SnId> {
+    pub(crate) fn skip_snids(&self) -> Option<SnId> {
         (self.last_assigned() + SNID_GAP..=MAX_SNID).find(|snid| self.is_assignable(*snid))
     }
 
     /// Whether [`Command::ReleasingSnIds`] would make a difference to a command.
-    pub fn abandons_snids(&self, command: &Command) -> bool {
+    pub(crate) fn abandons_snids(&self, command: &Command) -> bool {
         let decided = self.decide(command);
         decided.is_ok_and(|(_, changes)| !self.released_snids(&changes).is_empty())
     }

@@ -33,12 +33,12 @@ pub struct Token {
 
 impl State {
     /// The token for this name, spent or not.
-    pub fn token(&self, name: &str) -> Option<&Token> {
+    pub(crate) fn token(&self, name: &str) -> Option<&Token> {
         self.tokens.get(name)
     }
 
     /// Checks a token without spending it. Returns the SnID that it reserves.
-    pub fn check_token(
+    pub(crate) fn check_token(
         &self,
         name: &str,
         hash: &[u8; 32],

@@ -27,7 +27,7 @@ impl Eq for Touched {}
 
 impl State {
     /// At least the nodes that changed since a version of the node map; none if that is no longer known.
-    pub fn touched_since(&self, version: u64) -> Option<BTreeSet<SnId>> {
+    pub(crate) fn touched_since(&self, version: u64) -> Option<BTreeSet<SnId>> {
         let is_known = (self.touched.complete_since..=self.node_map_version).contains(&version);
         let newest_first = self.touched.nodes.iter().rev();
         let later = newest_first.take_while(|(at, _)| *at >= version);

@@ -26,7 +26,7 @@ pub struct PolicyFiles {
 
 impl PolicyFiles {
     /// Borrows the files as the parts of policy `version`.
-    pub fn parts(&self, version: u64) -> Parts<'_> {
+    pub(crate) fn parts(&self, version: u64) -> Parts<'_> {
         Parts {
             version,
             image: &self.image,
@@ -117,7 +117,7 @@ pub struct ServerStatus {
 
 impl ServerStatus {
     /// Whether the server is online and has every Raft log entry, except those in transit.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         !self.away && !self.empty && self.behind <= NEAR
     }
 }

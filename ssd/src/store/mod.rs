@@ -17,10 +17,11 @@ mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use arbiter::ArbiterStore;
-pub use interface::{NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store};
-pub use offline::{Others, Stopped};
+pub(crate) use arbiter::ArbiterStore;
+pub(crate) use interface::{NewFiles, ProposeError, Revision, ServerStatus, Standing};
+pub use interface::{PolicyFiles, Store};
+pub(crate) use offline::{Others, Stopped};
 pub use raft::group::GroupStore;
-pub use raft::network::{Credentials, MAX_FROM_SERVER};
-pub use raft::service::{CallingServer, Certifier, PeersService};
-pub use snapshot::format::{ImageError, Received};
+pub(crate) use raft::network::{Credentials, MAX_FROM_SERVER};
+pub(crate) use raft::service::{CallingServer, Certifier, PeersService};
+pub(crate) use snapshot::format::{ImageError, Received};

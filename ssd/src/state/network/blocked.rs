@@ -22,7 +22,7 @@ pub struct FormerNode {
 
 impl State {
     /// The addresses and networks of the quarantined nodes.
-    pub fn blocked_by_quarantine(&self) -> impl Iterator<Item = (IpNet, &Node)> {
+    pub(crate) fn blocked_by_quarantine(&self) -> impl Iterator<Item = (IpNet, &Node)> {
         let quarantined = self.nodes.values().filter(|node| node.quarantine.is_some());
         quarantined.flat_map(|node| {
             self.networks_of(node)
@@ -32,7 +32,7 @@ impl State {
     }
 
     /// The addresses and networks of the removed nodes.
-    pub fn blocked_by_removal(&self) -> impl Iterator<Item = (IpNet, &FormerNode)> {
+    pub(crate) fn blocked_by_removal(&self) -> impl Iterator<Item = (IpNet, &FormerNode)> {
         let blocked = self.network.iter().flat_map(|network| &network.blocked);
         blocked.map(|(net, node)| (*net, node))
     }

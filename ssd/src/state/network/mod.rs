@@ -11,12 +11,12 @@ mod prefixes;
 mod report;
 mod settings;
 
-pub use blocked::FormerNode;
-pub use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
-pub use dsi_api::network::{Transport, is_host, text};
-pub use prefixes::{PrefixMap, is_usable, parse};
-pub use report::{NodeReport, Reported, TunnelReport};
-pub use settings::Settings;
+pub(crate) use blocked::FormerNode;
+pub(crate) use command::{NetworkCommand, NetworkEdit, NetworkRejection, SettingsEdit};
+pub(crate) use dsi_api::network::{Transport, is_host, text};
+pub(crate) use prefixes::{PrefixMap, is_usable, parse};
+pub(crate) use report::{NodeReport, Reported, TunnelReport};
+pub(crate) use settings::Settings;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ pub struct Network {
 
 impl Network {
     /// The default settings with this transport, and no networks.
-    pub fn new(transport: Transport) -> Self {
+    pub(crate) fn new(transport: Transport) -> Self {
         Self {
             settings: Settings::new(transport),
             accepted: BTreeSet::new(),
@@ -53,7 +53,7 @@ impl Network {
     }
 
     /// Whether this is a floating address.
-    pub fn is_floating(&self, net: IpNet) -> bool {
+    pub(crate) fn is_floating(&self, net: IpNet) -> bool {
         is_host(net) && self.floating.contains(&net.addr())
     }
 }
@@ -152,7 +152,7 @@ impl NodeNetwork {
     }
 
     /// Whether the node with these `addresses` has exactly the address or network `net`.
-    pub fn has(&self, addresses: &[IpAddr], net: IpNet) -> bool {
+    pub(crate) fn has(&self, addresses: &[IpAddr], net: IpNet) -> bool {
         match is_host(net) {
             true => addresses.contains(&net.addr()),
             false => self.routed.contains(&net),
@@ -160,7 +160,7 @@ impl NodeNetwork {
     }
 
     /// The source address of the manager's connection to the server; none if that is one of the node's own addresses.
-    pub fn seen_from(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
+    pub(crate) fn seen_from(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
         let from = self.tunnel?.from?;
         let is_claimed = self.claims.iter().any(|claim| claim.net == from.into());
         (!is_claimed && !addresses.contains(&from)).then_some(from)
@@ -182,17 +182,17 @@ pub enum KeyRefusal {
 
 impl State {
     /// The cluster's network configuration; none until every server supports it.
-    pub fn network(&self) -> Option<&Network> {
+    pub(crate) fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
     /// The stored network records of nodes. A node that has reported nothing may have none.
-    pub fn node_networks(&self) -> &BTreeMap<SnId, NodeNetwork> {
+    pub(crate) fn node_networks(&self) -> &BTreeMap<SnId, NodeNetwork> {
         &self.node_networks
     }
 
     /// A node's network record.
-    pub fn node_network(&self, node: &Node) -> Cow<'_, NodeNetwork> {
+    pub(crate) fn node_network(&self, node: &Node) -> Cow<'_, NodeNetwork> {
         match self.node_networks.get(&node.snid) {
             Some(record) => Cow::Borrowed(record),
             None => Cow::Owned(NodeNetwork::joined(node)),
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// The members that have an address or network that overlaps this one.
-    pub fn owners(&self, net: IpNet) -> impl Iterator<Item = &Node> {
+    pub(crate) fn owners(&self, net: IpNet) -> impl Iterator<Item = &Node> {
         let by_address = self.addresses.range(net.network()..=net.broadcast());
         let overlaps = move |other: &IpNet| other.contains(&net) || net.contains(other);
         let records = self.node_networks.iter();
@@ -211,7 +211,7 @@ impl State {
     }
 
     /// Why a node cannot have this tunnel key.
-    pub fn key_refusal(&self, snid: SnId, key: &[u8; 32]) -> Option<KeyRefusal> {
+    pub(crate) fn key_refusal(&self, snid: SnId, key: &[u8; 32]) -> Option<KeyRefusal> {
         let records = self.node_networks.iter();
         report::key_refusal(records.map(|(snid, record)| (*snid, record)), snid, key)
     }

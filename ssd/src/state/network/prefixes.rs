@@ -12,7 +12,7 @@ use super::NetworkRejection;
 ///
 /// # Errors
 /// The text is not an address or network, or has host bits set.
-pub fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
+pub(crate) fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
     network::parse(text).map_err(|error| match error {
         PrefixError::Syntax(text) => NetworkRejection::Syntax(text),
         PrefixError::HostBits(net) => NetworkRejection::HostBits(net),
@@ -20,7 +20,7 @@ pub fn parse(text: &str) -> Result<IpNet, NetworkRejection> {
 }
 
 /// Whether other nodes can reach a node at this address, or in this network.
-pub fn is_usable(net: IpNet) -> bool {
+pub(crate) fn is_usable(net: IpNet) -> bool {
     let is_unicast = |address: IpAddr| match address {
         IpAddr::V4(v4) => !v4.is_loopback() && (1..224).contains(&v4.octets()[0]),
         // A link-local address may be another node's on another link.
@@ -58,13 +58,13 @@ impl FromIterator<IpNet> for PrefixMap<()> {
 
 impl<T: Copy> PrefixMap<T> {
     /// Sets the value of a network.
-    pub fn insert(&mut self, net: IpNet, value: T) {
+    pub(crate) fn insert(&mut self, net: IpNet, value: T) {
         self.lengths.insert(net.prefix_len());
         self.values.insert(net, value);
     }
 
     /// The entries that contain `net` or equal it, the narrowest first.
-    pub fn covering(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
+    pub(crate) fn covering(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
         let lengths = self.lengths.range(..=net.prefix_len()).rev();
         lengths.filter_map(move |length| {
             let wider = IpNet::new(net.addr(), *length).ok()?.trunc();
@@ -79,7 +79,7 @@ impl<T: Copy> PrefixMap<T> {
     }
 
     /// The entries that share an address with `net`.
-    pub fn overlapping(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
+    pub(crate) fn overlapping(&self, net: IpNet) -> impl Iterator<Item = (IpNet, T)> {
         self.covering(net).chain(self.within(net))
     }
 }

@@ -144,7 +144,7 @@ impl NodeReport {
 
     /// Whether storing a manager's report may change the state. Unlike the command that stores it, this checks only the
     /// reporting node.
-    pub fn may_change_state(&self, state: &State, now_unix_ms: i64) -> bool {
+    pub(crate) fn may_change_state(&self, state: &State, now_unix_ms: i64) -> bool {
         let Some(node) = state.admitted_node(self.snid) else {
             return false;
         };

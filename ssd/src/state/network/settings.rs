@@ -22,7 +22,7 @@ pub struct Settings {
 
 impl Settings {
     /// The IPv4 option number of labels that every release uses unless it is changed.
-    pub const LABEL_OPTION: u32 = 158;
+    pub(crate) const LABEL_OPTION: u32 = 158;
 
     pub(super) fn new(transport: Transport) -> Self {
         Self {
@@ -37,7 +37,7 @@ impl Settings {
     ///
     /// # Errors
     /// A number is out of range, or the ports overlap.
-    pub fn edited(self, edit: &SettingsEdit) -> Result<Self, NetworkRejection> {
+    pub(crate) fn edited(self, edit: &SettingsEdit) -> Result<Self, NetworkRejection> {
         let label_option = edit.label_option.unwrap_or(self.label_option);
         let tunnel_port = edit.tunnel_port.unwrap_or(self.tunnel_port);
         let probe_port = edit.probe_port.unwrap_or(self.probe_port);

@@ -12,7 +12,7 @@ const AFTERWARDS: Duration = Duration::from_secs(3);
 
 impl GroupStore {
     /// Keeps the active policy's chain of deltas short, for as long as the server runs.
-    pub async fn keep_chains_short(&self) {
+    pub(crate) async fn keep_chains_short(&self) {
         let (disk, mut news) = (RaftStorage(self.disk.clone()), self.news());
         loop {
             tokio::time::sleep(AFTERWARDS).await;

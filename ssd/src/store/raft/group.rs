@@ -57,7 +57,7 @@ pub(crate) struct Confirmed(Mutex<Option<Instant>>);
 impl Confirmed {
     /// Whether this server is the leader. A confirmation younger than `fresh` is reused, because the other servers
     /// elect no new leader until they have missed heartbeats for longer than that.
-    pub async fn by(&self, raft: &Raft, fresh: Duration) -> bool {
+    pub(crate) async fn by(&self, raft: &Raft, fresh: Duration) -> bool {
         let mut confirmed = self.0.lock().await;
         if confirmed.is_some_and(|at| at.elapsed() < fresh) {
             return true;
@@ -93,12 +93,20 @@ impl GroupStore {
     }
 
     /// Creates the empty store of a server that has joined. The leader will replicate everything to it.
-    pub fn create_joined(path: &Path, cluster: &Cluster, id: ServerId) -> Result<(), StoreError> {
+    pub(crate) fn create_joined(
+        path: &Path,
+        cluster: &Cluster,
+        id: ServerId,
+    ) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Joined(id))
     }
 
     /// Creates a store from the state of a backup, with `own` as the only server.
-    pub fn create_restored(path: &Path, state: &Received, own: &Server) -> Result<(), StoreError> {
+    pub(crate) fn create_restored(
+        path: &Path,
+        state: &Received,
+        own: &Server,
+    ) -> Result<(), StoreError> {
         let cluster = state.state().cluster();
         Disk::create(path, cluster, &InitialState::Restored(state, own))
     }
@@ -160,7 +168,7 @@ impl GroupStore {
     }
 
     /// Calls the other servers with these credentials from now on.
-    pub fn call_with(&self, credentials: Arc<ClientConfig>) {
+    pub(crate) fn call_with(&self, credentials: Arc<ClientConfig>) {
         self.network.renew(credentials);
     }
 
@@ -175,7 +183,7 @@ impl GroupStore {
     }
 
     /// The other servers of the cluster, without arbiters.
-    pub fn other_servers(&self) -> Vec<Server> {
+    pub(crate) fn other_servers(&self) -> Vec<Server> {
         let state = self.disk.state().read();
         let members = state.servers().members().iter();
         let others = members.filter(|(id, server)| **id != self.disk.own() && !server.arbiter);

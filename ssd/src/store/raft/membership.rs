@@ -87,7 +87,7 @@ impl GroupStore {
     }
 
     /// Makes the Raft membership match the servers in the state, whenever this server is the leader.
-    pub async fn keep_members(&self) {
+    pub(crate) async fn keep_members(&self) {
         let (mut revisions, mut standing) = (self.revisions(), self.standing());
         loop {
             if standing
