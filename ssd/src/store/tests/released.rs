@@ -67,9 +67,12 @@ impl Release {
     }
 }
 
-fn unpack(release: &Release) -> TempDir {
+/// The archive of this release holds what it has added, and not all that a [`Release`] describes.
+const FOURTH: &str = "7ace5f1e";
+
+fn unpack(commit: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let (package, commit) = (env!("CARGO_MANIFEST_DIR"), release.commit);
+    let package = env!("CARGO_MANIFEST_DIR");
     let archive = format!("{package}/tests/released/{commit}.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["-xzpf", &archive]).current_dir(&directory);
@@ -164,7 +167,7 @@ fn check_pool(state: &State) {
 }
 
 async fn check_store_backup_and_journal(release: &Release) {
-    let directory = unpack(release);
+    let directory = unpack(release.commit);
     let root = directory.path();
     let later = check_server(release, root, "server").await;
     assert!(later.is_empty(), "{later:?}");
@@ -195,22 +198,71 @@ async fn store_backup_and_journal_of_2c4366c8_open() {
     check_store_backup_and_journal(&THIRD).await;
 }
 
+#[tokio::test]
+async fn store_backup_journal_profile_and_node_identity_of_7ace5f1e_open() {
+    let directory = unpack(FOURTH);
+    let root = directory.path();
+    let address = "a.example".parse().unwrap();
+    restore(&root.join("restored"), &root.join("backup"), &address, true)
+        .await
+        .unwrap();
+    let exported = fs::read_to_string(root.join("journal.jsonl")).unwrap();
+    let profile = Profile::load(&root.join("admin")).unwrap();
+    for name in ["server", "restored"] {
+        Ca::read(&root.join(name)).unwrap();
+        let store = open(&root.join(name).join("store.redb")).await.unwrap();
+        assert_eq!(store.format_in_use(), format::PREVIOUS);
+        let state = store.state().clone();
+        assert_eq!(state.cluster().uuid, profile.cluster.uuid);
+        check_pool(&state);
+        let cloud = state.pools().by_name["cloud"].settings.cloud.as_ref();
+        assert_eq!(cloud.unwrap().account, "123456789012");
+        let services = &state.kubernetes().unwrap().services;
+        assert_eq!(services[0].to_string(), "10.96.0.0/12");
+        assert_eq!(state.logins().providers["ci"].audience, "dsi-telecom");
+        assert!(
+            state
+                .logins()
+                .by_key
+                .values()
+                .any(|login| login.name == "ci:job")
+        );
+
+        let files = store.policy_files(1).await.unwrap().unwrap();
+        let image = dsi_engine::Image::validate(&files.image).unwrap();
+        assert_eq!(image.meta().format(), 11);
+        let model = Policy::parse_stored("policy", &files.source, &files.image).unwrap();
+        Compiled::of_signed(model, files.image.clone()).unwrap();
+
+        let lines = store.journal(1, 100).await.unwrap();
+        let lines = Vec::from_iter(lines.into_iter().map(|line| line.text));
+        assert_eq!(&journal::verify(&lines).unwrap().head(), state.journal());
+        assert!(exported.lines().eq(&lines[..exported.lines().count()]));
+        store.propose(token("gouda"), None).await.unwrap();
+    }
+    let node = Directory::new(&root.join("munster"));
+    assert_eq!(node.identity().unwrap().node.cluster, profile.cluster.uuid);
+    assert_eq!(
+        node.credentials().unwrap().ca_der,
+        profile.credentials.ca_der
+    );
+}
+
 #[test]
 fn log_entries_are_encoded_as_the_releases_wrote_them() {
-    for release in &RELEASES {
-        let directory = unpack(release);
+    for commit in [FIRST.commit, SECOND.commit, THIRD.commit, FOURTH] {
+        let directory = unpack(commit);
         let database = Database::open(directory.path().join("server/store.redb")).unwrap();
         let log = database.begin_read().unwrap().open_table(LOG).unwrap();
         let entries = Vec::from_iter(log.iter().unwrap().map(Result::unwrap));
-        assert!(entries.len() > 10, "{}", release.commit);
+        assert!(entries.len() > 10, "{commit}");
         for (index, stored) in entries {
             let entry = wire::entry_from_wire(peers::Entry::decode(stored.value()).unwrap());
             let encoded = wire::entry_to_wire(&entry.unwrap()).encode_to_vec();
             assert!(
                 encoded == stored.value(),
-                "entry {} of {}",
-                index.value(),
-                release.commit
+                "entry {} of {commit}",
+                index.value()
             );
         }
     }
@@ -219,7 +271,7 @@ fn log_entries_are_encoded_as_the_releases_wrote_them() {
 #[test]
 fn history_opens() {
     for release in [&SECOND, &THIRD] {
-        let directory = unpack(release);
+        let directory = unpack(release.commit);
         let server = directory.path().join("server");
         // The records would expire by the system's clock.
         let written = fs::metadata(server.join(history::FILE))
@@ -257,7 +309,7 @@ fn profile_and_node_directory_open() {
 }
 
 fn check_profile_and_node_directory(release: &Release) {
-    let directory = unpack(release);
+    let directory = unpack(release.commit);
     let profile = Profile::load(&directory.path().join("admin")).unwrap();
     let read = |name: &str| fs::read(directory.path().join("admin").join(name)).unwrap();
     let key = String::from_utf8(read("signer.key")).unwrap();
