@@ -19,6 +19,7 @@ use super::administrators::AdministratorsCommand;
 use super::approval::Newcomer;
 use super::certificates::Certificate;
 use super::demands::Demands;
+use super::format;
 use super::identities::IdentityCommand;
 use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
@@ -336,6 +337,51 @@ pub enum Outcome {
 }
 
 impl Command {
+    /// The oldest store format that has this command.
+    pub(crate) fn format(&self) -> u32 {
+        match self {
+            Self::Act { command, .. } => command.format(),
+            Self::WithDeltas(command) => command.format().max(format::DELTAS),
+            Self::RemoveAndBlockNode { .. } => format::BLOCKING,
+            Self::Network(command) => command.format(),
+            Self::SetAuditLevel { .. } => format::NETWORK,
+            Self::Administrators(
+                AdministratorsCommand::CreateToken { roles, .. }
+                | AdministratorsCommand::SetRoles { roles, .. },
+            ) if roles.contains(&Role::Ids) => format::NETWORK,
+            Self::Pools(request) => request.format(),
+            Self::Kubernetes(_) => format::KUBERNETES,
+            Self::Logins(_) => format::SIGN_IN,
+            Self::Identity(_) => format::IDENTITIES,
+            Self::KeysTakenBy(_) => format::KEY_REPORTS,
+            Self::RenewKeys { .. } => format::KEY_RENEWALS,
+            Self::SetRetention { .. } => format::RECEIPTS,
+            Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
+                command.format().max(format::RECEIPTS)
+            }
+            Self::CreateToken { .. }
+            | Self::Come { .. }
+            | Self::ApproveNode { .. }
+            | Self::Join { .. }
+            | Self::UseCertificate { .. }
+            | Self::SetTokenSnId { .. }
+            | Self::RemoveNode { .. }
+            | Self::SetQuarantine { .. }
+            | Self::SetPhase { .. }
+            | Self::RotateKeys { .. }
+            | Self::KeysTaken { .. }
+            | Self::ActivateKeys { .. }
+            | Self::AddPolicy { .. }
+            | Self::ChangeSigners { .. }
+            | Self::SetRoots { .. }
+            | Self::Servers(_)
+            | Self::Administrators(_)
+            | Self::TakePolicyBack { .. }
+            | Self::Nothing
+            | Self::Refused { .. } => format::BASE,
+        }
+    }
+
     /// Wraps a command so that it is recorded in the journal. With a role in `takes`, the command succeeds only if its
     /// author has that role when it is applied.
     pub(crate) fn act(act: Act, takes: Option<Role>, command: Self) -> Self {

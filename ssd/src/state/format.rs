@@ -4,11 +4,6 @@
 //! its format, and a store takes a format with the first command that has it. A new command, field or value, and any
 //! change in what a command does, needs a new format.
 
-use dsi_api::roles::Role;
-
-use super::Command;
-use super::administrators::AdministratorsCommand;
-
 /// The first store format with Raft replication.
 pub(crate) const BASE: u32 = 2;
 
@@ -51,50 +46,3 @@ pub(crate) const NEWEST: u32 = SAFE_DEFAULTS;
 /// The newest store format of [`dsi_api::PREVIOUS_RELEASE`]. A server that lacks it is refused, so every command up to
 /// it can be proposed at any time.
 pub(crate) const PREVIOUS: u32 = KUBERNETES;
-
-impl Command {
-    /// The oldest store format that has this command.
-    pub(crate) fn format(&self) -> u32 {
-        match self {
-            Self::Act { command, .. } => command.format(),
-            Self::WithDeltas(command) => command.format().max(DELTAS),
-            Self::RemoveAndBlockNode { .. } => BLOCKING,
-            Self::Network(command) => command.format(),
-            Self::SetAuditLevel { .. } => NETWORK,
-            Self::Administrators(
-                AdministratorsCommand::CreateToken { roles, .. }
-                | AdministratorsCommand::SetRoles { roles, .. },
-            ) if roles.contains(&Role::Ids) => NETWORK,
-            Self::Pools(request) => request.format(),
-            Self::Kubernetes(_) => KUBERNETES,
-            Self::Logins(_) => SIGN_IN,
-            Self::Identity(_) => IDENTITIES,
-            Self::KeysTakenBy(_) => KEY_REPORTS,
-            Self::RenewKeys { .. } => KEY_RENEWALS,
-            Self::SetRetention { .. } => RECEIPTS,
-            Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
-                command.format().max(RECEIPTS)
-            }
-            Self::CreateToken { .. }
-            | Self::Come { .. }
-            | Self::ApproveNode { .. }
-            | Self::Join { .. }
-            | Self::UseCertificate { .. }
-            | Self::SetTokenSnId { .. }
-            | Self::RemoveNode { .. }
-            | Self::SetQuarantine { .. }
-            | Self::SetPhase { .. }
-            | Self::RotateKeys { .. }
-            | Self::KeysTaken { .. }
-            | Self::ActivateKeys { .. }
-            | Self::AddPolicy { .. }
-            | Self::ChangeSigners { .. }
-            | Self::SetRoots { .. }
-            | Self::Servers(_)
-            | Self::Administrators(_)
-            | Self::TakePolicyBack { .. }
-            | Self::Nothing
-            | Self::Refused { .. } => BASE,
-        }
-    }
-}

@@ -1,9 +1,7 @@
 //! Applies committed Raft log entries: decides each request, stores its changes, and then updates the state in memory.
 
-use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
-use dsi_api::journal::{self, Line};
 use dsi_api::peers;
 use openraft::EntryPayload;
 use prost::Message as _;
@@ -15,17 +13,10 @@ use super::log::{applied, lead_alone, put_membership};
 use super::policies::PolicyPayload;
 use crate::error::StoreError;
 use crate::state::servers::Server;
-use crate::state::{Change, Command, KeyEpochs, NODES_AT_ONCE, Rejection, receipts};
+use crate::state::{Change, Command, KeyEpochs, NODES_AT_ONCE, Rejection};
 use crate::store::log::types::{Answer, Entry, Proposal};
-use crate::store::schema::identities;
-use crate::store::schema::network::{CLUSTER_ROW, put_row};
-use crate::store::schema::records::{
-    ADMINISTRATORS, AUDIT_LEVELS, KEY_EPOCHS, NODE_MAP_VERSION, PENDING, RETENTION, ROOTS, SERVERS,
-    SIGNERS, record,
-};
-use crate::store::schema::tables::{
-    JOURNAL, META, NODES, PARTS, POLICIES, RECEIPTS, SNIDS, TOKENS, json, raise_format,
-};
+use crate::store::schema::records::{self, SERVERS, record};
+use crate::store::schema::tables::{PARTS, raise_format};
 
 impl Disk {
     /// Applies committed entries in log order.
@@ -225,89 +216,9 @@ pub(super) fn persist(
     change: &Change,
     files: &PolicyPayload,
 ) -> Result<(), redb::Error> {
-    let meta = |key: &str, value: Vec<u8>| -> Result<(), redb::Error> {
-        transaction
-            .open_table(META)?
-            .insert(key, value.as_slice())?;
-        Ok(())
-    };
-    // Stores or deletes a record of a collection in the table of singletons, under a key such as `pool/web`.
-    let row = |kind: &str, id: &dyn Display, value: Option<Vec<u8>>| -> Result<(), redb::Error> {
-        let key = format!("{kind}/{id}");
-        match value {
-            Some(value) => meta(&key, value)?,
-            None => drop(transaction.open_table(META)?.remove(key.as_str())?),
-        }
-        Ok(())
-    };
-    match change {
-        Change::PutToken { name, token } => {
-            transaction
-                .open_table(TOKENS)?
-                .insert(name.as_str(), json(token).as_slice())?;
-        }
-        Change::DropToken { name } => {
-            transaction.open_table(TOKENS)?.remove(name.as_str())?;
-        }
-        Change::UseSnId { snid } => {
-            transaction.open_table(SNIDS)?.insert(snid, ())?;
-        }
-        Change::ReleaseSnId { snid } => {
-            transaction.open_table(SNIDS)?.remove(snid)?;
-        }
-        Change::PutNode(node) => {
-            transaction
-                .open_table(NODES)?
-                .insert(node.snid, json(node).as_slice())?;
-        }
-        Change::DropNode { snid } => {
-            transaction.open_table(NODES)?.remove(snid)?;
-        }
-        Change::KeyEpochs(epochs) => meta(KEY_EPOCHS, json(epochs))?,
-        Change::NodeMapVersion(version) => meta(NODE_MAP_VERSION, json(version))?,
-        Change::PutPolicy(record) => {
-            transaction
-                .open_table(POLICIES)?
-                .insert(record.version, json(record).as_slice())?;
-            files.put(transaction, record.version)?;
-        }
-        Change::DropPolicies { before } => {
-            transaction
-                .open_table(POLICIES)?
-                .retain_in(..*before, |_, _| false)?;
-        }
-        Change::Retention(keep) => meta(RETENTION, json(keep))?,
-        Change::Pending(pending) => meta(PENDING, json(pending))?,
-        Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
-        Change::Roots(roots) => meta(ROOTS, json(roots))?,
-        Change::Servers(servers) => meta(SERVERS, json(servers))?,
-        Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
-        Change::AuditLevels(settings) => meta(AUDIT_LEVELS, json(settings))?,
-        Change::Network(network) => put_row(transaction, CLUSTER_ROW, Some(&json(network)))?,
-        Change::NodeNetwork { snid, record } => {
-            put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
-        }
-        Change::Pool(name, pool) => row("pool", name, pool.as_ref().map(json))?,
-        Change::PoolToken(id, token) => row("pool-token", id, token.as_ref().map(json))?,
-        Change::Holder(snid, holder) => row("pool-holder", snid, holder.as_ref().map(json))?,
-        Change::Rollover(id, step) => row("pool-rollover", id, step.as_ref().map(json))?,
-        Change::BlockedInstance(id, node) => row("pool-blocked", id, node.as_ref().map(json))?,
-        Change::Kubernetes(value) => row("settings", &"kubernetes", value.as_ref().map(json))?,
-        Change::Provider(name, provider) => row("provider", name, provider.as_ref().map(json))?,
-        Change::Login(key, login) => row("login", key, login.as_ref().map(json))?,
-        Change::Identity(record) => identities::put(transaction, record)?,
-        Change::Receipt { number, receipt } => {
-            let mut table = transaction.open_table(RECEIPTS)?;
-            table.insert(number, json(receipt).as_slice())?;
-            table.remove(number.saturating_sub(receipts::KEPT))?;
-        }
-        Change::Journal(Line { number, text }) => {
-            let mut journal = transaction.open_table(JOURNAL)?;
-            journal.insert(number, text.as_bytes())?;
-            if let Some(old) = number.checked_sub(journal::KEPT) {
-                journal.remove(old)?;
-            }
-        }
+    records::put(transaction, change)?;
+    if let Change::PutPolicy(record) = change {
+        files.put(transaction, record.version)?;
     }
     Ok(())
 }

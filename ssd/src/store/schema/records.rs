@@ -1,18 +1,23 @@
-//! Builds the state from stored records, whether they come from this server's file or from another server's snapshot.
-//! If any record cannot be decoded in full, all of them are rejected.
+//! Stores changes as records, and builds the state from them, whether they come from this server's file or from another
+//! server's snapshot. If any record cannot be decoded in full, all of them are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use dsi_api::journal::Line;
+use dsi_api::journal::{self, Line};
 use dsi_api::v1::SignerChange;
 use dsi_bundle::signers::Signers;
+use redb::WriteTransaction;
 use serde::de::{DeserializeOwned, Error as _};
 
 use super::identities;
-use super::network::CLUSTER_ROW;
+use super::network::{CLUSTER_ROW, put_row};
+use super::tables::{JOURNAL, META, NODES, POLICIES, RECEIPTS, SNIDS, TOKENS, json};
 use crate::state::administrators::Administrators;
 use crate::state::servers::Servers;
-use crate::state::{Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token};
+use crate::state::{
+    Change, Cluster, KeyEpochs, Node, Pending, PolicyRecord, State, Token, receipts,
+};
 
 /// The database key of the cluster's name, UUID and policy anchor.
 pub const CLUSTER: &str = "cluster";
@@ -170,6 +175,94 @@ impl Records {
         let bytes = self.meta.get(key);
         bytes.map(|bytes| record("meta", key, bytes)).transpose()
     }
+}
+
+/// Stores a change, without a policy's files.
+pub fn put(transaction: &WriteTransaction, change: &Change) -> Result<(), redb::Error> {
+    let meta = |key: &str, value: Vec<u8>| -> Result<(), redb::Error> {
+        transaction
+            .open_table(META)?
+            .insert(key, value.as_slice())?;
+        Ok(())
+    };
+    // Stores or deletes a record of a collection in the table of singletons, under a key such as `pool/web`.
+    let row = |kind: &str, id: &dyn Display, value: Option<Vec<u8>>| -> Result<(), redb::Error> {
+        let key = format!("{kind}/{id}");
+        match value {
+            Some(value) => meta(&key, value)?,
+            None => drop(transaction.open_table(META)?.remove(key.as_str())?),
+        }
+        Ok(())
+    };
+    match change {
+        Change::PutToken { name, token } => {
+            transaction
+                .open_table(TOKENS)?
+                .insert(name.as_str(), json(token).as_slice())?;
+        }
+        Change::DropToken { name } => {
+            transaction.open_table(TOKENS)?.remove(name.as_str())?;
+        }
+        Change::UseSnId { snid } => {
+            transaction.open_table(SNIDS)?.insert(snid, ())?;
+        }
+        Change::ReleaseSnId { snid } => {
+            transaction.open_table(SNIDS)?.remove(snid)?;
+        }
+        Change::PutNode(node) => {
+            transaction
+                .open_table(NODES)?
+                .insert(node.snid, json(node).as_slice())?;
+        }
+        Change::DropNode { snid } => {
+            transaction.open_table(NODES)?.remove(snid)?;
+        }
+        Change::KeyEpochs(epochs) => meta(KEY_EPOCHS, json(epochs))?,
+        Change::NodeMapVersion(version) => meta(NODE_MAP_VERSION, json(version))?,
+        Change::PutPolicy(record) => {
+            transaction
+                .open_table(POLICIES)?
+                .insert(record.version, json(record).as_slice())?;
+        }
+        Change::DropPolicies { before } => {
+            transaction
+                .open_table(POLICIES)?
+                .retain_in(..*before, |_, _| false)?;
+        }
+        Change::Retention(keep) => meta(RETENTION, json(keep))?,
+        Change::Pending(pending) => meta(PENDING, json(pending))?,
+        Change::Signers(signers) => meta(SIGNERS, json(&signers.after(0)))?,
+        Change::Roots(roots) => meta(ROOTS, json(roots))?,
+        Change::Servers(servers) => meta(SERVERS, json(servers))?,
+        Change::Administrators(administrators) => meta(ADMINISTRATORS, json(administrators))?,
+        Change::AuditLevels(settings) => meta(AUDIT_LEVELS, json(settings))?,
+        Change::Network(network) => put_row(transaction, CLUSTER_ROW, Some(&json(network)))?,
+        Change::NodeNetwork { snid, record } => {
+            put_row(transaction, *snid, record.as_ref().map(json).as_deref())?;
+        }
+        Change::Pool(name, pool) => row("pool", name, pool.as_ref().map(json))?,
+        Change::PoolToken(id, token) => row("pool-token", id, token.as_ref().map(json))?,
+        Change::Holder(snid, holder) => row("pool-holder", snid, holder.as_ref().map(json))?,
+        Change::Rollover(id, step) => row("pool-rollover", id, step.as_ref().map(json))?,
+        Change::BlockedInstance(id, node) => row("pool-blocked", id, node.as_ref().map(json))?,
+        Change::Kubernetes(value) => row("settings", &"kubernetes", value.as_ref().map(json))?,
+        Change::Provider(name, provider) => row("provider", name, provider.as_ref().map(json))?,
+        Change::Login(key, login) => row("login", key, login.as_ref().map(json))?,
+        Change::Identity(record) => identities::put(transaction, record)?,
+        Change::Receipt { number, receipt } => {
+            let mut table = transaction.open_table(RECEIPTS)?;
+            table.insert(number, json(receipt).as_slice())?;
+            table.remove(number.saturating_sub(receipts::KEPT))?;
+        }
+        Change::Journal(Line { number, text }) => {
+            let mut journal = transaction.open_table(JOURNAL)?;
+            journal.insert(number, text.as_bytes())?;
+            if let Some(old) = number.checked_sub(journal::KEPT) {
+                journal.remove(old)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Decodes a record of a collection in the table of singletons; none if the key is not like `pool/web`.
