@@ -9,8 +9,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub(crate) use dsi_bootstrap::directory::{CA, ROOTS, SERVER_KEY};
-pub use dsi_bootstrap::directory::{CA_KEY, CONFIG, DEFAULT_DIRECTORY, SERVER, STORE};
+pub(crate) use dsi_bootstrap::directory::ROOTS;
+pub use dsi_bootstrap::directory::{
+    CA, CA_KEY, CONFIG, DEFAULT_DIRECTORY, SERVER, SERVER_KEY, STORE,
+};
 use dsi_daemon::config::{ConfigError, MetricsSetting, Off, Sources};
 use serde::Deserialize;
 
@@ -246,9 +248,9 @@ pub struct Config {
     /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// The size limits of the audit log.
-    pub audit: AuditLimits,
+    pub(crate) audit: AuditLimits,
     /// The limits of the history of flows, events and alarms.
-    pub history: HistoryLimits,
+    pub(crate) history: HistoryLimits,
     /// The thresholds of the detectors that raise alarms.
     pub detection: DetectionSettings,
     /// The lifetimes and the rotation of the zones' roots and CAs.

@@ -38,8 +38,10 @@ impl AllVitals {
 
 /// Measures the disk that has a server's file or directory.
 pub(crate) fn measure(path: &Path, certificate_ends: i64) -> Vitals {
-    let mut vitals = Vitals::default();
-    vitals.certificate_ends = certificate_ends;
+    let mut vitals = Vitals {
+        certificate_ends,
+        ..Vitals::default()
+    };
     if let Ok(disk) = rustix::fs::statvfs(path) {
         vitals.disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
         vitals.free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);

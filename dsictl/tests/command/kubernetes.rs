@@ -58,7 +58,6 @@ impl Node {
                         told.send_modify(|it| it.owners.extend(entries));
                         confirm.send(PodReport::loaded()).await.unwrap();
                     }
-                    other => panic!("{other:?}"),
                 }
             }
         });

@@ -39,7 +39,7 @@ impl Role {
     ];
 
     /// Every role that can be granted.
-    pub const GRANTABLE: [Self; 5] = [
+    const GRANTABLE: [Self; 5] = [
         Self::Read,
         Self::Operate,
         Self::Policy,

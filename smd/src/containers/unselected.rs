@@ -41,8 +41,10 @@ impl Unselected {
         if found.is_some_and(Description::is_sandbox) {
             return;
         }
-        let mut container = UnselectedContainer::default();
-        container.confined = is_confined;
+        let mut container = UnselectedContainer {
+            confined: is_confined,
+            ..Default::default()
+        };
         match found {
             Some(found) => container.container = Some(found.into()),
             None => container.cgroup = unit_cgroup(cgroup),

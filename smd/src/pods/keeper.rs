@@ -131,8 +131,10 @@ impl Keeper {
     /// Forgets the pods of the nodes that have left the map, because their SnIDs may be reused, and fills a new module.
     async fn follow_nodes(&mut self, known: &mut Option<Arc<Peers>>) {
         let peers = self.link.state.borrow().peers.clone();
-        let mut changes = PodChanges::default();
-        changes.settings = Some(KubernetesSettings::default());
+        let mut changes = PodChanges {
+            settings: Some(KubernetesSettings::default()),
+            ..Default::default()
+        };
         if let Some((old, new)) = known.as_ref().zip(peers.as_ref())
             && self.pods.setup.borrow().is_on()
         {

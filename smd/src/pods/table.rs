@@ -59,11 +59,11 @@ mod tests {
     fn changes_replace_only_what_they_mention() {
         let (mut table, ip) = (Table::default(), |n| IpAddr::from([10, 0, 0, n]));
         let mut apply = |is_on: bool, cleared: &[u32], entries: &[(u8, u32)]| {
-            let mut changes = PodChanges::default();
-            changes.settings = is_on.then(KubernetesSettings::default);
-            changes.cleared = cleared.into();
-            changes.addresses =
-                Vec::from_iter(entries.iter().map(|it| PodAddress::new(ip(it.0), it.1)));
+            let changes = PodChanges {
+                settings: is_on.then(KubernetesSettings::default),
+                cleared: cleared.into(),
+                addresses: Vec::from_iter(entries.iter().map(|it| PodAddress::new(ip(it.0), it.1))),
+            };
             table.apply(&changes)
         };
         assert_eq!(apply(true, &[], &[(1, 1), (2, 1), (3, 2)]).len(), 3);

@@ -87,10 +87,11 @@ impl Survey {
 
     /// A report that has only the restarts.
     pub fn empty_report(&self) -> ZoneReport {
-        let mut report = ZoneReport::default();
-        report.policy_version = self.version;
-        report.restarts = self.restarts.results().take(MAX_LISTED).collect();
-        report
+        ZoneReport {
+            policy_version: self.version,
+            restarts: self.restarts.results().take(MAX_LISTED).collect(),
+            ..Default::default()
+        }
     }
 
     /// The unconfirmed policy that was just rolled back, until the first scan after it has ended.

@@ -138,11 +138,8 @@ impl Audit {
         self
     }
 
-    /// Stores a node's batch, and returns once it is on disk. Duplicate batches are dropped for as long as this server
-    /// runs. The node's SnID and name overwrite whatever the events claim.
-    ///
-    /// # Errors
-    /// The server is stopping.
+    /// Receives and stores a node's batch.
+    #[cfg(test)]
     pub async fn take(&self, snid: SnId, name: &str, batch: AuditBatch) -> Result<(), Ended> {
         self.store(name, self.receive(snid, batch)).await
     }
@@ -153,7 +150,7 @@ impl Audit {
         self.owners.insert(snid, Vec::new());
     }
 
-    /// Receives a node's audit batch without waiting: the first half of [`Self::take`]. Other nodes' events may be
+    /// Receives a node's audit batch without waiting. Other nodes' events may be
     /// waiting for the owners of ports in this batch, so it must not queue behind the node's earlier batches.
     pub(crate) fn receive(&self, snid: SnId, mut batch: AuditBatch) -> Received {
         let now_ms = self.history.as_ref().map_or(i64::MAX, History::now_ms);
@@ -171,7 +168,8 @@ impl Audit {
         }
     }
 
-    /// Stores an audit batch that has been received: the second half of [`Self::take`].
+    /// Stores a received batch, and returns once it is on disk. Duplicate batches are dropped for as long as this server
+    /// runs. The node's SnID and name overwrite whatever the events claim.
     pub(crate) async fn store(&self, name: &str, received: Received) -> Result<(), Ended> {
         let Received {
             batch,
@@ -303,8 +301,7 @@ impl Audit {
         Ok(found.map_err(io::Error::other)?)
     }
 
-    /// Imports the audit files of an earlier release, and retries until that succeeds. Only a leader runs this,
-    /// because a leader of an earlier release would export a follower's imported events as new ones.
+    /// Imports the audit files of an earlier release, and retries until that succeeds. Only a leader runs this.
     pub(crate) async fn import(self) {
         loop {
             let audit = self.clone();

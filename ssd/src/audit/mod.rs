@@ -22,4 +22,4 @@ mod sanitize;
 mod tests;
 
 pub(crate) use log::Received;
-pub(crate) use log::{Audit, AuditLimits, Ended, HistoryError, TooManyReaders};
+pub(crate) use log::{Audit, AuditLimits, HistoryError};

@@ -194,8 +194,10 @@ impl Directory {
 
     /// The whole directory and its version; none before the rules are known.
     pub(crate) fn snapshot(&self) -> Option<(u64, PodChanges)> {
-        let mut all = PodChanges::default();
-        all.settings = self.rules.as_ref()?.settings();
+        let mut all = PodChanges {
+            settings: self.rules.as_ref()?.settings(),
+            ..Default::default()
+        };
         let is_set_up = all.settings.is_some();
         for (snid, node) in self.nodes.iter().filter(|_| is_set_up) {
             all.cleared.extend(node.is_known.then_some(*snid));

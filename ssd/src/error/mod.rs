@@ -4,6 +4,6 @@ mod export;
 mod server;
 mod store;
 
-pub use store::StoreError;
 pub(crate) use export::ExportSettingError;
 pub use server::{RunError, StartError};
+pub use store::StoreError;

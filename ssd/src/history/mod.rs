@@ -47,7 +47,7 @@ use self::facts::Kind;
 use self::file::{Heads, Snapshot};
 pub(crate) use self::filter::Filter;
 pub(crate) use self::query::Query;
-pub(crate) use self::reader::{Page, Position, RecordId};
+pub(crate) use self::reader::{Page, Position};
 use self::replication::Copies;
 pub(crate) use self::replication::Progress;
 pub(crate) use self::writer::RETRY;
@@ -177,6 +177,7 @@ impl History {
     }
 
     /// Like [`Self::start`], with the default limits and the system's clock.
+    #[cfg(test)]
     pub(crate) fn open(directory: &Path) -> Self {
         let limits = HistoryLimits::default();
         Self::start(directory, limits, Clock::system(), Arc::default())
@@ -197,22 +198,14 @@ impl History {
         self.0.shared.live.subscribe()
     }
 
-    /// Up to `max` records of all servers, from `position` on. A record that two leaders stored occurs twice, with one
-    /// ID.
+    /// Like [`Self::read_dated`], with flows and without the times.
+    #[cfg(test)]
     pub(crate) fn read(&self, position: &Position, max: usize) -> Result<Page, HistoryError> {
         Ok(self.read_dated(position, max, true)?.0)
     }
 
-    /// Like [`Self::read`], but without flows. The position in the flow streams does not move.
-    pub(crate) fn read_without_flows(
-        &self,
-        position: &Position,
-        max: usize,
-    ) -> Result<Page, HistoryError> {
-        Ok(self.read_dated(position, max, false)?.0)
-    }
-
-    /// Like [`Self::read`], with or without flows. Also returns a time for each record, for those that have none.
+    /// Up to `max` records of all servers, from `position` on, each with a time for those that have none. A record that two
+    /// leaders stored occurs twice, with one ID. Without `flows`, the position in the flow streams does not move.
     pub(crate) fn read_dated(
         &self,
         position: &Position,

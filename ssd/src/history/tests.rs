@@ -8,6 +8,7 @@ use dsi_api::v1::{FlowFilter, FlowLoss, FlowVerdict};
 use dsi_testing::{block_until_ok, until_true};
 use tempfile::TempDir;
 
+use super::reader::RecordId;
 use super::row::Row;
 use super::*;
 
@@ -246,7 +247,8 @@ async fn flood_expires_only_its_own_flows_and_readers_count_them() {
     assert_eq!(all.flows.len() as u64 + lost, 48_001);
     let ids: BTreeSet<_> = records.iter().map(|(id, _)| id.to_string()).collect();
     assert_eq!(ids.len(), records.len());
-    let others = server.history.read_without_flows(&Position::default(), 9);
+    let others = server.history.read_dated(&Position::default(), 9, false);
+    let others = others.map(|(page, _)| page);
     let others = others.unwrap();
     assert_eq!((others.records.len(), others.lost), (3, 0));
     assert_eq!(server.history.event("2-a-1").unwrap(), Some(event("2-a-1")));

@@ -37,7 +37,7 @@ pub use command::Command;
 pub(crate) use command::Outcome;
 pub use keys::KeyEpochs;
 pub(crate) use keys::NODES_AT_ONCE;
-pub(crate) use keys::{FIRST_KEY_EPOCH, NodeSecret, Renewal};
+pub(crate) use keys::NodeSecret;
 pub(crate) use kubernetes::KubernetesRequest;
 pub(crate) use logins::{LoginRejection, LoginRequest};
 pub(crate) use nodes::MAX_ADDRESSES;

@@ -23,7 +23,6 @@ use crate::{
         policies::{fetch_former, fetch_from, list, status},
         session::{Client, Session},
     },
-    commands::shared::flows,
     failure::Failure,
     load_policy,
     output::{Output, Report},

@@ -26,12 +26,13 @@ pub struct CloudOptions {
 impl CloudOptions {
     /// The identity to send: none if no option is given, and an empty one for `--cloud none`.
     pub fn identity(self) -> Option<CloudIdentity> {
-        let mut identity = CloudIdentity::default();
-        identity.cloud = Some(self.cloud?)
-            .filter(|it| it != "none")
-            .unwrap_or_default();
-        [identity.account, identity.role, identity.tenant] =
-            [self.account, self.role, self.tenant].map(Option::unwrap_or_default);
-        Some(identity)
+        Some(CloudIdentity {
+            cloud: Some(self.cloud?)
+                .filter(|cloud| cloud != "none")
+                .unwrap_or_default(),
+            account: self.account.unwrap_or_default(),
+            role: self.role.unwrap_or_default(),
+            tenant: self.tenant.unwrap_or_default(),
+        })
     }
 }

@@ -36,10 +36,12 @@ pub(super) async fn evidence(
         "/computeMetadata/v1/instance/service-accounts/default/identity?format=full&audience={}",
         audience(binding)
     );
-    let mut evidence = CloudEvidence::default();
-    evidence.token = service
-        .text(service.request(&path, ("metadata-flavor", "Google")))
-        .await?;
+    let evidence = CloudEvidence {
+        token: service
+            .text(service.request(&path, ("metadata-flavor", "Google")))
+            .await?,
+        ..Default::default()
+    };
     Ok(evidence)
 }
 

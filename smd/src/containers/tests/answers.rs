@@ -116,8 +116,10 @@ impl Manager {
     }
 
     fn report(&self, version: u64, now: Instant) -> ZoneReport {
-        let mut report = ZoneReport::default();
-        report.policy_version = version;
+        let mut report = ZoneReport {
+            policy_version: version,
+            ..Default::default()
+        };
         self.classifier.unselected.fill(&mut report, now);
         report
     }

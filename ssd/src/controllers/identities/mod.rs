@@ -21,7 +21,6 @@ use crate::error::StoreError;
 use crate::identity::zone_roots::FurtherKeys;
 use crate::metrics::Metrics;
 use crate::state::Command;
-use crate::state::format;
 use crate::state::identities::Identities;
 use crate::store::ProposeError;
 use dsp_schema::analysis::identities::MAX_ZONES;

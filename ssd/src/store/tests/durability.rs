@@ -20,7 +20,7 @@ use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
     Cluster, Command, Deadline, KeyEpochs, Node, NodeSecret, Outcome, PolicyRecord, Rejection,
-    Standing, Trial, format,
+    Standing, Trial,
 };
 use crate::store::disk::Disk;
 use crate::store::disk::policies::LONG_CHAIN;

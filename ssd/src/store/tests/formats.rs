@@ -21,11 +21,10 @@ use crate::store::log::types::Proposal;
 use crate::store::log::wire;
 use crate::store::raft::network::Network;
 use crate::store::raft::old_leader;
+use crate::store::raft::service::PeersService;
 use crate::store::schema::tables::{GROUP, META, json, put_format};
 use crate::store::snapshot::format::PIECE;
-use crate::store::{
-    CallingServer, GroupStore, ImageError, PeersService, ProposeError, Standing, Store as _,
-};
+use crate::store::{CallingServer, GroupStore, ImageError, ProposeError, Standing, Store as _};
 
 fn remove_pool(name: &str) -> Command {
     PoolCommand::Remove(name.to_owned()).by(Act::default(), None)
