@@ -8,7 +8,7 @@ use dsp_schema::text::is_unprintable;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of};
+use super::status::invalid;
 use crate::context::Context;
 use crate::detection::{AlarmError, AlarmStore};
 use crate::state::Command;
@@ -68,8 +68,7 @@ impl alarms_server::Alarms for AlarmService {
         // Alarms are stored in the history, outside the Raft log. Write the journal entry first, so that no
         // acknowledgement is missing from the journal.
         let command = act.command(Command::Nothing);
-        let journalled = self.context.store.propose(command, None).await;
-        journalled.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         let alarms = self.alarms.acknowledge(ids, administrator, comment).await?;
         Ok(Response::new(v1::ListAlarmsResponse { alarms }))
     }

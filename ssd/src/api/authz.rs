@@ -22,7 +22,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-use super::status::{invalid, status_of, status_of_rejection};
+use super::status::{invalid, status_of_rejection};
 use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
@@ -398,7 +398,7 @@ impl Keeper {
         {
             // A rejection means that a concurrent call has already registered this administrator.
             Ok(_) | Err(ProposeError::Rejected(_)) => Ok(()),
-            Err(error) => Err(status_of(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 

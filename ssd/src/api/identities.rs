@@ -5,13 +5,11 @@ use dsi_pki::PkiError;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::status_of;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::distribution::format_check::listed;
 use crate::identity::zone_roots;
 use crate::state::Command;
-use crate::state::format;
 use crate::state::identities::{self, IdentityCommand};
 
 /// The `Identities` gRPC service.
@@ -118,8 +116,10 @@ impl Identities for IdentityService {
             true => IdentityCommand::Replace(roots),
             false => IdentityCommand::Rotate(roots),
         });
-        let stored = self.context.store.propose(action.command(command), None);
-        stored.await.map_err(|error| status_of(&error))?;
+        self.context
+            .store
+            .propose(action.command(command), None)
+            .await?;
         Ok(Response::new(v1::RotateIdentitiesResponse {}))
     }
 }

@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of};
+use super::status::invalid;
 use crate::context::Context;
 use crate::state::State;
 use crate::state::kubernetes::Kubernetes;
@@ -72,13 +72,13 @@ impl KubernetesService {
     }
 
     fn state(&self) -> Response<v1::KubernetesState> {
-        let mut shown = v1::KubernetesState {
-            pod_addresses: self.0.pods.lock().addresses() as u32,
-            ..Default::default()
-        };
+        let pod_addresses = self.0.pods.lock().addresses() as u32;
         let settings = self.0.store.state().kubernetes().cloned();
-        shown.settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
-        Response::new(shown)
+        let settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
+        Response::new(v1::KubernetesState {
+            settings,
+            pod_addresses,
+        })
     }
 }
 
@@ -104,8 +104,7 @@ impl kubernetes_server::Kubernetes for KubernetesService {
             self.check_removal().await?;
         }
         let proposal = action.for_kubernetes(settings);
-        let stored = self.0.store.propose(proposal, None).await;
-        stored.map_err(|error| status_of(&error))?;
+        self.0.store.propose(proposal, None).await?;
         Ok(self.state())
     }
 }

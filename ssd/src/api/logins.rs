@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of};
+use super::status::invalid;
 use crate::context::Context;
 use crate::state::logins::{Login, LoginCommand, login_id};
 
@@ -49,12 +49,10 @@ impl LoginService {
         command: LoginCommand,
     ) -> Result<Response<v1::EndedLogins>, Status> {
         let mut before = self.active();
-        let stored = self
-            .context
+        self.context
             .store
             .propose(act.for_logins(command), None)
-            .await;
-        stored.map_err(|error| status_of(&error))?;
+            .await?;
         let (after, mut ended) = (self.active(), v1::EndedLogins::default());
         before.retain(|id, _| !after.contains_key(id));
         ended.logins = before.into_values().collect();

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 
 use super::authz::extension;
 use super::node_certificates::{CallingNode, NodeCertificates};
-use super::status::{status_of, status_of_pools};
+use super::status::status_of_pools;
 use crate::context::Context;
 use crate::controllers::pools;
 use crate::state::pools::PoolRejection;
@@ -70,8 +70,7 @@ impl Membership for MembershipService {
                 .map(|(name, _)| name.clone())
         };
         let pool = pool.ok_or_else(|| status_of_pools(&PoolRejection::MustStay(caller.snid)))?;
-        let removed = pools::remove_for(context, (&pool, caller.snid), "shutdown").await;
-        removed.map_err(|error| status_of(&error))?;
+        pools::remove_for(context, (&pool, caller.snid), "shutdown").await?;
         Ok(Response::new(v1::DepartResponse::default()))
     }
 }

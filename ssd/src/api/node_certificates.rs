@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use super::alarms::Alarms;
-use super::status::{status_of, status_of_rejection};
+use super::status::status_of_rejection;
 use crate::clock::Clock;
 use crate::context::Context;
 use crate::identity::ca;
@@ -180,7 +180,7 @@ impl NodeCertificates {
                         self.quarantine_if_copied(name, caller);
                     }
                 }
-                Err(status_of(&error))
+                Err(error.into())
             }
         }
     }

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::admin::life_of_token;
 use super::authz::AdminAction;
 use super::join_requirements::machine_ca;
-use super::status::{invalid, status_of, status_of_pools};
+use super::status::{invalid, status_of_pools};
 use crate::context::Context;
 use crate::controllers::pools;
 use crate::identity::ca;
@@ -33,12 +33,11 @@ pub struct PoolService {
 
 impl PoolService {
     async fn propose(&self, act: &AdminAction, command: PoolCommand) -> Result<(), Status> {
-        let stored = self
-            .context
+        self.context
             .store
             .propose(act.for_pools(command), None)
-            .await;
-        stored.map(drop).map_err(|error| status_of(&error))
+            .await?;
+        Ok(())
     }
 
     async fn put(
@@ -213,7 +212,7 @@ impl Pools for PoolService {
                 Err(ProposeError::Rejected(Rejection::Pool(PoolRejection::MustStay(_)))) => {
                     continue;
                 }
-                Err(error) => return Err(status_of(&error)),
+                Err(error) => return Err(error.into()),
             }
             removed.machines.push(machine);
         }

@@ -11,6 +11,12 @@ use crate::state::servers::ServersRejection;
 use crate::state::{LoginRejection, PoolRejection, Rejection};
 use crate::store::ProposeError;
 
+impl From<ProposeError> for Status {
+    fn from(error: ProposeError) -> Self {
+        status_of(&error)
+    }
+}
+
 pub(super) fn status_of(error: &ProposeError) -> Status {
     match error {
         ProposeError::Rejected(rejection) => status_of_rejection(rejection),

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::identities::compute;
 use super::node_certificates::{CallingNode, NodeCertificates};
-use super::status::{invalid, status_of};
+use super::status::invalid;
 use crate::config::identity::IdentitySettings;
 use crate::context::Context;
 use crate::identity::zone_roots;
@@ -142,7 +142,7 @@ impl ZoneCas {
                 Ok(Some(cas))
             }
             Err(ProposeError::Rejected(Rejection::HostingChanged)) => Ok(None),
-            Err(error) => Err(status_of(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 }

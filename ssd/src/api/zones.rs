@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::authz::{AdminAction, extension};
 use super::node_certificates::CallingNode;
-use super::status::{status_of, status_of_rejection};
+use super::status::status_of_rejection;
 use crate::context::Context;
 use crate::state::{Command, Rejection, SnId};
 use crate::store::Store;
@@ -128,8 +128,7 @@ impl Zones for ZoneService {
         named.sort_unstable();
         let action = action.with_argument("units", named.join("; "));
         let command = action.command(Command::Nothing);
-        let journalled = self.context.store.propose(command, None).await;
-        journalled.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         for (snid, order) in orders {
             self.context.zones.order(snid, order);
         }

@@ -14,9 +14,9 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use super::tokens::{MAX_SERVER_TTL, life_of_token};
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of};
+use crate::api::status::invalid;
+use crate::state::Command;
 use crate::state::administrators::AdministratorsCommand;
-use crate::state::{Command, State};
 
 /// Parses and checks the roles to grant to an administrator, before they reach the Raft log.
 fn roles(names: &[String]) -> Result<BTreeSet<Role>, Status> {
@@ -185,8 +185,7 @@ impl AdminService {
             .renew_administrator(former, &ca.credentials.roots_der, now);
         let renewed = renewed.map_err(|error| Status::internal(error.to_string()))?;
         let command = act.command(Command::Nothing);
-        let noted = self.context.store.propose(command, None).await;
-        noted.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         self.context.history.note_issued(&renewed);
         tracing::info!(administrator, "administrator certificate renewed");
         Ok(renewed)
@@ -198,7 +197,7 @@ impl AdminService {
         command: AdministratorsCommand,
     ) -> Result<(), Status> {
         let command = act.command(self.releasing_snids(Command::Administrators(command)));
-        let done = self.context.store.propose(command, None).await;
-        done.map(|_| ()).map_err(|error| status_of(&error))
+        self.context.store.propose(command, None).await?;
+        Ok(())
     }
 }

@@ -172,8 +172,7 @@ impl AdminService {
             comment,
             now_unix_ms: self.context.clock.unix_ms(),
         });
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::PolicyTakenBack { way_back } = outcome else {
             return Err(Status::internal(format!(
                 "unexpected result from the store: {outcome:?}"

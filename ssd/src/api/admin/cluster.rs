@@ -10,7 +10,6 @@ use super::policies::{left_ms, mode_of};
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::context::Context;
 use crate::ops::backup;
 use crate::state::{Command, Pending, SnId, State};
@@ -70,11 +69,10 @@ impl AdminService {
     ) -> Result<Response<ResponseStream<v1::BackUpPart>>, Status> {
         let (administrator, act) = AdminAction::of(&request)?;
         // Journal the backup request first, so that no backup goes unrecorded.
-        let noted = self
-            .context
+        self.context
             .store
-            .propose(act.command(Command::Nothing), None);
-        noted.await.map_err(|error| status_of(&error))?;
+            .propose(act.command(Command::Nothing), None)
+            .await?;
         tracing::warn!(
             administrator,
             "creating a backup, which includes the CA key"

@@ -7,7 +7,6 @@ use tonic::{Request, Response, Status};
 use super::progress::ResponseStream;
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::context::Context;
 use crate::controllers::key_renewal;
 use crate::controllers::key_rotation::{self, Watch, progress};
@@ -43,7 +42,7 @@ impl AdminService {
         let epoch = begin(&self.context, &act, force)
             .await
             .map_err(|error| match error {
-                BeginError::Propose(error) => status_of(&error),
+                BeginError::Propose(error) => error.into(),
                 BeginError::Answer(_) | BeginError::Random(_) => {
                     Status::internal(error.to_string())
                 }

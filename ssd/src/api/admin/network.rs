@@ -11,7 +11,7 @@ use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::addresses;
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::distribution::format_check::listed;
 use crate::state::network::{
     self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
@@ -196,8 +196,7 @@ impl AdminService {
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
         let command = act.command(Command::Network(command));
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::NetworkChanged {
             node_map_version, ..
         } = outcome

@@ -11,7 +11,6 @@ use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::context::Context;
 use crate::controllers::network::store_link_local;
 use crate::state::{Command, Outcome, SnId, format};
@@ -51,7 +50,7 @@ impl AdminService {
             key,
         });
         let approved = self.context.store.propose(command, None).await;
-        match approved.map_err(|error| status_of(&error))? {
+        match approved? {
             Outcome::Joined { snid } => {
                 tracing::info!(administrator, node = name, snid, "node approved");
                 Ok(Response::new(v1::ApproveNodeResponse { snid }))
@@ -73,11 +72,7 @@ impl AdminService {
             name: name.clone(),
             snid,
         }));
-        self.context
-            .store
-            .propose(command, None)
-            .await
-            .map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         tracing::info!(administrator, node = name, snid, "node SnID set");
         let state = self.context.store.state();
         let node = match state.node_named(&name) {
@@ -110,8 +105,7 @@ impl AdminService {
         let can_store = self.context.store.usable_format() >= format::BLOCKING;
         let gaps = needs_block.then(|| blocking::gaps(&self.context, &name, can_store));
         let command = if needs_block && can_store {
-            let stored = store_link_local(&self.context, &name).await;
-            stored.map_err(|error| status_of(&error))?;
+            store_link_local(&self.context, &name).await?;
             Command::RemoveAndBlockNode { name: name.clone() }
         } else {
             Command::RemoveNode { name: name.clone() }
@@ -122,8 +116,7 @@ impl AdminService {
             .with_argument("name", &name)
             .with_argument("released", released);
         let command = act.command(command);
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::Removed {
             snid,
             node_map_version,
@@ -168,8 +161,7 @@ impl AdminService {
             phase: wanted,
             names,
         });
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::PhaseSet {
             node_map_version,
             snids,

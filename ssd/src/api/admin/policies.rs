@@ -5,7 +5,6 @@ use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::clock::Clock;
 use crate::state::{Command, Pending, PolicyRecord, Standing, State};
 
@@ -84,8 +83,7 @@ impl AdminService {
             keep.map_or("all".to_owned(), |keep| keep.to_string()),
         );
         let command = act.command(Command::SetRetention { keep });
-        let stored = self.context.store.propose(command, None).await;
-        stored.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         tracing::info!(administrator, keep, "policy retention set");
         Ok(Response::new(v1::SetRetentionResponse {}))
     }

@@ -7,7 +7,6 @@ use super::blocking;
 use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::controllers::network::store_link_local;
 use crate::state::quarantine::{MAX_REASON, Quarantine};
 use crate::state::{Command, Outcome};
@@ -48,8 +47,7 @@ impl AdminService {
             )));
         }
         if held {
-            let stored = store_link_local(&self.context, &name).await;
-            stored.map_err(|error| status_of(&error))?;
+            store_link_local(&self.context, &name).await?;
         }
         let gaps = held.then(|| blocking::gaps(&self.context, &name, true));
         // Subscribe before the change is stored, or a fast node's answer would be missed.
@@ -69,7 +67,7 @@ impl AdminService {
         let Outcome::QuarantineSet {
             snid,
             node_map_version,
-        } = outcome.map_err(|error| status_of(&error))?
+        } = outcome?
         else {
             return Err(Status::internal("unexpected result from the store"));
         };

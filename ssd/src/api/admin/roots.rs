@@ -9,7 +9,6 @@ use tonic::{Request, Response, Status};
 
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::identity::ca::Ca;
 use crate::state::Command;
 use crate::state::servers::Server;
@@ -244,8 +243,7 @@ impl AdminService {
             former,
             roots: roots.clone(),
         });
-        let done = self.context.store.propose(command, None).await;
-        done.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         let mut ca = self.ca.clone();
         let taken = async {
             ca.wait_for(|ca| ca.credentials.roots_der == roots)

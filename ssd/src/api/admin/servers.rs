@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use super::tokens::{MAX_SERVER_TTL, life_of_token};
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of};
+use crate::api::status::invalid;
 use crate::state::Command;
 use crate::state::servers::{NewToken, ServersCommand};
 use crate::store::ServerStatus;
@@ -78,8 +78,7 @@ impl AdminService {
             true => ServersCommand::CreateArbiterToken(token),
             false => ServersCommand::CreateToken(token),
         });
-        let made = store.propose(act.command(command), None).await;
-        made.map_err(|error| status_of(&error))?;
+        store.propose(act.command(command), None).await?;
         tracing::info!(administrator, server = name, "server token created");
         Ok(v1::CreateServerTokenResponse {
             token: secret.to_text().to_string(),
@@ -127,8 +126,7 @@ impl AdminService {
             )));
         }
         let command = Command::Servers(ServersCommand::Remove { name: name.clone() });
-        let removed = store.propose(act.command(command), None).await;
-        removed.map_err(|error| status_of(&error))?;
+        store.propose(act.command(command), None).await?;
         tracing::info!(administrator, server = name, "server removed");
         // Wait until the removed server's vote is no longer needed, because the administrator stops it once this call
         // returns. Check all removed ids, since a repeated request can no longer find the id by name.

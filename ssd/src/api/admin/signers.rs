@@ -9,7 +9,6 @@ use tonic::{Request, Response, Status};
 use super::progress::{ResponseStream, report};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
-use crate::api::status::status_of;
 use crate::context::Context;
 use crate::state::{Command, Outcome, SnId};
 
@@ -46,8 +45,7 @@ impl AdminService {
         });
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::SignersChanged { version } = outcome else {
             return Err(Status::internal(format!(
                 "unexpected result from the store: {outcome:?}"

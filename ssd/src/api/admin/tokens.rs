@@ -10,8 +10,7 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::join_requirements;
-use crate::api::status::status_of;
-use crate::state::{Command, Outcome, format};
+use crate::state::{Command, Outcome};
 
 /// The default lifetime of a token.
 const DEFAULT_TTL: Duration = Duration::from_secs(60 * 60);
@@ -76,13 +75,7 @@ impl AdminService {
             demands,
             now_unix_ms,
         }));
-        match self
-            .context
-            .store
-            .propose(command, None)
-            .await
-            .map_err(|error| status_of(&error))?
-        {
+        match self.context.store.propose(command, None).await? {
             Outcome::TokenCreated { snid } => {
                 tracing::info!(administrator, node = name, snid, "join token created");
                 Ok(Response::new(v1::CreateJoinTokenResponse {

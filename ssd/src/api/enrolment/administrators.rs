@@ -9,7 +9,7 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::service::EnrolmentService;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::administrators::{AdministratorsCommand, AdministratorsRejection};
 use crate::state::{Command, Rejection};
@@ -73,8 +73,7 @@ impl EnrolmentService {
             }),
         );
         // Return the administrator's certificate only after their token has been spent.
-        let joined = self.context.store.propose(command, None).await;
-        joined.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         self.context.history.note_issued(&certificate_der);
         tracing::info!(administrator = name, "administrator joined");
         Ok(JoinAdministratorResponse {

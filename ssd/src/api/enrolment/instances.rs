@@ -33,10 +33,10 @@ impl EnrolmentService {
     }
 
     pub(super) fn offer_cloud_join(&self, pool: &str) -> Result<BeginCloudJoinResponse, Refused> {
-        let mut response = BeginCloudJoinResponse::default();
-        response.challenge = self.challenger().issue(self.leader_time()?);
-        response.identity = Some(self.cloud_of(pool)?);
-        Ok(response)
+        Ok(BeginCloudJoinResponse {
+            challenge: self.challenger().issue(self.leader_time()?),
+            identity: Some(self.cloud_of(pool)?),
+        })
     }
 
     /// Admits a machine. Only one that has the pool's identity can raise an alarm.

@@ -135,11 +135,12 @@ impl EnrolmentService {
         let issued = ca
             .issuer()
             .issue_client_by_request(&identity, &name, csr_der, since, lasts);
-        let mut response = FinishLoginResponse::default();
-        response.certificate_der =
-            issued.map_err(|it| Refused(Status::internal(it.to_string()), "other"))?;
-        response.ca_der.clone_from(&ca.credentials.roots_der);
-        response.login = Some(describe(key, login));
+        let response = FinishLoginResponse {
+            certificate_der: issued
+                .map_err(|error| Refused(Status::internal(error.to_string()), "other"))?,
+            ca_der: ca.credentials.roots_der.clone(),
+            login: Some(describe(key, login)),
+        };
         tracing::info!(administrator = login.name, id = login_id(key), "logged in");
         Ok(response)
     }

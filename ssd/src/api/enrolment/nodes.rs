@@ -12,7 +12,7 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::service::EnrolmentService;
-use crate::api::status::{status_of, status_of_rejection};
+use crate::api::status::status_of_rejection;
 use crate::api::{join_requirements, node_certificates};
 use crate::controllers::leadership;
 use crate::distribution::label_keys;
@@ -20,7 +20,6 @@ use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
 use crate::state::{Command, LoginRejection, NodeSecret, PoolRejection, Rejection, SnId};
-use crate::store::ProposeError;
 
 /// A failed join, and the cause by which the metrics count it.
 pub(super) struct Refused(pub Status, pub &'static str);
@@ -179,11 +178,7 @@ impl EnrolmentService {
             },
         );
         // Return the certificate only after the token has been spent, for the SnID that the certificate names.
-        self.context
-            .store
-            .propose(command, None)
-            .await
-            .map_err(refused)?;
+        self.context.store.propose(command, None).await?;
         // Any open session of this node uses a certificate that is now superseded.
         self.context.managers.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
@@ -310,8 +305,8 @@ impl EnrolmentService {
             hash,
             newcomer,
         };
-        let noted = self.context.store.propose(command, None).await;
-        noted.map(drop).map_err(refused)
+        self.context.store.propose(command, None).await?;
+        Ok(())
     }
 
     /// Waits until an administrator approves the node with this key.
@@ -352,11 +347,4 @@ impl EnrolmentService {
 
 pub(super) fn draw_secret() -> Result<NodeSecret, Refused> {
     label_keys::draw().map_err(|error| Refused(Status::internal(error.to_string()), "other"))
-}
-
-fn refused(error: ProposeError) -> Refused {
-    match error {
-        ProposeError::Rejected(rejection) => rejection.into(),
-        ProposeError::Store(_) => Refused(status_of(&error), "other"),
-    }
 }

@@ -9,7 +9,7 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::service::EnrolmentService;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::servers::{ServersCommand, ServersRejection};
 use crate::state::{Command, Outcome, Rejection, format};
@@ -115,7 +115,7 @@ impl EnrolmentService {
         );
         // Return no certificate or key before the joining server's token has been spent.
         let outcome = self.context.store.propose(command, None).await;
-        let Outcome::ServerJoined { id } = outcome.map_err(|error| status_of(&error))? else {
+        let Outcome::ServerJoined { id } = outcome? else {
             return Err(Status::internal("unexpected result from the store"));
         };
         tracing::info!(server = name, id, arbiter, "server joined");

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::{InspectionService, PATIENCE, status_of_node, too_slow};
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of};
+use crate::api::status::invalid;
 use crate::distribution::inspection::{InspectError, OpenRequest};
 use crate::state::Command;
 
@@ -82,8 +82,9 @@ impl InspectionService {
             nodes.insert(name.clone(), snid);
         }
         let store = &self.context.store;
-        let journalled = store.propose(action.command(Command::Nothing), None).await;
-        journalled.map_err(|error| status_of(&error))?;
+        store
+            .propose(action.command(Command::Nothing), None)
+            .await?;
         tracing::info!(scid = request.scid, nodes = ?request.nodes, "starting a capture");
 
         let start = request::Body::Capture(v1::StartCapture {

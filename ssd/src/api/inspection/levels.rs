@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{InspectionService, PATIENCE};
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::distribution::format_check::listed;
 use crate::state::Command;
 use crate::state::audit_levels::Setting;
@@ -56,8 +56,7 @@ impl InspectionService {
         // error would.
         let decided = store.state().decide(&command);
         decided.map_err(|rejection| status_of_rejection(&rejection))?;
-        let stored = store.propose(action.command(command), None).await;
-        stored.map_err(|error| status_of(&error))?;
+        store.propose(action.command(command), None).await?;
         self.await_levels(node.as_deref()).await
     }
 
