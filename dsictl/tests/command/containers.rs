@@ -37,12 +37,12 @@ fn process(scid: u32, name: &str, image: &str, namespace: &str) -> v1::ProcessCo
     }
 }
 
-/// Nodes 1 and 2 list their processes. Node 3 has an older manager.
+/// Nodes 1 and 2 list their processes. Node 3 fails to.
 fn cluster() -> (World, [Manager; 3]) {
     let world = World::start();
     world.set_up_kubernetes();
-    let colby = world.join("colby", 1, Temper::Willing);
-    let munster = world.join("munster", 2, Temper::Willing);
+    let colby = world.join("colby", 1, Temper::Inspected);
+    let munster = world.join("munster", 2, Temper::Inspected);
     let old = world.join("brie", 3, Temper::Willing);
     colby.processes.send_replace(vec![
         process(2, "stray\x1b[2J", "redis:7", ""),

@@ -140,7 +140,7 @@ fn a_relabelled_pod_is_reported_until_it_is_recreated() {
     world.set_up_kubernetes();
     let directory = tempfile::tempdir().unwrap();
     let imported = import(directory.path(), DB);
-    let colby = world.join("colby", 1, Temper::Willing);
+    let colby = world.join("colby", 1, Temper::Inspected);
     let policy = write(
         directory.path(),
         "pods.xml",

@@ -189,6 +189,12 @@ fn processes_and_sockets_of_another_node_have_their_names() {
     let expected = "tcp estab 192.0.2.1:8800 phonemania [2001:db8::2]:40000 ringbell@colby";
     assert_eq!(row[..6], words(expected));
     assert_eq!([row[6], row[9]], [pid.to_string(), program]);
+
+    let refused = world.dsictl(&words("sockets --node colby")).ends(1);
+    assert!(
+        refused.stderr.contains("module is not loaded"),
+        "{refused:?}"
+    );
 }
 
 /// The label of docs/internals/wire-format.md's example, without the option's type and length.

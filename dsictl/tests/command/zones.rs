@@ -82,7 +82,7 @@ fn unit(kind: ZoneUnitKind, name: &str, scid: u32) -> v1::ZoneUnit {
 /// A cluster with the zones `web` and `db`, whose only node runs their services.
 fn serving() -> (World, Manager) {
     let world = World::start();
-    let colby = world.join("colby", 1, Temper::Willing);
+    let colby = world.join("colby", 1, Temper::Inspected);
     apply(&world, &format!("{WEB}{DB}"), &[]).ends(0);
     let process = |(unit, scid): (&str, u32)| v1::ProcessContext {
         unit: unit.to_owned(),

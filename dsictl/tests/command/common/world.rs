@@ -127,6 +127,8 @@ pub enum Temper {
     Willing,
     Refusing,
     Silent,
+    /// Like `Willing`, and also lists [`Manager::processes`]. The others answer an inspection with an error.
+    Inspected,
 }
 
 /// A simulated manager's stream. Dropping it takes the node offline.
@@ -268,6 +270,15 @@ impl Manager {
                         let body = Some(Body::Heartbeat(*beat));
                         let _ = answers.send(FromManager { body }).await;
                     }
+                    to_manager::Body::Inspection(request) if temper != Temper::Inspected => {
+                        let body = Some(Body::Inspection(v1::InspectionReply {
+                            id: request.id,
+                            last: true,
+                            error: "the module is not loaded".to_owned(),
+                            body: None,
+                        }));
+                        let _ = answers.send(FromManager { body }).await;
+                    }
                     to_manager::Body::Inspection(request) => {
                         let processes = running.borrow().clone();
                         let list = v1::ProcessList { processes };
@@ -391,6 +402,7 @@ impl Temper {
     /// Applies a message from the server to the node's state, and returns whether to report the state.
     fn takes(self, order: to_manager::Body, state: &mut v1::State) -> bool {
         match (self, order) {
+            (Self::Inspected, order) => return Self::Willing.takes(order, state),
             (Self::Silent, _)
             | (
                 _,

@@ -149,7 +149,7 @@ impl Stranding {
         if !unchecked.is_empty() {
             let nodes = listed(unchecked.into_iter().collect(), ", ");
             output.note(&format!(
-                "not checked for processes of removed zones, because they are offline or too slow: {nodes}"
+                "not checked for processes of removed zones, because they are offline, have failed or are too slow: {nodes}"
             ));
         }
         Ok(Self {
