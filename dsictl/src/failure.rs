@@ -10,6 +10,8 @@ use std::{io, net::IpAddr, path::PathBuf};
 use dsi_advisor::{
     event::denial::EventError, import::ImportError, infer::InferError, policy::AnalysisError,
 };
+use dsi_api::journal::{JournalError, NoHead};
+use dsi_bootstrap::InitError;
 use dsi_bundle::{
     policy::PolicyError,
     signature::SignatureError,
@@ -23,8 +25,6 @@ use dsp_schema::{
     CompileError, Diagnostics,
     analysis::{CutOff, ProposalError},
 };
-use ssd::ops::bootstrap::InitError;
-use ssd::state::journal::{JournalError, NoHead};
 
 pub use self::bench::BenchError;
 use crate::{exit::Exit, file_label::LabelError, pkcs11::TokenError};
@@ -114,16 +114,6 @@ pub enum Failure {
         /// The server's refusal.
         status: tonic::Status,
     },
-    /// The server does not support canaries, and would send the policy to all nodes.
-    #[error(
-        "the server's release does not support canaries and would send the policy to all nodes; nothing was applied"
-    )]
-    NoCanaries,
-    /// The server does not support arbiters, and has created a token for a full server.
-    #[error(
-        "the server's release does not support arbiters; it created a token for a full server, which was discarded"
-    )]
-    NoArbiters,
     /// A file holds nothing that can be signed.
     #[error("{}: {detail}", path.display())]
     NothingToSign { path: PathBuf, detail: String },

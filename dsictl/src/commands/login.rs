@@ -22,10 +22,7 @@ use dsi_transport::{
 use tonic::{Code, Response, Status, transport::Channel};
 
 use self::oauth::Client;
-use super::{
-    logins::Login as Report,
-    shared::{inspection::failure, public_file::PublicFile},
-};
+use super::{logins::Login as Report, shared::public_file::PublicFile};
 use crate::{
     client::{
         login,
@@ -89,7 +86,7 @@ async fn ask<T>(
                 attempt += 1;
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
-            answer => return Ok(answer.map_err(failure("logging in"))?.into_inner()),
+            answer => return Ok(answer.map_err(Failure::server("logging in"))?.into_inner()),
         }
     }
 }
@@ -118,9 +115,11 @@ pub fn run(arguments: Login, profile: &Path, output: &Output) -> Result<(), Fail
     files::create_private_directory(profile)?;
 
     let key = PrivateKey::generate().map_err(Failure::Key)?;
-    let mut request = v1::FinishLoginRequest::default();
-    request.csr_der = key.signing_request("login").map_err(Failure::Key)?;
-    request.provider = arguments.provider.clone().unwrap_or_default();
+    let mut request = v1::FinishLoginRequest {
+        csr_der: key.signing_request("login").map_err(Failure::Key)?,
+        provider: arguments.provider.clone().unwrap_or_default(),
+        ..Default::default()
+    };
     // Takes the management ScID first, while the process has one thread and no socket. No browser may inherit it.
     let (management, place) = management::assume();
     let is_privileged = matches!(management, Management::Ready) && place.scid.is_some();

@@ -37,7 +37,7 @@ fn process(scid: u32, name: &str, image: &str, namespace: &str) -> v1::ProcessCo
     }
 }
 
-/// Nodes 1 and 2 list their processes. Node 3 has an older manager.
+/// Nodes 1 and 2 list their processes. Node 3 fails to.
 fn cluster() -> (World, [Manager; 3]) {
     let world = World::start();
     world.set_up_kubernetes();

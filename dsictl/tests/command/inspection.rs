@@ -191,7 +191,10 @@ fn processes_and_sockets_of_another_node_have_their_names() {
     assert_eq!([row[6], row[9]], [pid.to_string(), program]);
 
     let refused = world.dsictl(&words("sockets --node colby")).ends(1);
-    assert!(refused.stderr.contains("manager is too old"), "{refused:?}");
+    assert!(
+        refused.stderr.contains("module is not loaded"),
+        "{refused:?}"
+    );
 }
 
 /// The label of docs/internals/wire-format.md's example, without the option's type and length.

@@ -20,7 +20,7 @@ pub enum Role {
     Policy,
     /// Manages trust: administrators, servers and policy signers.
     SecurityOfficer,
-    /// Submits the alarms of an external detector. Releases without network settings cannot decode it.
+    /// Submits the alarms of an external detector.
     Ids,
 }
 
@@ -39,7 +39,7 @@ impl Role {
     ];
 
     /// Every role that can be granted.
-    pub const GRANTABLE: [Self; 5] = [
+    const GRANTABLE: [Self; 5] = [
         Self::Read,
         Self::Operate,
         Self::Policy,

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::task::{Context as Task, Poll};
 use std::time::{Duration, Instant};
 
+use dsi_api::journal::Act;
+use dsi_api::roles::{self, Role};
 use dsi_pki::PkiError;
 use http_body::Frame;
 use parking_lot::Mutex;
@@ -20,15 +22,13 @@ use tonic::server::NamedService;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-use super::status::{invalid, status_of, status_of_rejection};
+use super::status::{invalid, status_of_rejection};
 use crate::context::Context;
 use crate::metrics::{Cause, Metrics};
 use crate::state::administrators::{AdministratorsCommand, NotAllowed};
-use crate::state::journal::Act;
 use crate::state::kubernetes::{Kubernetes, KubernetesRequest};
-use crate::state::logins::{LoginCommand, LoginRequest, certified_name};
-use crate::state::pools::{PoolCommand, PoolRequest};
-use crate::state::roles::{self, Role};
+use crate::state::logins::{LoginCommand, certified_name};
+use crate::state::pools::PoolCommand;
 use crate::state::{Command, Rejection};
 use crate::store::ProposeError;
 
@@ -117,7 +117,7 @@ impl AdminAction {
     /// Wraps a command so that its commit checks the administrator's role again and writes the journal entry.
     pub fn command(&self, command: Command) -> Command {
         let id = self.id.filter(|_| !command.is_repeatable());
-        let command = self.act.clone().command(Some(self.takes), command);
+        let command = Command::act(self.act.clone(), Some(self.takes), command);
         match id {
             Some(id) => Command::Once {
                 id,
@@ -129,33 +129,22 @@ impl AdminAction {
     }
 
     /// The same for a command about a pool. Repeating one is harmless, so it needs no receipt.
-    pub(crate) fn for_pools(&self, command: PoolCommand) -> PoolRequest {
-        let (act, takes) = (self.act.clone(), Some(self.takes));
-        PoolRequest {
-            act,
-            takes,
-            command,
-        }
+    pub(crate) fn for_pools(&self, command: PoolCommand) -> Command {
+        command.by(self.act.clone(), Some(self.takes))
     }
 
     /// The same for a command about providers or logins.
-    pub(crate) fn for_logins(&self, command: LoginCommand) -> LoginRequest {
-        let (act, takes) = (self.act.clone(), Some(self.takes));
-        LoginRequest {
-            act,
-            takes,
-            command,
-        }
+    pub(crate) fn for_logins(&self, command: LoginCommand) -> Command {
+        command.by(self.act.clone(), Some(self.takes))
     }
 
     /// The same for the Kubernetes settings.
-    pub(crate) fn for_kubernetes(&self, settings: Option<Kubernetes>) -> KubernetesRequest {
-        let (act, takes) = (self.act.clone(), self.takes);
-        KubernetesRequest {
-            act,
-            takes,
+    pub(crate) fn for_kubernetes(&self, settings: Option<Kubernetes>) -> Command {
+        Command::Kubernetes(Box::new(KubernetesRequest {
+            act: self.act.clone(),
+            takes: self.takes,
             settings,
-        }
+        }))
     }
 
     /// The administrator's name and key.
@@ -404,12 +393,12 @@ impl Keeper {
         match self
             .context
             .store
-            .propose(act.command(None, first), None)
+            .propose(Command::act(act, None, first), None)
             .await
         {
             // A rejection means that a concurrent call has already registered this administrator.
             Ok(_) | Err(ProposeError::Rejected(_)) => Ok(()),
-            Err(error) => Err(status_of(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -443,7 +432,7 @@ impl Keeper {
             return;
         };
         let act = act.with_argument("refusals_left_out", left_out);
-        let command = act.refused(status.message());
+        let command = Command::refused(act, status.message());
         if let Err(error) = self.context.store.propose(command, None).await {
             tracing::warn!(%error, "failed to record a denied administrator request in the journal");
         }

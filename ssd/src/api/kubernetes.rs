@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of};
+use super::status::invalid;
 use crate::context::Context;
 use crate::state::State;
 use crate::state::kubernetes::Kubernetes;
@@ -39,17 +39,7 @@ impl KubernetesService {
             let why = format!("there must be 1 to {MAX_SERVICE_RANGES} Service ranges");
             return Err(invalid(why));
         }
-        let mut old = Vec::from_iter(self.0.managers.connected().into_keys());
-        let directory = self.0.pods.lock();
-        old.retain(|snid| !directory.has_stream(*snid));
-        drop(directory);
         let state = self.0.store.state();
-        if let Some(node) = old.iter().find_map(|snid| state.nodes().get(snid)) {
-            return Err(Status::failed_precondition(format!(
-                "node {} does not follow the addresses of pods; upgrade its dsi package",
-                node.name
-            )));
-        }
         let services = asked.services.iter().map(|it| service_range(it, &state));
         let services = services.collect::<Result<_, _>>()?;
         Ok(Kubernetes { services })
@@ -82,11 +72,13 @@ impl KubernetesService {
     }
 
     fn state(&self) -> Response<v1::KubernetesState> {
-        let mut shown = v1::KubernetesState::default();
-        shown.pod_addresses = self.0.pods.lock().addresses() as u32;
+        let pod_addresses = self.0.pods.lock().addresses() as u32;
         let settings = self.0.store.state().kubernetes().cloned();
-        shown.settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
-        Response::new(shown)
+        let settings = settings.map(|it| v1::KubernetesSettings::new(&it.services));
+        Response::new(v1::KubernetesState {
+            settings,
+            pod_addresses,
+        })
     }
 }
 
@@ -112,8 +104,7 @@ impl kubernetes_server::Kubernetes for KubernetesService {
             self.check_removal().await?;
         }
         let proposal = action.for_kubernetes(settings);
-        let stored = self.0.store.propose_kubernetes(proposal).await;
-        stored.map_err(|error| status_of(&error))?;
+        self.0.store.propose(proposal, None).await?;
         Ok(self.state())
     }
 }

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::authz::AdminAction;
-use super::status::{invalid, status_of, status_of_logins};
+use super::status::invalid;
 use crate::context::Context;
 use crate::state::logins::{Login, LoginCommand, login_id};
 
@@ -49,13 +49,10 @@ impl LoginService {
         command: LoginCommand,
     ) -> Result<Response<v1::EndedLogins>, Status> {
         let mut before = self.active();
-        let result = self
-            .context
+        self.context
             .store
-            .propose_logins(act.for_logins(command))
-            .await;
-        let result = result.map_err(|error| status_of(&error.into()))?;
-        result.map_err(|rejection| status_of_logins(&rejection))?;
+            .propose(act.for_logins(command), None)
+            .await?;
         let (after, mut ended) = (self.active(), v1::EndedLogins::default());
         before.retain(|id, _| !after.contains_key(id));
         ended.logins = before.into_values().collect();
@@ -146,8 +143,9 @@ impl Logins for LoginService {
         &self,
         _: Request<v1::ListLoginsRequest>,
     ) -> Result<Response<v1::ListLoginsResponse>, Status> {
-        let mut response = v1::ListLoginsResponse::default();
-        response.logins = self.active().into_values().collect();
+        let mut response = v1::ListLoginsResponse {
+            logins: self.active().into_values().collect(),
+        };
         response.logins.sort_by_key(|it| it.since_unix_ms);
         Ok(Response::new(response))
     }

@@ -11,14 +11,15 @@ use tonic::{Request, Response, Status};
 use super::admin::life_of_token;
 use super::authz::AdminAction;
 use super::join_requirements::machine_ca;
-use super::status::{invalid, status_of, status_of_pools};
+use super::status::{invalid, status_of_pools};
 use crate::context::Context;
 use crate::controllers::pools;
 use crate::identity::ca;
 use crate::state::pools::{
     Holder, Pool, PoolCommand, PoolRejection, PoolToken, Settings, token_id,
 };
-use crate::state::{MAX_ADDRESSES, SnId, State};
+use crate::state::{MAX_ADDRESSES, Rejection, SnId, State};
+use crate::store::ProposeError;
 
 /// The longest lifetime of a token.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -32,13 +33,11 @@ pub struct PoolService {
 
 impl PoolService {
     async fn propose(&self, act: &AdminAction, command: PoolCommand) -> Result<(), Status> {
-        let result = self
-            .context
+        self.context
             .store
-            .propose_pools(act.for_pools(command))
-            .await;
-        let result = result.map_err(|error| status_of(&error.into()))?;
-        result.map_err(|rejection| status_of_pools(&rejection))
+            .propose(act.for_pools(command), None)
+            .await?;
+        Ok(())
     }
 
     async fn put(
@@ -66,7 +65,7 @@ impl PoolService {
             .by_name
             .get(&asked.name)
             .cloned();
-        // A client of an earlier release sends no identity, and must not remove it.
+        // A request without an identity leaves it unchanged.
         let cloud = asked.cloud.or(former.and_then(|it| it.settings.cloud));
         let cloud = cloud.filter(|it| *it != v1::CloudIdentity::default());
         if let Some(it) = &cloud {
@@ -209,10 +208,11 @@ impl Pools for PoolService {
             let request =
                 |command, name: &str| act.clone().with_argument("name", name).for_pools(command);
             match pools::remove(context, machine.snid, request).await {
-                Ok(Ok(())) => machine.is_member = false,
-                Ok(Err(PoolRejection::MustStay(_))) => continue,
-                Ok(Err(rejection)) => return Err(status_of_pools(&rejection)),
-                Err(error) => return Err(status_of(&error.into())),
+                Ok(()) => machine.is_member = false,
+                Err(ProposeError::Rejected(Rejection::Pool(PoolRejection::MustStay(_)))) => {
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
             }
             removed.machines.push(machine);
         }
@@ -235,7 +235,7 @@ impl Pools for PoolService {
         if pool.is_some_and(|it| it.settings.cloud.is_some()) {
             return Err(Status::failed_precondition(
                 "this pool admits machines by their cloud identity, so its token has no secret, lifetime or limit; run \
-                 `dsictl pool token` of release 1.1 or later without those options",
+                 `dsictl pool token` without those options",
             ));
         }
         let ttl = life_of_token(asked.ttl_seconds, MAX_TTL)?;

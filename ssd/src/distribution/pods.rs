@@ -134,10 +134,6 @@ impl Directory {
         self.owners.len()
     }
 
-    pub(crate) fn has_stream(&self, snid: SnId) -> bool {
-        self.nodes.get(&snid).is_some_and(|it| it.stream.is_some())
-    }
-
     /// Those of the `connected` managers that every call has found behind or without a stream, for longer than it takes to
     /// open one and catch up.
     pub(crate) fn not_following(&mut self, connected: impl Iterator<Item = SnId>) -> Vec<SnId> {
@@ -201,8 +197,10 @@ impl Directory {
 
     /// The whole directory and its version; none before the rules are known.
     pub(crate) fn snapshot(&self) -> Option<(u64, PodChanges)> {
-        let mut all = PodChanges::default();
-        all.settings = self.rules.as_ref()?.settings();
+        let mut all = PodChanges {
+            settings: self.rules.as_ref()?.settings(),
+            ..Default::default()
+        };
         let is_set_up = all.settings.is_some();
         for (snid, node) in self.nodes.iter().filter(|_| is_set_up) {
             all.cleared.extend(node.is_known.then_some(*snid));

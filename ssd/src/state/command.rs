@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use dsi_api::audit_level::Level;
+use dsi_api::journal::{Act, shortened};
+use dsi_api::roles::Role;
 use dsi_api::v1::SignerChange;
 use dsi_engine::Phase;
 use ipnet::IpNet;
@@ -14,17 +17,15 @@ use uuid::Uuid;
 
 use super::administrators::AdministratorsCommand;
 use super::approval::Newcomer;
-use super::audit_levels::Level;
 use super::certificates::Certificate;
 use super::demands::Demands;
+use super::format;
 use super::identities::IdentityCommand;
-use super::journal::{Act, shortened};
 use super::network::{NetworkCommand, Refusal};
 use super::nodes::phase;
 use super::quarantine::Quarantine;
-use super::roles::Role;
 use super::servers::{ServerId, ServersCommand};
-use super::{NodeSecret, PolicyRecord, SnId, Trial};
+use super::{KubernetesRequest, LoginRequest, NodeSecret, PolicyRecord, PoolRequest, SnId, Trial};
 
 /// A request to change the state. The proposing server has already checked what it can check alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,6 +256,12 @@ pub enum Command {
         /// The command to carry out.
         command: Box<Command>,
     },
+    /// Changes a pool.
+    Pools(Box<PoolRequest>),
+    /// Replaces or removes the Kubernetes settings.
+    Kubernetes(Box<KubernetesRequest>),
+    /// Changes the providers or the logins.
+    Logins(Box<LoginRequest>),
 }
 
 /// The result of an accepted command. Receipts store it, so it is part of the store format.
@@ -329,21 +336,66 @@ pub enum Outcome {
     },
 }
 
-impl Act {
+impl Command {
+    /// The oldest store format that has this command.
+    pub(crate) fn format(&self) -> u32 {
+        match self {
+            Self::Act { command, .. } => command.format(),
+            Self::WithDeltas(command) => command.format().max(format::DELTAS),
+            Self::RemoveAndBlockNode { .. } => format::BLOCKING,
+            Self::Network(command) => command.format(),
+            Self::SetAuditLevel { .. } => format::NETWORK,
+            Self::Administrators(
+                AdministratorsCommand::CreateToken { roles, .. }
+                | AdministratorsCommand::SetRoles { roles, .. },
+            ) if roles.contains(&Role::Ids) => format::NETWORK,
+            Self::Pools(request) => request.format(),
+            Self::Kubernetes(_) => format::KUBERNETES,
+            Self::Logins(_) => format::SIGN_IN,
+            Self::Identity(_) => format::IDENTITIES,
+            Self::KeysTakenBy(_) => format::KEY_REPORTS,
+            Self::RenewKeys { .. } => format::KEY_RENEWALS,
+            Self::SetRetention { .. } => format::RECEIPTS,
+            Self::Once { command, .. } | Self::ReleasingSnIds(command) => {
+                command.format().max(format::RECEIPTS)
+            }
+            Self::CreateToken { .. }
+            | Self::Come { .. }
+            | Self::ApproveNode { .. }
+            | Self::Join { .. }
+            | Self::UseCertificate { .. }
+            | Self::SetTokenSnId { .. }
+            | Self::RemoveNode { .. }
+            | Self::SetQuarantine { .. }
+            | Self::SetPhase { .. }
+            | Self::RotateKeys { .. }
+            | Self::KeysTaken { .. }
+            | Self::ActivateKeys { .. }
+            | Self::AddPolicy { .. }
+            | Self::ChangeSigners { .. }
+            | Self::SetRoots { .. }
+            | Self::Servers(_)
+            | Self::Administrators(_)
+            | Self::TakePolicyBack { .. }
+            | Self::Nothing
+            | Self::Refused { .. } => format::BASE,
+        }
+    }
+
     /// Wraps a command so that it is recorded in the journal. With a role in `takes`, the command succeeds only if its
     /// author has that role when it is applied.
-    pub fn command(self, takes: Option<Role>, command: Command) -> Command {
-        Command::Act {
-            act: self,
+    pub(crate) fn act(act: Act, takes: Option<Role>, command: Self) -> Self {
+        Self::Act {
+            act,
             takes,
             command: Box::new(command),
         }
     }
 
     /// The command that only records in the journal that this action was refused, and why.
-    pub fn refused(self, why: &str) -> Command {
-        Command::Refused {
-            act: self,
+    pub fn refused(act: Act, why: &str) -> Self {
+        Self::Refused {
+            act,
             why: shortened(why),
         }
     }

@@ -1,12 +1,12 @@
 //! Retention: how many policy versions the history keeps. It keeps all until an administrator sets a number.
 
-pub use dsi_api::MIN_KEPT;
+use dsi_api::MIN_KEPT;
 
 use super::{Change, Outcome, Rejection, State};
 
 impl State {
     /// How many of the newest policy versions are kept; none: all.
-    pub fn retention(&self) -> Option<u32> {
+    pub(crate) fn retention(&self) -> Option<u32> {
         self.retention
     }
 

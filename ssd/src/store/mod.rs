@@ -17,14 +17,11 @@ mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use arbiter::ArbiterStore;
-pub(crate) use disk::create::unfinished_store;
-pub use interface::{NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store};
-pub use offline::{Others, Stopped};
+pub(crate) use arbiter::ArbiterStore;
+pub(crate) use interface::{NewFiles, ProposeError, Revision, ServerStatus, Standing};
+pub use interface::{PolicyFiles, Store};
+pub(crate) use offline::Stopped;
 pub use raft::group::GroupStore;
-pub use raft::network::{Credentials, MAX_FROM_SERVER};
-pub use raft::service::{CallingServer, Certifier, PeersService};
-pub use snapshot::format::{ImageError, Received};
-
-pub use crate::config::HEARTBEAT;
-pub use crate::error::StoreError;
+pub(crate) use raft::network::{Credentials, MAX_FROM_SERVER};
+pub(crate) use raft::service::{CallingServer, Certifier};
+pub(crate) use snapshot::format::{ImageError, Received};

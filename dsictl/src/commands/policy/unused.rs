@@ -23,7 +23,6 @@ use crate::{
         policies::{fetch_former, fetch_from, list, status},
         session::{Client, Session},
     },
-    commands::shared::flows,
     failure::Failure,
     load_policy,
     output::{Output, Report},
@@ -81,7 +80,7 @@ async fn find(
     };
     let answer = session.flows().list_rule_uses(request).await;
     let answer = answer
-        .map_err(flows::failure("reading the uses of rules"))?
+        .map_err(Failure::server("reading the uses of rules"))?
         .into_inner();
     let mut uses: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
     for used in &answer.uses {

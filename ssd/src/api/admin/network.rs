@@ -11,7 +11,7 @@ use super::progress::{ResponseStream, having, report};
 use super::service::AdminService;
 use crate::api::addresses;
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::distribution::format_check::listed;
 use crate::state::network::{
     self, Network, NetworkCommand, NetworkEdit, NetworkRejection, Settings, SettingsEdit, Transport,
@@ -69,7 +69,7 @@ fn rejected(rejection: NetworkRejection) -> Status {
     status_of_rejection(&rejection.into())
 }
 
-/// The cluster's network state. Fails until every server supports it.
+/// The cluster's network state. Fails until the leader has added it to a store of the first release.
 pub(super) fn enabled(state: &State) -> Result<&Network, Status> {
     let network = state.network();
     network.ok_or_else(|| rejected(NetworkRejection::NotEnabled))
@@ -193,13 +193,10 @@ impl AdminService {
         act: AdminAction,
         command: NetworkCommand,
     ) -> Result<Response<ResponseStream<v1::NetworkProgress>>, Status> {
-        // Check before proposing, so that an older server never finds the command in its Raft log.
-        enabled(&self.context.store.state())?;
         // Subscribe before the change is stored, or a fast node's answer would be missed.
         let changes = self.context.managers.changes();
         let command = act.command(Command::Network(command));
-        let outcome = self.context.store.propose(command, None).await;
-        let outcome = outcome.map_err(|error| status_of(&error))?;
+        let outcome = self.context.store.propose(command, None).await?;
         let Outcome::NetworkChanged {
             node_map_version, ..
         } = outcome

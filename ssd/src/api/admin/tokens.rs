@@ -10,8 +10,7 @@ use tonic::{Request, Response, Status};
 use super::service::AdminService;
 use crate::api::authz::AdminAction;
 use crate::api::join_requirements;
-use crate::api::status::status_of;
-use crate::state::{Command, Outcome, format};
+use crate::state::{Command, Outcome};
 
 /// The default lifetime of a token.
 const DEFAULT_TTL: Duration = Duration::from_secs(60 * 60);
@@ -23,13 +22,12 @@ const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 pub(super) const MAX_SERVER_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl AdminService {
-    /// Makes a command release the SnIDs of the unused tokens that it drops, if all servers support that.
+    /// Makes a command release the SnIDs of the unused tokens that it drops.
     pub(super) fn releasing_snids(&self, command: Command) -> Command {
-        let store = &self.context.store;
-        match store.usable_format() >= format::RECEIPTS && store.state().abandons_snids(&command) {
-            true => Command::ReleasingSnIds(Box::new(command)),
-            false => command,
+        if self.context.store.state().abandons_snids(&command) {
+            return Command::ReleasingSnIds(Box::new(command));
         }
+        command
     }
 
     pub(super) async fn handle_create_join_token(
@@ -77,13 +75,7 @@ impl AdminService {
             demands,
             now_unix_ms,
         }));
-        match self
-            .context
-            .store
-            .propose(command, None)
-            .await
-            .map_err(|error| status_of(&error))?
-        {
+        match self.context.store.propose(command, None).await? {
             Outcome::TokenCreated { snid } => {
                 tracing::info!(administrator, node = name, snid, "join token created");
                 Ok(Response::new(v1::CreateJoinTokenResponse {

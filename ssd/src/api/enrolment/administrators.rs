@@ -1,5 +1,6 @@
 //! Enrols an administrator.
 
+use dsi_api::roles::named;
 use dsi_api::v1::{JoinAdministratorRequest, JoinAdministratorResponse};
 use dsi_enrolment::token::TokenSecret;
 use dsi_pki::{Identity, PkiError};
@@ -8,10 +9,9 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::service::EnrolmentService;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::controllers::leadership;
 use crate::state::administrators::{AdministratorsCommand, AdministratorsRejection};
-use crate::state::roles::named;
 use crate::state::{Command, Rejection};
 
 fn refused(rejection: AdministratorsRejection) -> Status {
@@ -62,7 +62,8 @@ impl EnrolmentService {
         let key = dsi_pki::key_sha256(&certificate_der);
         let key = key.map_err(|error| Status::internal(error.to_string()))?;
         let act = self.joining("JoinAdministrator", &name, from, &certificate_der);
-        let command = act.with_argument("roles", roles).command(
+        let command = Command::act(
+            act.with_argument("roles", roles),
             None,
             Command::Administrators(AdministratorsCommand::Join {
                 name: name.clone(),
@@ -72,8 +73,7 @@ impl EnrolmentService {
             }),
         );
         // Return the administrator's certificate only after their token has been spent.
-        let joined = self.context.store.propose(command, None).await;
-        joined.map_err(|error| status_of(&error))?;
+        self.context.store.propose(command, None).await?;
         self.context.history.note_issued(&certificate_der);
         tracing::info!(administrator = name, "administrator joined");
         Ok(JoinAdministratorResponse {

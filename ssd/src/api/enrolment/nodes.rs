@@ -12,15 +12,14 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::service::EnrolmentService;
-use crate::api::status::{status_of, status_of_rejection};
+use crate::api::status::status_of_rejection;
 use crate::api::{join_requirements, node_certificates};
 use crate::controllers::leadership;
 use crate::distribution::label_keys;
 use crate::state::approval::Newcomer;
 use crate::state::certificates::Certificate;
 use crate::state::demands::Demands;
-use crate::state::{Command, NodeSecret, Rejection, SnId};
-use crate::store::ProposeError;
+use crate::state::{Command, LoginRejection, NodeSecret, PoolRejection, Rejection, SnId};
 
 /// A failed join, and the cause by which the metrics count it.
 pub(super) struct Refused(pub Status, pub &'static str);
@@ -34,6 +33,20 @@ impl From<Rejection> for Refused {
             Rejection::AddressTaken { .. } => "address-taken",
             Rejection::NotApproved { .. } => "not-approved",
             Rejection::OtherSource { .. } => "other-source",
+            Rejection::Login(LoginRejection::Replayed) => "replayed",
+            Rejection::Pool(rejection) => match rejection {
+                PoolRejection::TokenRevoked(_) => "revoked-token",
+                PoolRejection::TokenExpired(_) => "expired-token",
+                PoolRejection::TokenUsedUp(_) => "spent-token",
+                PoolRejection::NameTaken(_) => "name-taken",
+                PoolRejection::Exhausted(_) => "pool-exhausted",
+                PoolRejection::InstanceTaken(..) => "instance-taken",
+                PoolRejection::InstanceQuarantined(..) | PoolRejection::InstanceBlocked(_) => {
+                    "instance-quarantined"
+                }
+                PoolRejection::Replayed => "replayed",
+                _ => "other",
+            },
             _ => "other",
         };
         Self(status_of_rejection(&rejection), cause)
@@ -150,7 +163,8 @@ impl EnrolmentService {
         let act = act
             .with_argument("snid", snid)
             .with_argument("addresses", request.addresses.join(", "));
-        let command = act.command(
+        let command = Command::act(
+            act,
             None,
             Command::Join {
                 name: name.clone(),
@@ -164,11 +178,7 @@ impl EnrolmentService {
             },
         );
         // Return the certificate only after the token has been spent, for the SnID that the certificate names.
-        self.context
-            .store
-            .propose(command, None)
-            .await
-            .map_err(refused)?;
+        self.context.store.propose(command, None).await?;
         // Any open session of this node uses a certificate that is now superseded.
         self.context.managers.disconnect(snid);
         tracing::info!(node = name, snid, again = member.is_some(), "node joined");
@@ -295,8 +305,8 @@ impl EnrolmentService {
             hash,
             newcomer,
         };
-        let noted = self.context.store.propose(command, None).await;
-        noted.map(drop).map_err(refused)
+        self.context.store.propose(command, None).await?;
+        Ok(())
     }
 
     /// Waits until an administrator approves the node with this key.
@@ -337,11 +347,4 @@ impl EnrolmentService {
 
 pub(super) fn draw_secret() -> Result<NodeSecret, Refused> {
     label_keys::draw().map_err(|error| Refused(Status::internal(error.to_string()), "other"))
-}
-
-fn refused(error: ProposeError) -> Refused {
-    match error {
-        ProposeError::Rejected(rejection) => rejection.into(),
-        ProposeError::Store(_) => Refused(status_of(&error), "other"),
-    }
 }

@@ -1,5 +1,6 @@
 //! Shows and sets the audit levels.
 
+use dsi_api::audit_level::Level;
 use dsi_api::v1::{self, inspection_request::Body};
 use dsi_engine::ScId;
 use tokio::time::{Instant, timeout_at};
@@ -7,10 +8,10 @@ use tonic::Status;
 
 use super::{InspectionService, PATIENCE};
 use crate::api::authz::AdminAction;
-use crate::api::status::{invalid, status_of, status_of_rejection};
+use crate::api::status::{invalid, status_of_rejection};
 use crate::distribution::format_check::listed;
 use crate::state::Command;
-use crate::state::audit_levels::{Level, Setting};
+use crate::state::audit_levels::Setting;
 
 impl InspectionService {
     pub(super) fn levels(&self) -> v1::AuditLevels {
@@ -55,8 +56,7 @@ impl InspectionService {
         // error would.
         let decided = store.state().decide(&command);
         decided.map_err(|rejection| status_of_rejection(&rejection))?;
-        let stored = store.propose(action.command(command), None).await;
-        stored.map_err(|error| status_of(&error))?;
+        store.propose(action.command(command), None).await?;
         self.await_levels(node.as_deref()).await
     }
 

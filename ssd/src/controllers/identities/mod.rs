@@ -21,7 +21,6 @@ use crate::error::StoreError;
 use crate::identity::zone_roots::FurtherKeys;
 use crate::metrics::Metrics;
 use crate::state::Command;
-use crate::state::format;
 use crate::state::identities::Identities;
 use crate::store::ProposeError;
 use dsp_schema::analysis::identities::MAX_ZONES;
@@ -48,8 +47,6 @@ enum UpdateError {
     Image(ImageError),
     #[error("cannot parse the source of the active policy")]
     Source,
-    #[error("zones get no identities until every server is upgraded and reachable")]
-    OldServers,
 }
 
 /// The controller that updates the zones' identities on the leader.
@@ -135,9 +132,6 @@ impl Controller {
                 self.settled = Some(inputs);
                 return Ok(());
             };
-            if store.usable_format() < format::IDENTITIES {
-                return Err(UpdateError::OldServers);
-            }
             store.propose(Command::Identity(command), None).await?;
         }
     }

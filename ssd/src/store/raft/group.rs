@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsi_api::journal::Line;
 use dsi_api::v1::PolicyDelta;
 use dsi_transport::address::ServerAddress;
 use dsi_transport::tls::ClientConfig;
@@ -22,23 +23,17 @@ use super::network::{Credentials, Network};
 use super::service::{Certifier, PeersService};
 use super::storage::RaftStorage;
 use super::thread::RaftThread;
-use super::{handover, pings, writes};
+use super::{handover, old_leader, pings, writes};
 use crate::config::HEARTBEAT;
 use crate::error::StoreError;
-use crate::state::journal::Line;
-use crate::state::network;
 use crate::state::servers::{Server, ServerId};
-use crate::state::{
-    Cluster, Command, KubernetesRequest, LoginRejection, LoginRequest, Outcome, PoolRejection,
-    PoolRequest, State, format,
-};
+use crate::state::{Cluster, Command, Outcome, State, format};
 use crate::store::disk::Disk;
 use crate::store::disk::create::InitialState;
 use crate::store::disk::policies::PolicyPayload;
 use crate::store::interface::{
     NewFiles, PolicyFiles, ProposeError, Revision, ServerStatus, Standing, Store,
 };
-use crate::store::log::request::Request;
 use crate::store::log::types::{Answer, Member, Metrics, Raft};
 use crate::store::schema::tables;
 use crate::store::snapshot::format::{PIECE, Received};
@@ -62,7 +57,7 @@ pub(crate) struct Confirmed(Mutex<Option<Instant>>);
 impl Confirmed {
     /// Whether this server is the leader. A confirmation younger than `fresh` is reused, because the other servers
     /// elect no new leader until they have missed heartbeats for longer than that.
-    pub async fn by(&self, raft: &Raft, fresh: Duration) -> bool {
+    pub(crate) async fn by(&self, raft: &Raft, fresh: Duration) -> bool {
         let mut confirmed = self.0.lock().await;
         if confirmed.is_some_and(|at| at.elapsed() < fresh) {
             return true;
@@ -92,33 +87,26 @@ pub struct GroupStore {
 }
 
 impl GroupStore {
-    /// Creates the store of a new cluster, which `first` leads alone. Its file is private and must not exist yet.
+    /// Creates a store without network settings, which `first` leads alone. Its file is private and must not exist yet.
     pub fn create(path: &Path, cluster: &Cluster, first: &Server) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Founder(first))
     }
 
-    /// Like [`Self::create`], with network settings. Without them, a cluster gets the same settings as a cluster that
-    /// was upgraded from an older release.
-    pub fn create_with_network(
+    /// Creates the empty store of a server that has joined. The leader will replicate everything to it.
+    pub(crate) fn create_joined(
         path: &Path,
         cluster: &Cluster,
-        first: &Server,
-        network: &network::Network,
+        id: ServerId,
     ) -> Result<(), StoreError> {
-        Disk::create(
-            path,
-            cluster,
-            &InitialState::FounderWithNetwork(first, network),
-        )
-    }
-
-    /// Creates the empty store of a server that has joined. The leader will replicate everything to it.
-    pub fn create_joined(path: &Path, cluster: &Cluster, id: ServerId) -> Result<(), StoreError> {
         Disk::create(path, cluster, &InitialState::Joined(id))
     }
 
     /// Creates a store from the state of a backup, with `own` as the only server.
-    pub fn create_restored(path: &Path, state: &Received, own: &Server) -> Result<(), StoreError> {
+    pub(crate) fn create_restored(
+        path: &Path,
+        state: &Received,
+        own: &Server,
+    ) -> Result<(), StoreError> {
         let cluster = state.state().cluster();
         Disk::create(path, cluster, &InitialState::Restored(state, own))
     }
@@ -151,9 +139,10 @@ impl GroupStore {
         let watching = watch_standing(raft.clone(), disk.own(), published);
         let taking_over = handover::take_over(raft.clone());
         let electing = elections.clone().run(network.clone());
+        let checking = old_leader::watch(raft.clone(), network.clone());
         let watcher = thread
             .handle
-            .spawn(async move { tokio::join!(watching, taking_over, electing) });
+            .spawn(async move { tokio::join!(watching, taking_over, electing, checking) });
         let store = Self {
             disk,
             raft,
@@ -179,7 +168,7 @@ impl GroupStore {
     }
 
     /// Calls the other servers with these credentials from now on.
-    pub fn call_with(&self, credentials: Arc<ClientConfig>) {
+    pub(crate) fn call_with(&self, credentials: Arc<ClientConfig>) {
         self.network.renew(credentials);
     }
 
@@ -194,7 +183,7 @@ impl GroupStore {
     }
 
     /// The other servers of the cluster, without arbiters.
-    pub fn other_servers(&self) -> Vec<Server> {
+    pub(crate) fn other_servers(&self) -> Vec<Server> {
         let state = self.disk.state().read();
         let members = state.servers().members().iter();
         let others = members.filter(|(id, server)| **id != self.disk.own() && !server.arbiter);
@@ -264,18 +253,20 @@ fn serving(leader: Member) -> Option<ServerAddress> {
 }
 
 impl GroupStore {
-    /// Commits a request and its files, split into as many log entries as needed.
-    async fn commit(&self, request: Request, files: &PolicyPayload) -> Result<Answer, StoreError> {
-        let format = request.format();
-        if format > self.format_in_use() && format > self.usable_format() {
-            return Err(StoreError::OldServers { format });
+    /// Commits a command and its files, split into as many log entries as needed.
+    async fn commit(
+        &self,
+        command: Command,
+        files: &PolicyPayload,
+    ) -> Result<Outcome, ProposeError> {
+        let format = command.format();
+        if format > format::PREVIOUS && format > self.usable_format() {
+            return Err(StoreError::OldServers { format }.into());
         }
         let mut files = files.to_wire();
-        let text = tables::json(&request);
-        // Release 1.0.0 cannot decode a request about a pool that is encoded with the files.
-        let can_split = !matches!(request, Request::Pools(_));
-        let mut request = Some(request);
-        if can_split && text.len() + files.encoded_len() > PIECE {
+        let text = tables::json(&command);
+        let mut request = Some(Box::new(command));
+        if text.len() + files.encoded_len() > PIECE {
             files.command = text;
             request = None;
         }
@@ -286,90 +277,43 @@ impl GroupStore {
         };
         let leader = self.raft.metrics().borrow_watched().vote.leader_id;
         let written = writes::request(&self.raft, leader, request, &files).await;
-        written.map_err(|error| match (error, &*self.standing.borrow()) {
-            (StoreError::NotLeading { .. }, Standing::Follows(leader)) => StoreError::NotLeading {
-                leader: leader.clone(),
-            },
-            (error, _) => error,
-        })
-    }
-
-    async fn commit_command(
-        &self,
-        command: Command,
-        files: &PolicyPayload,
-    ) -> Result<Outcome, ProposeError> {
-        self.outcome_of(Request::Command(Box::new(command)), files)
-            .await
-    }
-
-    async fn outcome_of(
-        &self,
-        request: Request,
-        files: &PolicyPayload,
-    ) -> Result<Outcome, ProposeError> {
-        match self.commit(request, files).await? {
-            Answer::Command(outcome) => Ok(outcome?),
-            // Parts of the command's files are missing, because the leader changed while they were written.
-            _ => Err(StoreError::NotLeading { leader: None }.into()),
+        match written {
+            Ok(Answer::Command(outcome)) => Ok(outcome?),
+            // Without an outcome, the leader changed while the parts of the command's files were written.
+            Ok(Answer::None | Answer::Incomplete) | Err(StoreError::NotLeading { .. }) => {
+                let leader = match &*self.standing.borrow() {
+                    Standing::Follows(leader) => leader.clone(),
+                    Standing::Leads | Standing::Failed => None,
+                };
+                Err(StoreError::NotLeading { leader }.into())
+            }
+            Err(error) => Err(error.into()),
         }
     }
 }
 
 #[tonic::async_trait]
 impl Store for GroupStore {
-    async fn propose_kubernetes(
-        &self,
-        request: KubernetesRequest,
-    ) -> Result<Outcome, ProposeError> {
-        let request = Request::Kubernetes(Box::new(request));
-        self.outcome_of(request, &PolicyPayload::default()).await
-    }
-
-    async fn propose_logins(
-        &self,
-        request: LoginRequest,
-    ) -> Result<Result<(), LoginRejection>, StoreError> {
-        let request = Request::Logins(Box::new(request));
-        match self.commit(request, &PolicyPayload::default()).await? {
-            Answer::Logins(decided) => Ok(decided),
-            _ => Err(StoreError::NotLeading { leader: None }),
-        }
-    }
-
-    async fn propose_pools(
-        &self,
-        request: PoolRequest,
-    ) -> Result<Result<(), PoolRejection>, StoreError> {
-        let request = Request::Pools(Box::new(request));
-        match self.commit(request, &PolicyPayload::default()).await? {
-            Answer::Pools(decided) => Ok(decided),
-            _ => Err(StoreError::NotLeading { leader: None }),
-        }
-    }
-
     async fn propose(
         &self,
         command: Command,
         files: Option<NewFiles>,
     ) -> Result<Outcome, ProposeError> {
         let Some(files) = files else {
-            return self
-                .commit_command(command, &PolicyPayload::default())
-                .await;
+            return self.commit(command, &PolicyPayload::default()).await;
         };
         let whole = PolicyPayload::by(&command, &files);
         match whole.as_deltas(files.deltas) {
-            Some(deltas) if self.usable_format() >= format::DELTAS => {
+            Some(deltas) => {
                 let command = Command::WithDeltas(Box::new(command));
                 // The commit wakes the policy's readers. Block them, or they would rebuild the policy from its deltas
                 // before it is cached.
                 let _readers_wait = self.reading.lock().await;
-                let outcome = self.commit_command(command, &deltas).await?;
+                let outcome = self.commit(command, &deltas).await?;
                 self.disk.keep(whole.whole);
                 Ok(outcome)
             }
-            _ => self.commit_command(command, &whole).await,
+            None => self.commit(command, &whole).await,
         }
     }
 
@@ -432,7 +376,8 @@ impl Store for GroupStore {
     }
 
     fn usable_format(&self) -> u32 {
-        let in_use = self.disk.format();
+        // The stored format rises only with a command that needs it, so it can be older than any server.
+        let in_use = self.disk.format().max(format::PREVIOUS);
         if in_use == format::NEWEST {
             return in_use;
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use dsi_api::journal::{Act, Head};
 use dsi_api::peers;
 use dsi_bundle::delta;
 use prost::Message as _;
@@ -15,12 +16,11 @@ use uuid::Uuid;
 use crate::error::StoreError;
 use crate::identity::zone_roots;
 use crate::state::identities::IdentityCommand;
-use crate::state::journal::{Act, Head};
 use crate::state::network::NetworkCommand;
 use crate::state::servers::{FIRST_SERVER, NewToken, Server, ServersCommand};
 use crate::state::{
     Cluster, Command, Deadline, KeyEpochs, Node, NodeSecret, Outcome, PolicyRecord, Rejection,
-    Standing, Trial, format,
+    Standing, Trial,
 };
 use crate::store::disk::Disk;
 use crate::store::disk::policies::LONG_CHAIN;
@@ -368,17 +368,20 @@ async fn action_and_its_journal_entry_are_atomic() {
         ..Act::default()
     };
     let remove = Command::RemoveNode { name: "a".into() };
-    let refused = store.propose(act().command(None, remove), None).await;
+    let refused = store.propose(Command::act(act(), None, remove), None).await;
     assert!(matches!(refused, Err(ProposeError::Rejected(_))));
     assert_eq!(store.state().journal().number, 0, "nothing was done");
     store
-        .propose(act().command(None, token("a")), None)
+        .propose(Command::act(act(), None, token("a")), None)
         .await
         .unwrap();
-    store.propose(act().refused("no"), None).await.unwrap();
+    store
+        .propose(Command::refused(act(), "no"), None)
+        .await
+        .unwrap();
     let (command, files) = policy(1);
     store
-        .propose(act().command(None, command), Some(files))
+        .propose(Command::act(act(), None, command), Some(files))
         .await
         .unwrap();
 
@@ -388,7 +391,7 @@ async fn action_and_its_journal_entry_are_atomic() {
     assert!(store.policy_files(1).await.unwrap().is_some());
     let lines = store.journal(1, 9).await.unwrap();
     let texts: Vec<String> = lines.into_iter().map(|line| line.text).collect();
-    let chain = crate::state::journal::verify(&texts).unwrap();
+    let chain = dsi_api::journal::verify(&texts).unwrap();
     assert_eq!((chain.len(), &chain.head()), (3, before.journal()));
     assert_eq!(store.journal(2, 1).await.unwrap()[0].number, 2);
 }
@@ -843,7 +846,7 @@ pub(super) async fn add_server(store: &GroupStore) {
 }
 
 #[tokio::test]
-async fn deltas_are_stored_only_for_large_policies_and_once_every_server_supports_them() {
+async fn deltas_are_stored_only_for_large_policies_even_while_a_server_is_offline() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("short.redb")).unwrap();
@@ -854,60 +857,25 @@ async fn deltas_are_stored_only_for_large_policies_and_once_every_server_support
     create(&path("long.redb")).unwrap();
     let store = open(&path("long.redb")).await.unwrap();
     add_server(&store).await;
-    let says = |takes_deltas| peers::AppendResponse {
-        takes_deltas,
-        ..peers::AppendResponse::default()
-    };
     assert!(!change(&store, 1, LONG).await);
-    assert!(!change(&store, 2, LONG).await, "it has said nothing");
-    store.network.note(2, &says(true));
-    assert!(
-        !change(&store, 3, LONG).await,
-        "it has not been heard lately"
-    );
-    store.network.note(2, &says(false));
-    store.network.heard(2);
-    assert!(
-        !change(&store, 4, LONG).await,
-        "it is of an earlier release"
-    );
     assert_eq!(format_of(&store), b"2");
-    store.network.note(2, &says(true));
-    store.network.heard(2);
-    assert!(change(&store, 5, LONG).await);
+    assert!(change(&store, 2, LONG).await);
     let last = store.disk.entries(.., false).unwrap().pop().unwrap();
     let Some(peers::entry::Payload::Proposal(last)) = wire::entry_to_wire(&last).payload else {
         panic!("it is a command")
     };
-    assert!(
-        last.command.starts_with(b"{\"WithDeltas\":"),
-        "earlier releases refuse it"
-    );
+    assert!(last.command.starts_with(b"{\"WithDeltas\":"));
     let store = reopen(store, &path("long.redb")).await;
-    assert!(
-        change(&store, 6, LONG).await,
-        "it is away, and has to be of this release"
-    );
+    assert!(change(&store, 3, LONG).await);
 }
 
 #[tokio::test]
-async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_releases_refuse() {
+async fn network_state_is_in_a_table_that_old_releases_refuse() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
-    assert!(store.usable_format() >= format::NETWORK);
     add_server(&store).await;
-    for takes_network in [false, true] {
-        assert_eq!(store.usable_format(), format::BASE);
-        let answer = peers::AppendResponse {
-            takes_network,
-            ..peers::AppendResponse::default()
-        };
-        store.network.note(2, &answer);
-        store.network.heard(2);
-    }
-    assert!(store.usable_format() >= format::NETWORK);
     assert_eq!(format_of(&store), b"2");
 
     let enable = Command::Network(NetworkCommand::Enable);
@@ -925,25 +893,12 @@ async fn network_state_waits_for_every_server_and_is_in_a_table_that_old_release
 }
 
 #[tokio::test]
-async fn identities_wait_for_every_server_and_are_in_a_table_that_old_releases_refuse() {
+async fn identities_are_in_a_table_that_old_releases_refuse() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     create(&path("a.redb")).unwrap();
     let store = open(&path("a.redb")).await.unwrap();
     add_server(&store).await;
-    for takes_identities in [false, true] {
-        let answer = peers::AppendResponse {
-            takes_network: true,
-            takes_identities,
-            ..peers::AppendResponse::default()
-        };
-        store.network.note(2, &answer);
-        store.network.heard(2);
-        assert_eq!(
-            store.usable_format() == format::IDENTITIES,
-            takes_identities
-        );
-    }
     assert_eq!(format_of(&store), b"2");
 
     let (zones, life) = ([(10, "web".to_owned())], Duration::from_secs(3600));
